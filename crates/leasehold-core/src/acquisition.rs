@@ -38,6 +38,7 @@
 //! **Withdrawing** goes on, with a backoff, until the service confirms it or the session is lost. These tasks are what a
 //! shutdown waits for.
 
+use std::any::Any;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -47,24 +48,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use crate::backend::{Certainty, Enqueued, NewEntry};
 use crate::backend_error::{BackendError, BackendErrorKind};
+use crate::budget::Patience;
 use crate::contenders::{AttemptId, Contenders, Mode};
-use crate::coordinator::Coordinator;
-use crate::engine::{Engine, NoSession};
-use crate::environment::{Backoff, Entropy};
+use crate::engine::{Engine, LiveSession, NoSession};
+use crate::environment::{Backoff, Entropy, until};
 use crate::errand::{attend, is_attended};
 use crate::error::{Error, ErrorKind};
 use crate::held::HeldState;
 use crate::hold::{Grant, HoldLimits, Holding, value_of_new_entry};
 use crate::liveness::LossReason;
 use crate::name::KeyPath;
-use crate::observe::{self, Subject};
+use crate::observe::{Span, Subject};
 use crate::own_entry::{EntryValue, OwnEntry, ValueForm, transient_backoff};
 use crate::rule::{Rule, Verdict};
-use crate::session_keeper::LiveSession;
 use crate::stats::{Outcome, Recorder};
 use crate::token::FencingToken;
 
@@ -88,25 +88,7 @@ pub(crate) struct Request {
     /// Where its hold is counted.
     pub(crate) stats: Arc<Recorder>,
     /// What the entry needs as long as it is there, beyond what its guard keeps: a session that nobody closes.
-    pub(crate) _keeps: Option<Coordinator>,
-}
-
-/// How long to wait.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Patience {
-    /// Not for anybody: granted at once or not at all.
-    Try,
-    /// This long in all.
-    For(Duration),
-    /// As long as it takes.
-    Forever,
-}
-
-impl From<Duration> for Patience {
-    /// No time at all is a try.
-    fn from(time: Duration) -> Self {
-        if time.is_zero() { Patience::Try } else { Patience::For(time) }
-    }
+    pub(crate) _keeps: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 pub(crate) type Answer = Result<Option<Grant>, Error>;
@@ -115,8 +97,8 @@ pub(crate) type Answer = Result<Option<Grant>, Error>;
 pub(crate) async fn acquire(engine: &Arc<Engine>, request: Request) -> Answer {
     let (operation, name, backend) = (request.operation, request.name.clone(), engine.backend_name);
     let (reply, answer) = oneshot::channel();
-    let span = observe::acquisition_span(engine, &request);
     let acquisition = Acquisition { engine: engine.clone(), request };
+    let span = Span::acquisition(&acquisition.subject(), operation);
     let task = engine.begin(span.around(acquisition.run(reply)));
     match attend(&task, answer).await {
         Some(answer) => answer.map(|grant| grant.map(|grant| grant.kept_by(task))),
@@ -191,8 +173,9 @@ impl Caller {
 
     fn answer_as(&mut self, outcome: Outcome, answer: Answer) {
         if let Some(reply) = self.reply.take() {
+            let token = answer.as_ref().map(|grant| grant.as_ref().map(|grant| grant.held().fencing_token()));
             // Recorded first, so that the caller finds itself counted.
-            self.subject.acquisition_ended(self.attempt, self.since.elapsed(), outcome, &answer);
+            self.subject.acquisition_ended(self.attempt, self.since.elapsed(), outcome, token);
             // A guard that nobody receives is dropped here, which gives up its hold.
             let _ = reply.send(answer);
         }
@@ -213,14 +196,6 @@ fn next_second_look(ttl: Duration, entropy: &Entropy) -> Option<Instant> {
     Instant::now().checked_add(Backoff::with_entropy(ttl / 2, ttl / 2, entropy.clone()).next_delay())
 }
 
-/// Resolves at the deadline, if there is one.
-pub(crate) async fn until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => sleep_until(deadline).await,
-        None => std::future::pending().await,
-    }
-}
-
 impl Acquisition {
     async fn run(self, reply: oneshot::Sender<Answer>) {
         let patience = match self.request.patience {
@@ -231,7 +206,7 @@ impl Acquisition {
         };
         let since = Instant::now();
         let deadline = patience.and_then(|patience| since.checked_add(patience));
-        let (stage, subject) = (Stage::Unanswered, Subject::of_asked(&self.engine, &self.request));
+        let (stage, subject) = (Stage::Unanswered, self.subject().counted_in(&self.request.outcomes));
         let mut caller =
             Caller { reply: Some(reply), since, deadline, stage, subject, attempt: None, refusal: None };
         loop {
@@ -273,8 +248,8 @@ impl Acquisition {
             }
         };
         let order = own.order;
-        let state =
-            HeldState::new(&self.engine, &self.request, &own, FencingToken::new(self.engine.epoch, order, 0));
+        let token = FencingToken::new(self.engine.epoch, order, 0);
+        let state = HeldState::new(&self.engine, self.subject(), self.request.path.clone(), &own, token);
         // As long as nobody has changed the entry, its version is its order.
         let (grant, mut holding) =
             Holding::begin(self.engine.clone(), own, state, (value, order), self.request.limits);
@@ -287,6 +262,11 @@ impl Acquisition {
         let span = holding.span();
         span.around(holding.keep(announce)).await;
         Ended::Done
+    }
+
+    fn subject(&self) -> Subject {
+        let Request { name, path, stats, .. } = &self.request;
+        Subject::new(name.clone(), path, self.engine.backend_name, stats.clone())
     }
 
     fn stand(&self, caller: &mut Caller, stage: Stage) {

@@ -26,9 +26,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::admin::Recipe;
-use crate::backend_error::BackendError;
+use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::{AttemptId, Contenders, Mode};
-use crate::environment::Clock;
+use crate::environment::{Clock, Entropy};
 use crate::examination::ServerReport;
 use crate::liveness::LivenessCell;
 use crate::name::{KeyPath, Kind, Namespace};
@@ -82,6 +82,20 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// # Cancel safety
     /// What is left behind, the service removes by itself within a TTL (clause 2).
     async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError>;
+}
+
+/// Returns 32 random hexadecimal digits, for an id that must never occur twice.
+///
+/// # Errors
+/// [`Unavailable`](BackendErrorKind::Unavailable) if the operating system has no random numbers.
+pub fn random_id() -> Result<String, BackendError> {
+    let system = Entropy::system();
+    let drawn = system.draw().and_then(|high| Ok((high, system.draw()?)));
+    let (high, low) = drawn.map_err(|error| {
+        BackendError::new(BackendErrorKind::Unavailable, "the operating system has no random numbers")
+            .with_source(error)
+    })?;
+    Ok(format!("{high:016x}{low:016x}"))
 }
 
 /// What a session is opened with.

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::acquisition::Patience;
 use crate::backend::Versioned;
+use crate::budget::Patience;
 use crate::commit::Amendment;
 use crate::coordinator::{Coordinator, Named};
 use crate::error::Error;
@@ -50,11 +50,14 @@ pub struct Barrier {
     named: Named,
 }
 
-impl Barrier {
-    pub(crate) fn new(coordinator: Coordinator, name: &str) -> Self {
-        Self { named: Named::new(coordinator, Kind::Barrier, name) }
+impl Coordinator {
+    /// The barrier of that name. It costs nothing; a name that cannot be used is reported when it is used.
+    pub fn barrier(&self, name: impl AsRef<str>) -> Barrier {
+        Barrier { named: Named::new(self.clone(), Kind::Barrier, name.as_ref()) }
     }
+}
 
+impl Barrier {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
         self.named.name()

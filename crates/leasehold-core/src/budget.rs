@@ -1,8 +1,26 @@
-//! The patience of an acquisition that has several steps.
+//! The timeout of an acquisition, and the time that remains of it after each step.
+
+use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::acquisition::Patience;
+/// How long to wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// Not for anybody: granted at once or not at all.
+    Try,
+    /// This long in all.
+    For(Duration),
+    /// As long as it takes.
+    Forever,
+}
+
+impl From<Duration> for Patience {
+    /// No time at all is a try.
+    fn from(time: Duration) -> Self {
+        if time.is_zero() { Patience::Try } else { Patience::For(time) }
+    }
+}
 
 /// How long the rest of an acquisition may wait.
 #[derive(Debug, Clone, Copy)]

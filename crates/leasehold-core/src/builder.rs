@@ -10,15 +10,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::backend::{LockBackend, OpenSession};
+use crate::backend_error::BackendError;
 use crate::coordinator::Coordinator;
-use crate::engine::{Driver, Engine};
+use crate::engine::{Driver, Engine, Slot};
 use crate::environment::Entropy;
 use crate::error::{Error, ErrorKind};
 use crate::gate::Gate;
 use crate::holder::HolderInfo;
 use crate::name::Namespace;
 use crate::observe::Alerts;
-use crate::session_keeper::{SessionKeeper, Slot};
+use crate::service_url::ServiceUrl;
+use crate::session_keeper::SessionKeeper;
 use crate::status::{State, Status};
 
 /// The TTL where none was asked for.
@@ -62,8 +64,21 @@ pub struct CoordinatorBuilder {
     alerts: Option<Alerts>,
 }
 
+impl Coordinator {
+    /// Configures a coordinator over a backend.
+    pub fn builder(backend: impl LockBackend) -> CoordinatorBuilder {
+        CoordinatorBuilder::new(Arc::new(backend))
+    }
+
+    /// Another coordinator over the same backend, with the same options but for those set on the builder: its session, and so
+    /// its TTL, is its own.
+    pub fn session(&self) -> CoordinatorBuilder {
+        CoordinatorBuilder::like(self.engine())
+    }
+}
+
 impl CoordinatorBuilder {
-    pub(crate) fn new(backend: Arc<dyn LockBackend>) -> Self {
+    fn new(backend: Arc<dyn LockBackend>) -> Self {
         Self {
             backend,
             namespace: Namespace::default(),
@@ -79,7 +94,7 @@ impl CoordinatorBuilder {
         }
     }
 
-    pub(crate) fn like(engine: &Engine) -> Self {
+    fn like(engine: &Engine) -> Self {
         Self {
             backend: engine.backend.clone(),
             namespace: engine.options.namespace.clone(),
@@ -131,6 +146,19 @@ impl CoordinatorBuilder {
     pub fn epoch(mut self, epoch: u32) -> Self {
         self.epoch = epoch;
         self
+    }
+
+    /// Takes the namespace, the TTL, the time-outs and the epoch from `url`, as far as it has them.
+    ///
+    /// # Errors
+    /// As [`ServiceUrl::namespace`].
+    pub fn apply_url(mut self, url: &ServiceUrl) -> Result<Self, BackendError> {
+        self.namespace = url.namespace()?.unwrap_or(self.namespace);
+        self.ttl = url.ttl.unwrap_or(self.ttl);
+        self.connect_timeout = url.connect_timeout.unwrap_or(self.connect_timeout);
+        self.request_timeout = url.request_timeout.unwrap_or(self.request_timeout);
+        self.epoch = url.epoch.unwrap_or(self.epoch);
+        Ok(self)
     }
 
     /// Drives the session on a runtime of the application's, which needs its time (and for real services its I/O)
@@ -197,7 +225,7 @@ impl CoordinatorBuilder {
 
     fn start(
         self,
-        first: Option<oneshot::Sender<Result<(), Arc<crate::backend_error::BackendError>>>>,
+        first: Option<oneshot::Sender<Result<(), Arc<BackendError>>>>,
     ) -> Result<Coordinator, Error> {
         let backend = self.backend.name();
         let invalid =
@@ -226,6 +254,7 @@ impl CoordinatorBuilder {
             last_error: None,
         };
         let engine = Arc::new(Engine {
+            direct_requests: self.backend.capabilities().direct_requests,
             backend_name: backend,
             options: OpenSession {
                 namespace: self.namespace,

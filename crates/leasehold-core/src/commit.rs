@@ -37,8 +37,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::acquisition::Patience;
 use crate::backend::{RegisterWrite, RegisterWritten};
+use crate::budget::Patience;
 use crate::contenders::AttemptId;
 use crate::coordinator::Named;
 use crate::environment::Backoff;

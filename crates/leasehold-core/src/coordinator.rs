@@ -1,4 +1,4 @@
-//! The coordinator: what an application keeps.
+//! The coordinator, and the two handles that keep it alive: a named resource and a held entry.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,27 +9,16 @@ use bytes::Bytes;
 use futures_channel::mpsc;
 use tokio::sync::{oneshot, watch};
 
-use crate::acquisition::{self, Patience, Request};
-use crate::backend::{Capabilities, LockBackend};
-use crate::barrier::Barrier;
-use crate::builder::CoordinatorBuilder;
+use crate::acquisition::{self, Request};
+use crate::backend::Capabilities;
+use crate::budget::Patience;
 use crate::contenders::Mode;
-use crate::counter::Counter;
-use crate::double_barrier::DoubleBarrier;
-use crate::election::Election;
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind};
-use crate::group::Group;
-use crate::held::HeldGuard;
-use crate::hold::{Grant, HoldLimits};
-use crate::latch::CountDownLatch;
-use crate::mutex::Mutex;
+use crate::error::{Error, ErrorKind, ReleaseError};
+use crate::held::Held;
+use crate::hold::{Change, Grant, HoldLimits};
 use crate::name::{KeyPath, Kind, NameError, Namespace};
-use crate::once::Once;
-use crate::register::Register;
 use crate::rule::Rule;
-use crate::rw_lock::RwLock;
-use crate::semaphore::Semaphore;
 use crate::session_keeper::Shutdown;
 use crate::stats::{Recorder, Stats};
 use crate::status::Status;
@@ -38,7 +27,7 @@ use crate::status::Status;
 ///
 /// Cloning is cheap and shares the session; one coordinator serves any number of locks and tasks, and may be kept in a
 /// `static` and used from several runtimes. The session is renewed on a thread of the library's own, unless a
-/// [runtime](CoordinatorBuilder::runtime) was given.
+/// [runtime](crate::CoordinatorBuilder::runtime) was given.
 ///
 /// When the last clone, lock and guard of it is dropped, the session is closed in the background. A process
 /// that exits should call [`Coordinator::shutdown`], which hands its locks over at once; a process that just ends lets the
@@ -55,77 +44,8 @@ struct Shared {
 }
 
 impl Coordinator {
-    /// Configures a coordinator over a backend.
-    pub fn builder(backend: impl LockBackend) -> CoordinatorBuilder {
-        CoordinatorBuilder::new(Arc::new(backend))
-    }
-
     pub(crate) fn new(engine: Arc<Engine>, commands: mpsc::UnboundedSender<Shutdown>) -> Self {
         Self { shared: Arc::new(Shared { engine, commands }) }
-    }
-
-    /// The mutex of that name. It costs nothing; a name that cannot be used is reported when it is locked.
-    pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
-        Mutex::new(self.clone(), name.as_ref())
-    }
-
-    /// The read/write lock of that name. It costs nothing; a name that cannot be used is reported when it is locked.
-    pub fn rw_lock(&self, name: impl AsRef<str>) -> RwLock {
-        RwLock::new(self.clone(), name.as_ref())
-    }
-
-    /// The semaphore of that name with `limit` permits. It costs nothing; a name or a limit that cannot be used is reported when
-    /// permits are acquired.
-    pub fn semaphore(&self, name: impl AsRef<str>, limit: u32) -> Semaphore {
-        Semaphore::new(self.clone(), name.as_ref(), limit)
-    }
-
-    /// The election of that name. It costs nothing; a name that cannot be used is reported when it is used.
-    pub fn election(&self, name: impl AsRef<str>) -> Election {
-        Election::new(self.clone(), name.as_ref())
-    }
-
-    /// The versioned register of that name. It costs nothing; a name that cannot be used is reported when it is read or written.
-    pub fn register(&self, name: impl AsRef<str>) -> Register {
-        Register::new(self.clone(), name.as_ref())
-    }
-
-    /// The counter of that name: the number in the [register](Coordinator::register) of the same name. It costs nothing; a name that
-    /// cannot be used is reported when it is used.
-    pub fn counter(&self, name: impl AsRef<str>) -> Counter {
-        Counter::new(self.clone(), name.as_ref())
-    }
-
-    /// The barrier of that name. It costs nothing; a name that cannot be used is reported when it is used.
-    pub fn barrier(&self, name: impl AsRef<str>) -> Barrier {
-        Barrier::new(self.clone(), name.as_ref())
-    }
-
-    /// The latch of that name, which counts down from `count`. It costs nothing; a name or a count that cannot be used is reported when
-    /// it is used.
-    pub fn latch(&self, name: impl AsRef<str>, count: u32) -> CountDownLatch {
-        CountDownLatch::new(self.clone(), name.as_ref(), count)
-    }
-
-    /// What is to be done once under that name. It costs nothing; a name that cannot be used is reported when it is run.
-    pub fn once(&self, name: impl AsRef<str>) -> Once {
-        Once::new(self.clone(), name.as_ref())
-    }
-
-    /// The group of that name. It costs nothing; a name that cannot be used is reported by the first operation.
-    pub fn group(&self, name: impl AsRef<str>) -> Group {
-        Group::new(self.clone(), name.as_ref())
-    }
-
-    /// The double barrier of that name, for so many parties. It costs nothing; what cannot be used is reported when it is entered.
-    pub fn double_barrier(&self, name: impl AsRef<str>, parties: u32) -> DoubleBarrier {
-        DoubleBarrier::new(self.clone(), name.as_ref(), parties)
-    }
-
-    /// Another coordinator over the same backend, with the same options but for those set on the builder: its session, and so
-    /// its TTL, is its own.
-    pub fn session(&self) -> CoordinatorBuilder {
-        CoordinatorBuilder::like(&self.shared.engine)
     }
 
     /// What the backend promises.
@@ -308,7 +228,7 @@ impl Named {
             return Err(self.error(ErrorKind::InvalidArgument, operation, objection));
         }
         // Only with a minimum hold can the entry outlive its guard.
-        let _keeps = (!limits.min.is_zero()).then(|| self.coordinator.clone());
+        let _keeps = (!limits.min.is_zero()).then(|| self.coordinator.shared.clone() as _);
         let (name, stats) = (self.name.clone(), self.stats.clone());
         Ok(Request {
             operation,
@@ -363,5 +283,59 @@ impl Named {
 impl fmt::Debug for Named {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.name)
+    }
+}
+
+/// A held entry. Dropping it gives the hold up in the background.
+pub(crate) struct HeldGuard {
+    grant: Grant,
+    /// Keeps the session alive.
+    coordinator: Coordinator,
+}
+
+impl HeldGuard {
+    pub(crate) fn new(grant: Grant, coordinator: Coordinator) -> Self {
+        Self { grant, coordinator }
+    }
+
+    pub(crate) fn held(&self) -> &Held {
+        self.grant.held()
+    }
+
+    /// See [`Grant::hand_over`].
+    pub(crate) fn hand_over(&self) {
+        self.grant.hand_over();
+    }
+
+    pub(crate) fn coordinator(&self) -> &Coordinator {
+        &self.coordinator
+    }
+
+    pub(crate) async fn release(self) -> Result<(), ReleaseError> {
+        self.grant.release().await
+    }
+
+    /// Runs `work` for as long as the hold lasts, and releases. A release that nobody confirms in time is no error.
+    pub(crate) async fn with<F, W>(self, work: F) -> Result<W::Output, Error>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future,
+    {
+        let output = self.held().work(work).await?;
+        match self.release().await {
+            Ok(()) | Err(ReleaseError::Unknown(_)) => Ok(output),
+            Err(ReleaseError::Lost(error)) => Err(error),
+        }
+    }
+
+    /// Changes the entry; the hold and its token stay.
+    pub(crate) async fn change(&self, operation: &'static str, change: Change) -> Result<(), Error> {
+        self.grant.change(operation, change).await
+    }
+}
+
+impl fmt::Debug for HeldGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.held().fmt(f)
     }
 }

@@ -36,11 +36,15 @@ pub struct Counter {
     named: Named,
 }
 
-impl Counter {
-    pub(crate) fn new(coordinator: Coordinator, name: &str) -> Self {
-        Self { named: Named::new(coordinator, Kind::Register, name) }
+impl Coordinator {
+    /// The counter of that name: the number in the [register](Coordinator::register) of the same name. It costs nothing; a name that
+    /// cannot be used is reported when it is used.
+    pub fn counter(&self, name: impl AsRef<str>) -> Counter {
+        Counter { named: Named::new(self.clone(), Kind::Register, name.as_ref()) }
     }
+}
 
+impl Counter {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
         self.named.name()

@@ -12,15 +12,16 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::backend::{LockBackend, OpenSession};
+use crate::backend::{LockBackend, OpenSession, Session};
 use crate::backend_error::BackendError;
+use crate::contenders::AttemptIds;
 use crate::environment::Entropy;
 use crate::errand::{Errand, Fresh};
 use crate::error::{Error, ErrorKind};
 use crate::gate::Gate;
 use crate::holder::HolderInfo;
-use crate::observe::Alerts;
-use crate::session_keeper::{LiveSession, Slot};
+use crate::liveness::{Liveness, LivenessCell, LossReason};
+use crate::observe::{AlertSink, Alerts};
 use crate::status::{State, Status};
 use crate::sync::Mutex;
 
@@ -28,6 +29,8 @@ use crate::sync::Mutex;
 pub(crate) struct Engine {
     pub(crate) backend: Arc<dyn LockBackend>,
     pub(crate) backend_name: &'static str,
+    /// See [`Capabilities::direct_requests`](crate::Capabilities::direct_requests).
+    pub(crate) direct_requests: bool,
     pub(crate) options: OpenSession,
     pub(crate) holder: Arc<HolderInfo>,
     pub(crate) epoch: u32,
@@ -43,6 +46,36 @@ pub(crate) struct Engine {
     pub(crate) draining: CancellationToken,
     /// What is still there is given up without a withdrawal.
     pub(crate) abandon: CancellationToken,
+}
+
+/// A session in use.
+pub(crate) struct LiveSession {
+    pub(crate) session: Arc<dyn Session>,
+    pub(crate) attempts: AttemptIds,
+    pub(crate) entropy: Entropy,
+}
+
+impl LiveSession {
+    pub(crate) fn liveness(&self) -> &Arc<LivenessCell> {
+        self.session.liveness()
+    }
+
+    /// Notes that the service says that the session is over, and answers why: the backend may have told more of it before.
+    pub(crate) fn ended(&self) -> LossReason {
+        self.liveness().end(LossReason::SessionEnded);
+        match self.liveness().current() {
+            Liveness::Lost(reason) => reason,
+            Liveness::Live { .. } | Liveness::Suspect { .. } => LossReason::SessionEnded,
+        }
+    }
+}
+
+/// What acquisitions see of the keeper.
+#[derive(Clone, Default)]
+pub(crate) struct Slot {
+    pub(crate) live: Option<Arc<LiveSession>>,
+    /// Why there is none, if the last try to open one failed.
+    pub(crate) error: Option<Arc<BackendError>>,
 }
 
 /// Why there is no session to be had.
@@ -68,7 +101,7 @@ impl Engine {
     /// Begins a task that a shutdown waits for, for somebody who attends to it.
     pub(crate) fn begin(&self, task: impl Future<Output = ()> + Send + 'static) -> Arc<Errand> {
         let task = self.acquisitions.track_future(task);
-        match self.backend.capabilities().direct_requests {
+        match self.direct_requests {
             true => Errand::begin(&self.driver, task),
             false => Errand::of_driver(&self.driver, task),
         }
@@ -99,6 +132,10 @@ impl Engine {
     /// Why there is no session at the moment, where that is known.
     pub(crate) fn connection_error(&self) -> Option<Arc<BackendError>> {
         self.slot.borrow().error.clone()
+    }
+
+    pub(crate) fn alert_sink(&self) -> AlertSink {
+        AlertSink { alerts: self.alerts.clone(), runtime: self.driver.handle.clone() }
     }
 
     pub(crate) fn set_state(&self, state: State) {

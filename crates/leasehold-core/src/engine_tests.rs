@@ -9,14 +9,13 @@ use futures_util::future::FutureExt;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
-use crate::acquisition::Patience;
+use crate::budget::Patience;
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, Named};
+use crate::coordinator::{Acquire, HeldGuard, Named};
 use crate::fake::Fake;
-use crate::group::Everybody;
-use crate::held::HeldGuard;
 use crate::hold::Change;
 use crate::name::Kind;
+use crate::rule::Everybody;
 
 /// How many ask in a round, since each of them may meet the drop of the task that is to answer.
 const ASKING: usize = 4;

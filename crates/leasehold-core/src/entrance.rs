@@ -37,21 +37,19 @@
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use crate::acquisition::{Patience, until};
 use crate::backend::Interest;
 use crate::backend_error::BackendError;
-use crate::budget::Budget;
+use crate::budget::{Budget, Patience};
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, Named};
+use crate::coordinator::{Acquire, HeldGuard, Named};
+use crate::engine::LiveSession;
+use crate::environment::until;
 use crate::error::{Error, ErrorKind};
-use crate::held::HeldGuard;
 use crate::liveness::LossReason;
-use crate::mutex::FirstInLine;
 use crate::name::KeyPath;
 use crate::observe::Subject;
 use crate::requests::{AbortOnDrop, Step};
-use crate::rule::Rule;
-use crate::session_keeper::LiveSession;
+use crate::rule::{FirstInLine, Rule};
 use crate::stats::Outcome;
 
 type Acquired = Result<Option<HeldGuard>, Error>;
@@ -181,7 +179,8 @@ struct Counted {
 
 impl Counted {
     fn new(named: &Named, path: &KeyPath) -> Self {
-        let subject = Subject::of_whole(named, path);
+        let backend = named.coordinator().backend_name();
+        let subject = Subject::new(named.name().clone(), path, backend, named.recorder().clone());
         Self { subject, since: Instant::now(), outcome: Outcome::Cancelled }
     }
 }

@@ -6,8 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use crate::backend_error::{BackendError, BackendErrorKind};
-
 /// A point on a [`Clock`]; only points of one clock compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(Duration);
@@ -118,6 +116,14 @@ fn boottime() -> Duration {
     ORIGIN.get_or_init(std::time::Instant::now).elapsed()
 }
 
+/// Resolves at the deadline, if there is one.
+pub(crate) async fn until(deadline: Option<tokio::time::Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
 /// Doubling, jittered delays: what keeps many clients of a service that comes back from meeting at its door.
 #[derive(Debug)]
 pub struct Backoff {
@@ -202,20 +208,6 @@ impl Entropy {
         let most = (1_u64 << BITS) - 1;
         self.draw().map_or(1.0, |number| (number >> (u64::BITS - BITS)) as f64 / most as f64)
     }
-}
-
-/// Returns 32 random hexadecimal digits, for an id that must never occur twice.
-///
-/// # Errors
-/// [`Unavailable`](BackendErrorKind::Unavailable) if the operating system has no random numbers.
-pub fn random_id() -> Result<String, BackendError> {
-    let system = Entropy::system();
-    let drawn = system.draw().and_then(|high| Ok((high, system.draw()?)));
-    let (high, low) = drawn.map_err(|error| {
-        BackendError::new(BackendErrorKind::Unavailable, "the operating system has no random numbers")
-            .with_source(error)
-    })?;
-    Ok(format!("{high:016x}{low:016x}"))
 }
 
 fn scrambled(mut state: u64) -> u64 {

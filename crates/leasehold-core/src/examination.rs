@@ -1,14 +1,9 @@
 //! What the servers behind a backend say of themselves, for people who look for what is wrong.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend_error::{BackendError, BackendErrorKind};
-use crate::coordinator::Coordinator;
-use crate::error::{Error, ErrorKind};
-use crate::liveness::LossReason;
-use crate::requests::AbortOnDrop;
 
 /// What one server says of itself. No decision of this library depends on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,35 +99,5 @@ impl fmt::Display for Severity {
             Severity::Warning => "warning",
             Severity::Problem => "problem",
         })
-    }
-}
-
-impl Coordinator {
-    /// Asks the servers what they are, within the request time-out, for people who look for what is wrong; nothing if the backend cannot ask.
-    /// A server that does not answer has a finding that says so.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Unavailable`] if nobody could be asked; [`ErrorKind::PermissionDenied`], … if the service refuses;
-    /// [`ErrorKind::Closed`] if the coordinator is shut down.
-    ///
-    /// # Cancel safety
-    /// Dropping it changes nothing.
-    pub async fn examine(&self) -> Result<Vec<ServerReport>, Error> {
-        const OPERATION: &str = "examine";
-        let engine = self.engine();
-        let error =
-            |kind, detail: &str| Err(Error::new(kind, OPERATION, detail).with_backend(engine.backend_name));
-        if engine.draining.is_cancelled() {
-            return error(ErrorKind::Closed, "the coordinator is shut down");
-        }
-        let (backend, limit) = (engine.backend.clone(), engine.request_timeout);
-        let asking = engine.driver.spawn(async move { backend.examine(limit).await });
-        match AbortOnDrop(asking).await {
-            Some(Ok(reports)) => Ok(reports),
-            Some(Err(failed)) => {
-                Err(Error::from_backend(OPERATION, Arc::new(failed)).with_backend(engine.backend_name))
-            }
-            None => error(ErrorKind::DriverGone, &LossReason::DriverGone.to_string()),
-        }
     }
 }

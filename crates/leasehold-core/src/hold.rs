@@ -43,17 +43,18 @@ use bytes::Bytes;
 use futures_channel::mpsc;
 use futures_util::stream::StreamExt;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use crate::backend::{Entry, Publish, Published};
 use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::Mode;
 use crate::engine::Engine;
+use crate::environment;
 use crate::errand::{Errand, attend, pause};
 use crate::error::{Error, ReleaseError};
 use crate::held::{Held, HeldState};
 use crate::liveness::{LivenessCell, LossReason};
-use crate::observe::{self, Span};
+use crate::observe::Span;
 use crate::own_entry::{EntryValue, OwnEntry, Release, ValueForm, transient_backoff};
 
 /// A grant on its way to a guard, and what a guard is made of. Dropping it gives up the hold.
@@ -203,16 +204,8 @@ impl Ending {
             biased;
             reason = self.liveness.seen_lost() => reason,
             () = self.engine.abandon.cancelled() => LossReason::ShutDown,
-            () = reach(self.at) => LossReason::MaxHoldPassed,
+            () = environment::until(self.at) => LossReason::MaxHoldPassed,
         }
-    }
-}
-
-/// Resolves at that time, or never.
-async fn reach(time: Option<Instant>) {
-    match time {
-        Some(time) => sleep_until(time).await,
-        None => std::future::pending().await,
     }
 }
 
@@ -259,7 +252,7 @@ impl Holding {
 
     /// What it is traced in.
     pub(crate) fn span(&self) -> Span {
-        observe::hold_span(&self.state)
+        Span::hold(self.state.subject(), self.own.attempt, self.state.token())
     }
 
     /// Leaves the hold alone until its guard says something, or its session is lost, or the driver takes it.
@@ -298,7 +291,8 @@ impl Holding {
                 Event::Over(reason) => Some(reason),
                 Event::Long => {
                     self.alert_at = None;
-                    observe::held_long(&self.engine, &self.state, self.since.elapsed());
+                    let (token, held) = (self.state.token(), self.since.elapsed());
+                    self.state.subject().held_long(&self.engine.alert_sink(), self.own.attempt, token, held);
                     None
                 }
                 Event::Entry(entry) => self.adopt(entry).err(),
@@ -315,7 +309,7 @@ impl Holding {
             command = self.commands.next() => Event::Command(command),
             reason = self.ending.reached() => Event::Over(reason),
             entry = self.own.altered(self.version) => Event::Entry(entry),
-            () = reach(self.alert_at) => Event::Long,
+            () = environment::until(self.alert_at) => Event::Long,
         }
     }
 
@@ -437,7 +431,7 @@ impl Holding {
         while until.is_none_or(|until| until > Instant::now()) {
             tokio::select! {
                 biased;
-                () = reach(until) => {}
+                () = environment::until(until) => {}
                 reason = self.ending.reached() => return Some(reason),
                 entry = self.own.altered(self.version) => {
                     if let Err(reason) = self.adopt(entry) {

@@ -6,18 +6,17 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{Change, HoldLimits};
-use crate::acquisition::Patience;
 use crate::backend::Entry;
 use crate::backend_error::BackendErrorKind;
+use crate::budget::Patience;
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, Named};
+use crate::coordinator::{Acquire, HeldGuard, Named};
 use crate::error::{Error, ErrorKind};
 use crate::fake::{Fake, Script, raw};
-use crate::held::HeldGuard;
 use crate::liveness::LossReason;
-use crate::mutex::FirstInLine;
 use crate::name::Kind;
 use crate::own_entry::EntryValue;
+use crate::rule::FirstInLine;
 
 async fn hold(fake: &Fake, mode: Mode, limits: HoldLimits) -> HeldGuard {
     let named = Named::new(fake.coordinator().await, Kind::Lock, "one");

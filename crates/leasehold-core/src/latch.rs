@@ -14,8 +14,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::acquisition::Patience;
 use crate::backend::Versioned;
+use crate::budget::Patience;
 use crate::commit::Amendment;
 use crate::coordinator::{Coordinator, Named};
 use crate::error::{Error, ErrorKind};
@@ -69,11 +69,15 @@ enum Objection {
     OtherCount(u32),
 }
 
-impl CountDownLatch {
-    pub(crate) fn new(coordinator: Coordinator, name: &str, count: u32) -> Self {
-        Self { named: Named::new(coordinator, Kind::Latch, name), count }
+impl Coordinator {
+    /// The latch of that name, which counts down from `count`. It costs nothing; a name or a count that cannot be used is reported when
+    /// it is used.
+    pub fn latch(&self, name: impl AsRef<str>, count: u32) -> CountDownLatch {
+        CountDownLatch { named: Named::new(self.clone(), Kind::Latch, name.as_ref()), count }
     }
+}
 
+impl CountDownLatch {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
         self.named.name()

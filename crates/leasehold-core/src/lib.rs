@@ -15,6 +15,7 @@ mod completions;
 mod contenders;
 mod coordinator;
 mod counter;
+mod diagnostics;
 mod double_barrier;
 mod election;
 mod engine;
@@ -72,7 +73,7 @@ pub use admin::{
 };
 pub use backend::{
     Capabilities, Certainty, Enqueued, Entry, Interest, LockBackend, Look, NewEntry, OpenSession, Publish,
-    Published, Queue, RegisterWrite, RegisterWritten, Session, Versioned, Withdrawn,
+    Published, Queue, RegisterWrite, RegisterWritten, Session, Versioned, Withdrawn, random_id,
 };
 pub use backend_error::{BackendError, BackendErrorKind, Effect};
 pub use barrier::Barrier;
@@ -86,7 +87,7 @@ pub use counter::Counter;
 pub use double_barrier::{DoubleBarrier, Inside};
 pub use election::{Candidate, Election, Leader, LeaderStream, Leadership};
 pub use engine::driver_runtime;
-pub use environment::{Backoff, Clock, Entropy, ManualClock, Timestamp, random_id};
+pub use environment::{Backoff, Clock, Entropy, ManualClock, Timestamp};
 pub use error::{Error, ErrorKind, ReleaseError};
 pub use examination::{Finding, ServerReport, Severity, WallClock};
 pub use gate::Gate;

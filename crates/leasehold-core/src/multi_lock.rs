@@ -29,8 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::guard::Taken;
-use crate::acquisition::Patience;
-use crate::budget::Budget;
+use crate::budget::{Budget, Patience};
 use crate::error::{Error, ErrorKind};
 use crate::held::any_lost;
 use crate::liveness::LossReason;

@@ -1,35 +1,23 @@
 //! The mutex.
 //!
-//! # Implementation
-//!
-//! The rule: an entry is granted when it is first in its queue, else it waits for the entry next ahead.
-//!
-//! *Exclusion.* The service orders the entries of a queue totally and never puts a new one before an old one. So two
-//! entries are never first at once, and an entry that was first stays first until it is removed. Every acquisition has an entry
-//! of its own (also two tasks of one process), so two grants never share one. An entry is removed by its owner's
-//! withdrawal, by the end of its session, which the owner's local deadline anticipates, or by an administrator, of which
-//! the owner hears by the watch of its own entry.
-//!
-//! *No lost wake-up.* An entry that is not first has exactly one next ahead, and waits for that. Each removal changes the
-//! neighbour of at most one entry, which is the one that waits for it; so a release wakes one waiter, and a waiter that left
-//! from the middle of the queue wakes the one behind, which goes on to wait for the next ahead.
+//! [`FirstInLine`] decides which entries hold. Its file has the argument for safety and for wake-ups.
 
 use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-use crate::acquisition::Patience;
 use crate::admin::{self, ContenderInfo, Recipe, Released};
-use crate::backend::Interest;
-use crate::cohort::{Cohort, CohortMutex};
-use crate::contenders::{AttemptId, Contenders, Mode};
-use crate::coordinator::{Acquire, Coordinator, Named};
+use crate::budget::Patience;
+use crate::contenders::Mode;
+use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
 use crate::error::Error;
-use crate::held::{Held, HeldGuard, guard_methods};
+use crate::held::Held;
 use crate::hold::HoldLimits;
 use crate::name::Kind;
-use crate::rule::{Rule, Verdict};
+use crate::rule::FirstInLine;
+use crate::shared_guard::guard_methods;
 use crate::stats::Stats;
+use crate::wire_path::WirePath;
 
 /// A fair distributed mutual-exclusion lock.
 ///
@@ -58,11 +46,25 @@ pub struct Mutex {
     limits: HoldLimits,
 }
 
-impl Mutex {
-    pub(crate) fn new(coordinator: Coordinator, name: &str) -> Self {
-        Self::of(Named::new(coordinator, Kind::Lock, name))
+impl Coordinator {
+    /// The mutex of that name. It costs nothing; a name that cannot be used is reported when it is locked.
+    pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
+        Mutex::of(Named::new(self.clone(), Kind::Lock, name.as_ref()))
     }
+}
 
+impl WirePath {
+    /// The mutex of that path.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unsupported`] if the backend does not speak the profile, or not for this recipe;
+    /// [`ErrorKind::InvalidName`] if the profile has no such path, or the coordinator's own namespace is there.
+    pub fn mutex(&self) -> Result<Mutex, Error> {
+        Ok(Mutex::of(self.named(Recipe::Mutex, None)?))
+    }
+}
+
+impl Mutex {
     pub(crate) fn of(named: Named) -> Self {
         Self { named, limits: HoldLimits::default() }
     }
@@ -94,24 +96,6 @@ impl Mutex {
     pub fn max_hold(mut self, time: Duration) -> Self {
         self.limits.max = Some(time);
         self
-    }
-
-    /// The same mutex for the many tasks of one process: they pass it on among themselves, and it can stay with the process when they
-    /// have unlocked it, without a request to the service. See [`CohortMutex`].
-    ///
-    /// Each call makes a cohort of its own; its members are the clones of what is returned.
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use leasehold_core::{Cohort, Coordinator, Error};
-    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
-    /// let hot = coordinator.mutex("hot").cohort(Cohort::new().linger(Duration::from_secs(1)));
-    /// hot.lock().await?.release().await?;
-    /// hot.lock().await?; // no request, unless somebody else came for it
-    /// # Ok(()) }
-    /// ```
-    pub fn cohort(&self, cohort: Cohort) -> CohortMutex {
-        CohortMutex::new(self.clone(), cohort)
     }
 
     /// The name, as it was given.
@@ -291,47 +275,3 @@ pub struct MutexGuard {
 }
 
 guard_methods!(MutexGuard);
-
-/// The rule of the mutex: granted when first, else waits for the entry next ahead.
-pub(crate) struct FirstInLine;
-
-impl Rule for FirstInLine {
-    fn minds_the_next_only(&self) -> bool {
-        true
-    }
-
-    fn verdict(&self, queue: &Contenders, me: AttemptId) -> Verdict {
-        if queue.get(me).is_none() {
-            return Verdict::NotQueued;
-        }
-        match queue.ahead_of(me).next() {
-            None => Verdict::GRANTED,
-            Some(next) => {
-                Verdict::WaitFor(Interest::Entry { attempt: next.attempt, mode: next.mode, version: None })
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::contenders::AttemptIds;
-    use crate::contenders::Contender;
-
-    #[test]
-    fn the_first_is_granted_and_the_others_wait_for_the_one_next_ahead() {
-        let ids = AttemptIds::new().unwrap();
-        let [a, b, c, stranger] = [ids.next(), ids.next(), ids.next(), ids.next()];
-        let mode = Mode::Exclusive;
-        let queue: Contenders = [(a, 5), (b, 6), (c, 9)]
-            .map(|(attempt, position)| Contender { attempt, position, mode })
-            .into_iter()
-            .collect();
-        let wait_for = |attempt| Verdict::WaitFor(Interest::Entry { attempt, mode, version: None });
-        assert_eq!(FirstInLine.verdict(&queue, a), Verdict::GRANTED);
-        assert_eq!(FirstInLine.verdict(&queue, b), wait_for(a));
-        assert_eq!(FirstInLine.verdict(&queue, c), wait_for(b));
-        assert_eq!(FirstInLine.verdict(&queue, stranger), Verdict::NotQueued);
-    }
-}

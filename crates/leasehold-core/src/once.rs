@@ -37,18 +37,18 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use crate::acquisition::Patience;
 use crate::backend::Versioned;
+use crate::budget::Patience;
 use crate::commit::Amendment;
 use crate::completions::{Completions, Done};
 use crate::contenders::{AttemptId, Mode};
-use crate::coordinator::{Acquire, Coordinator, Named};
+use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
 use crate::error::{Error, ErrorKind};
-use crate::held::{Held, HeldGuard};
-use crate::mutex::FirstInLine;
+use crate::held::Held;
 use crate::name::{KeyPath, Kind, joined};
 use crate::own_entry::transient_backoff;
 use crate::record::Record;
+use crate::rule::FirstInLine;
 use crate::stats::Stats;
 
 /// Something that one of many nodes does, and that is then done for all: once and for all, or once for each occurrence.
@@ -129,22 +129,26 @@ impl Completion {
     }
 }
 
+impl Coordinator {
+    /// What is to be done once under that name. It costs nothing; a name that cannot be used is reported when it is run.
+    pub fn once(&self, name: impl AsRef<str>) -> Once {
+        let name = name.as_ref();
+        Once {
+            named: Named::new(self.clone(), Kind::Once, name),
+            runs: Named::new(self.clone(), Kind::OnceRun, &joined(name, "")),
+            occurrence: "".into(),
+            recurs: false,
+            retention: Once::DEFAULT_RETENTION,
+        }
+    }
+}
+
 impl Once {
     /// The largest result that is kept, in bytes.
     pub const MAX_RESULT_BYTES: usize = 4096;
 
     /// How long a completed occurrence is remembered unless said otherwise: 7 days.
     pub const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-
-    pub(crate) fn new(coordinator: Coordinator, name: &str) -> Self {
-        Self {
-            named: Named::new(coordinator.clone(), Kind::Once, name),
-            runs: Named::new(coordinator, Kind::OnceRun, &joined(name, "")),
-            occurrence: "".into(),
-            recurs: false,
-            retention: Self::DEFAULT_RETENTION,
-        }
-    }
 
     /// One occurrence of it, such as a date.
     ///

@@ -27,14 +27,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::backend::{Certainty, Entry, Interest, Queue, Withdrawn};
 use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::{AttemptId, Contenders, Mode};
-use crate::engine::Engine;
+use crate::engine::{Engine, LiveSession};
 use crate::environment::{Backoff, Entropy};
 use crate::holder::HolderInfo;
 use crate::liveness::{Liveness, LossReason};
 use crate::name::KeyPath;
 use crate::observe;
 use crate::rule::{Rule, Verdict};
-use crate::session_keeper::LiveSession;
 
 /// How long after its enqueue a waiter begins to watch its own entry, beside what it waits for. A removal that it would miss until then
 /// delays nobody: it is found out when its turn may have come.
@@ -180,7 +179,7 @@ impl OwnEntry {
         if let Liveness::Lost(reason) = self.live.liveness().current() {
             return answer(after_loss(reason));
         }
-        let _pending = observe::withdrawing(engine);
+        let _pending = observe::withdrawing(engine.backend_name);
         tokio::pin! {
             let confirmed = self.confirm_removal();
             let lost = self.live.liveness().seen_lost();

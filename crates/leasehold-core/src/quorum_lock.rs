@@ -47,8 +47,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::acquisition::Patience;
 use crate::backend::Capabilities;
+use crate::budget::Patience;
 use crate::coordinator::Coordinator;
 use crate::error::{Error, ErrorKind};
 use crate::liveness::LossReason;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::Stream;
 
-use crate::acquisition::Patience;
 use crate::backend::Versioned;
+use crate::budget::Patience;
 use crate::commit::{Amended, Amendment, Base, Committed};
 use crate::coordinator::{Coordinator, Named};
 use crate::error::{Error, ErrorKind};
@@ -85,11 +85,14 @@ impl Updated {
     }
 }
 
-impl Register {
-    pub(crate) fn new(coordinator: Coordinator, name: &str) -> Self {
-        Self { named: Named::new(coordinator, Kind::Register, name) }
+impl Coordinator {
+    /// The versioned register of that name. It costs nothing; a name that cannot be used is reported when it is read or written.
+    pub fn register(&self, name: impl AsRef<str>) -> Register {
+        Register { named: Named::new(self.clone(), Kind::Register, name.as_ref()) }
     }
+}
 
+impl Register {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
         self.named.name()

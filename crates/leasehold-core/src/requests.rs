@@ -34,16 +34,16 @@ use bytes::Bytes;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::acquisition::{Patience, until};
 use crate::backend::{RegisterWrite, RegisterWritten, Versioned};
 use crate::backend_error::{BackendError, BackendErrorKind, Effect};
+use crate::budget::Patience;
 use crate::coordinator::Named;
-use crate::engine::{Engine, NoSession};
+use crate::engine::{Engine, LiveSession, NoSession};
+use crate::environment::until;
 use crate::error::{Error, ErrorKind};
 use crate::liveness::LossReason;
 use crate::name::KeyPath;
 use crate::own_entry::transient_backoff;
-use crate::session_keeper::LiveSession;
 
 /// Why a request has no answer.
 pub(crate) enum Failed {

@@ -1,7 +1,18 @@
-//! What a recipe is to the engine.
+//! Grant rules: pure functions that decide from a queue which entries hold, and what the others wait for.
 
+mod always_granted;
+mod fifo;
+mod rw_lock;
+mod semaphore;
+
+use crate::admin::Recipe;
 use crate::backend::Interest;
 use crate::contenders::{AttemptId, Contenders, Mode};
+
+pub(crate) use always_granted::Everybody;
+pub(crate) use fifo::FirstInLine;
+pub(crate) use rw_lock::InOrder;
+pub(crate) use semaphore::FirstThatFit;
 
 /// Says from a queue and a place in it whether that place is granted, or what it waits for.
 ///
@@ -43,4 +54,14 @@ pub(crate) enum Verdict {
 impl Verdict {
     /// Granted, and nobody waits to see it.
     pub(crate) const GRANTED: Verdict = Verdict::Granted { announce: None };
+}
+
+/// Returns the rule that decides which entries of the recipe hold; `None` if all of them hold.
+pub(crate) fn rule_of(recipe: Recipe) -> Option<&'static dyn Rule> {
+    match recipe {
+        Recipe::Mutex | Recipe::Election | Recipe::Partition | Recipe::Once => Some(&FirstInLine),
+        Recipe::RwLock => Some(&InOrder),
+        Recipe::Semaphore => Some(&FirstThatFit),
+        Recipe::Group | Recipe::DoubleBarrier => None,
+    }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 
 use crate::backend_error::{BackendError, BackendErrorKind};
-use crate::builder::CoordinatorBuilder;
 use crate::name::Namespace;
 use crate::secret::Secret;
 
@@ -37,10 +36,10 @@ pub struct ServiceUrl {
     hosts: Vec<String>,
     /// What is left of the path, as it was written.
     path: String,
-    ttl: Option<Duration>,
-    connect_timeout: Option<Duration>,
-    request_timeout: Option<Duration>,
-    epoch: Option<u32>,
+    pub(crate) ttl: Option<Duration>,
+    pub(crate) connect_timeout: Option<Duration>,
+    pub(crate) request_timeout: Option<Duration>,
+    pub(crate) epoch: Option<u32>,
     /// Options that are the backend's own.
     others: Vec<(String, String)>,
 }
@@ -271,29 +270,6 @@ impl ServiceUrl {
             Some((name, _)) => Err(invalid(format!("{}:// has no option {name:?}", self.scheme))),
             None => Ok(()),
         }
-    }
-
-    /// Sets a builder up with what is the coordinator's own: namespace, TTL, time-outs and epoch, as far as the URL gives them.
-    ///
-    /// # Errors
-    /// As [`namespace`](Self::namespace).
-    pub fn configure(&self, mut builder: CoordinatorBuilder) -> Result<CoordinatorBuilder, BackendError> {
-        if let Some(namespace) = self.namespace()? {
-            builder = builder.namespace(namespace);
-        }
-        if let Some(ttl) = self.ttl {
-            builder = builder.ttl(ttl);
-        }
-        if let Some(timeout) = self.connect_timeout {
-            builder = builder.connect_timeout(timeout);
-        }
-        if let Some(timeout) = self.request_timeout {
-            builder = builder.request_timeout(timeout);
-        }
-        if let Some(epoch) = self.epoch {
-            builder = builder.epoch(epoch);
-        }
-        Ok(builder)
     }
 }
 

@@ -24,44 +24,13 @@ use futures_util::stream::StreamExt;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::backend::Session;
 use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::AttemptIds;
-use crate::engine::Engine;
-use crate::environment::{Backoff, Entropy};
-use crate::liveness::{Liveness, LivenessCell, LossReason};
+use crate::engine::{Engine, LiveSession, Slot};
+use crate::environment::Backoff;
+use crate::liveness::{Liveness, LossReason};
 use crate::observe::{self, SessionObserver};
 use crate::status::State;
-
-/// A session in use.
-pub(crate) struct LiveSession {
-    pub(crate) session: Arc<dyn Session>,
-    pub(crate) attempts: AttemptIds,
-    pub(crate) entropy: Entropy,
-}
-
-impl LiveSession {
-    pub(crate) fn liveness(&self) -> &Arc<LivenessCell> {
-        self.session.liveness()
-    }
-
-    /// Notes that the service says that the session is over, and answers why: the backend may have told more of it before.
-    pub(crate) fn ended(&self) -> LossReason {
-        self.liveness().end(LossReason::SessionEnded);
-        match self.liveness().current() {
-            Liveness::Lost(reason) => reason,
-            Liveness::Live { .. } | Liveness::Suspect { .. } => LossReason::SessionEnded,
-        }
-    }
-}
-
-/// What acquisitions see of the keeper.
-#[derive(Clone, Default)]
-pub(crate) struct Slot {
-    pub(crate) live: Option<Arc<LiveSession>>,
-    /// Why there is none, if the last try to open one failed.
-    pub(crate) error: Option<Arc<BackendError>>,
-}
 
 /// Asks the keeper to shut down; it answers how many acquisitions had not ended when `grace` was over.
 pub(crate) struct Shutdown {
@@ -122,7 +91,7 @@ impl SessionKeeper {
                 }
                 Err(error) => {
                     let error = Arc::new(error.of_opening());
-                    observe::session_refused(&self.engine, &error);
+                    observe::session_refused(self.engine.backend_name, &error);
                     if let Some(first) = first.take() {
                         self.engine.set_state(State::Closed);
                         let _ = first.send(Err(error));
@@ -155,7 +124,8 @@ impl SessionKeeper {
     /// Follows the session until it is lost or a command comes.
     async fn follow(&mut self, live: &Arc<LiveSession>) -> Why {
         let liveness = live.liveness().clone();
-        let mut observer = SessionObserver::new(&self.engine, live);
+        let mut observer =
+            SessionObserver::new(self.engine.backend_name, live.session.clone(), self.engine.alert_sink());
         let mut states = liveness.subscribe();
         let lost = liveness.lost();
         tokio::pin!(lost);
@@ -206,7 +176,7 @@ impl SessionKeeper {
         let left = if drained { 0 } else { engine.acquisitions.len() };
         engine.abandon.cancel();
         if let Some(live) = live {
-            observe::session_closed(&engine, &live);
+            observe::session_closed(engine.backend_name, &*live.session);
             self.slot.send_replace(Slot::default());
             if drained || command.is_none() {
                 let _ = timeout(engine.request_timeout, live.session.close()).await;

@@ -1,8 +1,8 @@
-//! Guards that several owners share.
+//! The methods that all guards have, and guards that several owners share.
 //!
 //! # Implementation
 //!
-//! A counted reference to the guard, and no more. Of owners that end at the same time exactly one is the last
+//! A [`SharedGuard`] is a counted reference to the guard, and no more. Of owners that end at the same time exactly one is the last
 //! ([`Arc::into_inner`]), and it gives up the hold: by releasing the guard or by dropping it.
 
 use std::fmt;
@@ -118,3 +118,60 @@ impl<G: fmt::Debug> fmt::Debug for SharedGuard<G> {
         f.debug_tuple("SharedGuard").field(&self.guard).finish()
     }
 }
+
+/// What every guard has: it is a [`Held`](crate::Held), can be released, and is shown as what it holds. The guard is a struct with the field
+/// `inner`, a `HeldGuard`.
+macro_rules! guard_methods {
+    ($guard:ident) => {
+        impl $guard {
+            /// The owned, cloneable fact of holding, for tasks that work under it.
+            pub fn held(&self) -> $crate::held::Held {
+                self.inner.held().clone()
+            }
+
+            /// Gives it up and waits for the service to confirm that.
+            ///
+            /// # Errors
+            /// [`ReleaseError::Lost`](crate::ReleaseError::Lost) if it was lost before;
+            /// [`ReleaseError::Unknown`](crate::ReleaseError::Unknown) if the service did not confirm the release within the
+            /// request time-out (it goes on in the background).
+            ///
+            /// # Cancel safety
+            /// Once polled, the release goes on whether or not the future is.
+            pub async fn release(self) -> Result<(), $crate::error::ReleaseError> {
+                self.inner.release().await
+            }
+
+            /// Makes it one that can be cloned; the hold is given up with the last clone.
+            pub fn share(self) -> $crate::shared_guard::SharedGuard<Self> {
+                $crate::shared_guard::SharedGuard::new(self)
+            }
+        }
+
+        impl $crate::shared_guard::Guard for $guard {
+            type ReleaseError = $crate::error::ReleaseError;
+
+            async fn release(self) -> Result<(), $crate::error::ReleaseError> {
+                self.inner.release().await
+            }
+        }
+
+        impl $crate::shared_guard::Sealed for $guard {}
+
+        impl std::ops::Deref for $guard {
+            type Target = $crate::held::Held;
+
+            fn deref(&self) -> &$crate::held::Held {
+                self.inner.held()
+            }
+        }
+
+        impl std::fmt::Debug for $guard {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_tuple(stringify!($guard)).field(&self.inner).finish()
+            }
+        }
+    };
+}
+
+pub(crate) use guard_methods;

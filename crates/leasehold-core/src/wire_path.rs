@@ -4,12 +4,8 @@ use std::sync::Arc;
 
 use crate::admin::Recipe;
 use crate::coordinator::{Coordinator, Named};
-use crate::election::Election;
 use crate::error::{Error, ErrorKind};
-use crate::mutex::Mutex;
 use crate::name::KeyPath;
-use crate::rw_lock::RwLock;
-use crate::semaphore::Semaphore;
 use crate::wire::{WireLayout, WireProfile};
 
 const OPERATION: &str = "at";
@@ -18,7 +14,7 @@ const OPERATION: &str = "at";
 ///
 /// Its methods give the same recipes as the coordinator's own, with all that they promise of guards, tokens, deadlines and losses, but
 /// over entries that the other client reads and writes, too. What is not the other client's way is refused: the
-/// entries do not say which process made them, and a holder cannot be [asked to release](Mutex::ask_to_release).
+/// entries do not say which process made them, and a holder cannot be [asked to release](crate::Mutex::ask_to_release).
 ///
 /// One path is for one profile and one recipe. The path's own keeper decides which, and has to see to it that nobody uses another.
 #[derive(Debug, Clone)]
@@ -29,47 +25,6 @@ pub struct WirePath {
 }
 
 impl WirePath {
-    /// The mutex of that path.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Unsupported`] if the backend does not speak the profile, or not for this recipe;
-    /// [`ErrorKind::InvalidName`] if the profile has no such path, or the coordinator's own namespace is there.
-    pub fn mutex(&self) -> Result<Mutex, Error> {
-        Ok(Mutex::of(self.named(Recipe::Mutex, None)?))
-    }
-
-    /// The read/write lock of that path.
-    ///
-    /// # Errors
-    /// As [`WirePath::mutex`].
-    pub fn rw_lock(&self) -> Result<RwLock, Error> {
-        Ok(RwLock::of(self.named(Recipe::RwLock, None)?))
-    }
-
-    /// The semaphore of that path with `limit` permits. The other client's contenders count as one permit each, of as many: what they believe
-    /// the limit to be is not to be seen, and has to be the same.
-    ///
-    /// They take permits one by one, under a lock, and so do ours: more than one at once is [`ErrorKind::Unsupported`]. Who waits stands in
-    /// line for that lock, first come first served. A try also comes to nothing while somebody else is at the entrance, who may be
-    /// about to take one of several that are free.
-    ///
-    /// # Errors
-    /// As [`WirePath::mutex`].
-    pub fn semaphore(&self, limit: u32) -> Result<Semaphore, Error> {
-        let permits = self.named(Recipe::Semaphore, Some(limit))?;
-        let lock =
-            self.profile.has_entrance(Recipe::Semaphore.kind()).then(|| self.entrance(Recipe::Semaphore));
-        Ok(Semaphore::of(permits, lock.transpose()?, limit))
-    }
-
-    /// The election of that path. What is proclaimed is the entry's value, as the other client has it.
-    ///
-    /// # Errors
-    /// As [`WirePath::mutex`].
-    pub fn election(&self) -> Result<Election, Error> {
-        Ok(Election::of(self.named(Recipe::Election, None)?))
-    }
-
     pub(crate) fn named(&self, recipe: Recipe, limit: Option<u32>) -> Result<Named, Error> {
         let Self { coordinator, profile, path } = self;
         if !coordinator.capabilities().speaks(*profile, recipe) {
@@ -80,9 +35,12 @@ impl WirePath {
         self.laid_out(WireLayout { limit, ..WireLayout::new(*profile, recipe.kind()) })
     }
 
-    /// The lock under which the other client's contenders enter the queue.
-    fn entrance(&self, recipe: Recipe) -> Result<Named, Error> {
-        self.laid_out(WireLayout::new(self.profile, recipe.kind()).at_entrance())
+    /// Returns the lock under which the other client's contenders enter the queue, if the layout has one.
+    pub(crate) fn entrance(&self, recipe: Recipe) -> Result<Option<Named>, Error> {
+        if !self.profile.has_entrance(recipe.kind()) {
+            return Ok(None);
+        }
+        self.laid_out(WireLayout::new(self.profile, recipe.kind()).at_entrance()).map(Some)
     }
 
     fn laid_out(&self, layout: WireLayout) -> Result<Named, Error> {

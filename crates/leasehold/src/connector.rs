@@ -139,7 +139,7 @@ impl Connector {
         let backend = scheme.backend(&mut url).and_then(|backend| url.finish().map(|()| backend));
         let service = scheme.names().first().copied().unwrap_or_default();
         let backend: Arc<dyn LockBackend> = backend.map_err(|error| refused(error).with_backend(service))?;
-        url.configure(Coordinator::builder(backend)).map_err(refused)
+        Coordinator::builder(backend).apply_url(&url).map_err(refused)
     }
 
     fn no_backend(&self, scheme: &str) -> Error {

@@ -73,9 +73,9 @@ pub use leasehold_core::{
     MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError, Mutex, MutexGuard, NameError, Namespace,
     OwnedItem, ParseEntryIdError, ParseModeError, ParseTokenError, ParseWireProfileError, Partition,
     QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError, Recipe,
-    ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Secret, Semaphore, SemaphorePermit,
-    ServerReport, Severity, SharedGuard, ShutdownError, Standing, State, Stats, Status, Staying, WallClock,
-    WirePath, WireProfile,
+    ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Scheme, Secret, Semaphore,
+    SemaphorePermit, ServerReport, ServiceUrl, Severity, SharedGuard, ShutdownError, Standing, State, Stats,
+    Status, Staying, WallClock, WirePath, WireProfile,
 };
 pub use leasehold_core::{Barrier, Completion, CountDownLatch, Counter, Once, Register, Updated, Versioned};
 

@@ -2,11 +2,7 @@
 
 use std::fmt;
 
-use crate::mutex::FirstInLine;
 use crate::name::Kind;
-use crate::rule::Rule;
-use crate::rw_lock::InOrder;
-use crate::semaphore::FirstThatFit;
 
 /// A recipe whose names have contenders, for [`Admin`](crate::Admin).
 ///
@@ -55,18 +51,6 @@ impl Recipe {
             Recipe::Partition => Kind::Partition,
             Recipe::DoubleBarrier => Kind::DoubleBarrier,
             Recipe::Once => Kind::OnceRun,
-        }
-    }
-}
-
-impl Recipe {
-    /// The rule that says who holds; `None` where everybody who is there does.
-    pub(crate) fn rule(self) -> Option<&'static dyn Rule> {
-        match self {
-            Recipe::Mutex | Recipe::Election | Recipe::Partition | Recipe::Once => Some(&FirstInLine),
-            Recipe::RwLock => Some(&InOrder),
-            Recipe::Semaphore => Some(&FirstThatFit),
-            Recipe::Group | Recipe::DoubleBarrier => None,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use super::recipe::Recipe;
 use crate::backend::Entry;
 use crate::contenders::{Contender, Contenders};
-use crate::rule::Verdict;
+use crate::rule::{Verdict, rule_of};
 
 /// Whether a contender holds or waits, by its recipe's rule.
 ///
@@ -29,7 +29,7 @@ impl fmt::Display for Standing {
 
 /// The standing of each entry of a queue, which are in the queue's order: what the recipe's own rule says of it.
 pub(crate) fn standings(recipe: Recipe, entries: &[Entry]) -> Vec<Standing> {
-    let Some(rule) = recipe.rule() else { return vec![Standing::Holds; entries.len()] };
+    let Some(rule) = rule_of(recipe) else { return vec![Standing::Holds; entries.len()] };
     let place = |(position, entry): (usize, &Entry)| Contender {
         attempt: entry.attempt,
         position: position as u64,

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use super::members::Members;
 use crate::error::{Error, ReleaseError};
-use crate::held::{Held, guard_methods};
+use crate::held::Held;
 use crate::liveness::LossReason;
+use crate::shared_guard::guard_methods;
 
 /// A held [`CohortMutex`](crate::CohortMutex). Owned: it can be kept anywhere and moved to other tasks.
 ///

@@ -13,10 +13,9 @@ use std::sync::atomic::Ordering;
 use super::members::{Known, Members};
 use super::state::Task;
 use super::watch;
-use crate::acquisition::Patience;
-use crate::coordinator::Acquire;
+use crate::budget::Patience;
+use crate::coordinator::{Acquire, HeldGuard};
 use crate::error::{Error, ErrorKind};
-use crate::held::HeldGuard;
 use crate::liveness::LossReason;
 
 /// Starts the keeper.

@@ -54,7 +54,7 @@ use std::time::Duration;
 
 use self::guard::Turn;
 use self::members::Members;
-use crate::acquisition::Patience;
+use crate::budget::Patience;
 use crate::error::{Error, ErrorKind};
 use crate::held::Held;
 use crate::mutex::Mutex;
@@ -108,6 +108,26 @@ pub use self::guard::CohortMutexGuard;
 #[derive(Clone)]
 pub struct CohortMutex {
     members: Arc<Members>,
+}
+
+impl Mutex {
+    /// The same mutex for the many tasks of one process: they pass it on among themselves, and it can stay with the process when they
+    /// have unlocked it, without a request to the service. See [`CohortMutex`].
+    ///
+    /// Each call makes a cohort of its own; its members are the clones of what is returned.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use leasehold_core::{Cohort, Coordinator, Error};
+    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
+    /// let hot = coordinator.mutex("hot").cohort(Cohort::new().linger(Duration::from_secs(1)));
+    /// hot.lock().await?.release().await?;
+    /// hot.lock().await?; // no request, unless somebody else came for it
+    /// # Ok(()) }
+    /// ```
+    pub fn cohort(&self, cohort: Cohort) -> CohortMutex {
+        CohortMutex::new(self.clone(), cohort)
+    }
 }
 
 impl CohortMutex {

@@ -25,8 +25,9 @@ use tokio::time::Instant;
 use super::bounds::Cohort;
 use super::guard::Turn;
 use super::stay::Stay;
+use crate::coordinator::HeldGuard;
 use crate::error::Error;
-use crate::held::{Held, HeldGuard};
+use crate::held::Held;
 use crate::stats::Recorder;
 use crate::token::FencingToken;
 

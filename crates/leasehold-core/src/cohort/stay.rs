@@ -17,7 +17,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::bounds::Cohort;
-use crate::held::{Held, HeldGuard};
+use crate::coordinator::HeldGuard;
+use crate::held::Held;
 use crate::stats::Recorder;
 
 pub(super) struct Stay {

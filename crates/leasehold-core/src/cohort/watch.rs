@@ -11,11 +11,11 @@
 use tokio::time::sleep;
 
 use super::state::{Rest, Seen};
-use crate::acquisition::until;
 use crate::backend::{Interest, Publish, Published, Queue};
 use crate::backend_error::BackendError;
 use crate::contenders::{AttemptId, Contenders};
 use crate::engine::Engine;
+use crate::environment::until;
 use crate::held::Held;
 use crate::own_entry::transient_backoff;
 

@@ -80,14 +80,14 @@ use std::ops::Deref;
 
 use self::passage::{Enter, Failure, Leave, View, entering, left};
 use self::round::Round;
-use crate::acquisition::Patience;
-use crate::coordinator::{Acquire, Coordinator, Named};
+use crate::budget::Patience;
+use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
 use crate::error::{Error, ErrorKind};
-use crate::group::Everybody;
-use crate::held::{Held, HeldGuard};
+use crate::held::Held;
 use crate::hold::Change;
 use crate::liveness::LossReason;
 use crate::name::{KeyPath, Kind};
+use crate::rule::Everybody;
 
 /// A barrier that a fixed number of parties enter together and leave together: the first to come wait until all have
 /// come, the first to be done wait until all are. It can be passed any number of times.
@@ -126,12 +126,16 @@ pub struct DoubleBarrier {
     parties: u32,
 }
 
-impl DoubleBarrier {
-    pub(crate) fn new(coordinator: Coordinator, name: &str, parties: u32) -> Self {
-        let rounds = Named::new(coordinator.clone(), Kind::DoubleBarrierRound, name);
-        Self { named: Named::new(coordinator, Kind::DoubleBarrier, name), rounds, parties }
+impl Coordinator {
+    /// The double barrier of that name, for so many parties. It costs nothing; what cannot be used is reported when it is entered.
+    pub fn double_barrier(&self, name: impl AsRef<str>, parties: u32) -> DoubleBarrier {
+        let name = name.as_ref();
+        let rounds = Named::new(self.clone(), Kind::DoubleBarrierRound, name);
+        DoubleBarrier { named: Named::new(self.clone(), Kind::DoubleBarrier, name), rounds, parties }
     }
+}
 
+impl DoubleBarrier {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
         self.named.name()

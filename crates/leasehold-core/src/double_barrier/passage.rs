@@ -10,9 +10,9 @@ use super::round::{Phase, Round};
 use crate::backend::{Interest, Queue, RegisterWrite, RegisterWritten};
 use crate::backend_error::BackendError;
 use crate::contenders::{AttemptId, Mode};
+use crate::engine::LiveSession;
 use crate::name::KeyPath;
 use crate::requests::Step;
-use crate::session_keeper::LiveSession;
 
 /// Why a passage failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

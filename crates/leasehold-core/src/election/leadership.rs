@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
+use crate::coordinator::HeldGuard;
 use crate::error::{Error, ReleaseError};
-use crate::held::{HeldGuard, guard_methods};
 use crate::hold::Change;
+use crate::shared_guard::guard_methods;
 
 /// The leadership of an [`Election`](crate::Election). Owned: it can be kept anywhere and moved to other tasks.
 ///

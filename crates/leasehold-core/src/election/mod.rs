@@ -21,13 +21,15 @@ use bytes::Bytes;
 pub use leadership::Leadership;
 pub use observing::{Candidate, Leader, LeaderStream};
 
-use crate::acquisition::Patience;
+use crate::admin::Recipe;
+use crate::budget::Patience;
 use crate::contenders::Mode;
 use crate::coordinator::{Acquire, Coordinator, Named};
 use crate::error::Error;
-use crate::mutex::FirstInLine;
 use crate::name::Kind;
+use crate::rule::FirstInLine;
 use crate::stats::Stats;
+use crate::wire_path::WirePath;
 
 /// A leader election.
 ///
@@ -62,12 +64,25 @@ pub struct Election {
     value: Bytes,
 }
 
-impl Election {
-    pub(crate) fn new(coordinator: Coordinator, name: &str) -> Self {
-        Self::of(Named::new(coordinator, Kind::Election, name))
+impl Coordinator {
+    /// The election of that name. It costs nothing; a name that cannot be used is reported when it is used.
+    pub fn election(&self, name: impl AsRef<str>) -> Election {
+        Election::of(Named::new(self.clone(), Kind::Election, name.as_ref()))
     }
+}
 
-    pub(crate) fn of(named: Named) -> Self {
+impl WirePath {
+    /// The election of that path. What is proclaimed is the entry's value, as the other client has it.
+    ///
+    /// # Errors
+    /// As [`WirePath::mutex`].
+    pub fn election(&self) -> Result<Election, Error> {
+        Ok(Election::of(self.named(Recipe::Election, None)?))
+    }
+}
+
+impl Election {
+    fn of(named: Named) -> Self {
         Self { named, value: Bytes::new() }
     }
 

@@ -19,21 +19,21 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub use self::following::{GroupEvent, MemberEvents, MemberStream};
-pub(crate) use self::member::TAKES_ITEMS;
-pub use self::member::{Member, MemberId};
-pub(crate) use self::staying::Standing;
-pub use self::staying::Staying;
-use crate::acquisition::Patience;
-use crate::contenders::{AttemptId, Contenders, Mode};
-use crate::coordinator::{Acquire, Coordinator, Named};
+use crate::budget::Patience;
+use crate::contenders::Mode;
+use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
 use crate::error::Error;
-use crate::held::{HeldGuard, guard_methods};
 use crate::hold::Change;
 use crate::name::Kind;
-use crate::partition::Partition;
-use crate::rule::{Rule, Verdict};
+use crate::rule::Everybody;
+use crate::shared_guard::guard_methods;
 use crate::stats::Stats;
+
+pub use following::{GroupEvent, MemberEvents, MemberStream};
+pub(crate) use member::TAKES_ITEMS;
+pub use member::{Member, MemberId};
+pub(crate) use staying::Standing;
+pub use staying::Staying;
 
 /// A group: who is there, with a value each, seen by everybody.
 ///
@@ -63,11 +63,14 @@ pub struct Group {
     named: Named,
 }
 
-impl Group {
-    pub(crate) fn new(coordinator: Coordinator, name: &str) -> Self {
-        Self { named: Named::new(coordinator, Kind::Group, name) }
+impl Coordinator {
+    /// The group of that name. It costs nothing; a name that cannot be used is reported by the first operation.
+    pub fn group(&self, name: impl AsRef<str>) -> Group {
+        Group { named: Named::new(self.clone(), Kind::Group, name.as_ref()) }
     }
+}
 
+impl Group {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
         self.named.name()
@@ -152,18 +155,6 @@ impl Group {
         Ok(MemberEvents::new(MemberStream::new(self.named.clone(), "events")?))
     }
 
-    /// Divides `items` among the members that [run](Partition::run) it; see [`Partition`]. It touches no service.
-    ///
-    /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item cannot be a name together with the group's.
-    pub fn partition<I>(&self, items: I) -> Result<Partition, Error>
-    where
-        I: IntoIterator,
-        I::Item: AsRef<str>,
-    {
-        Partition::new(self.clone(), items)
-    }
-
     pub(crate) fn named(&self) -> &Named {
         &self.named
     }
@@ -225,17 +216,5 @@ impl Membership {
     pub async fn set_value(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         let change = Change { payload: Some(value.into()), ..Change::default() };
         self.inner.change("set_value", change).await
-    }
-}
-
-/// Whoever has an entry is granted.
-pub(crate) struct Everybody;
-
-impl Rule for Everybody {
-    fn verdict(&self, queue: &Contenders, me: AttemptId) -> Verdict {
-        match queue.get(me) {
-            Some(_) => Verdict::GRANTED,
-            None => Verdict::NotQueued,
-        }
     }
 }

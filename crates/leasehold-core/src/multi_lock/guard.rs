@@ -7,8 +7,8 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use super::held::{MemberHeld, MultiHeld};
+use crate::coordinator::HeldGuard;
 use crate::error::{Error, ReleaseError};
-use crate::held::HeldGuard;
 use crate::shared_guard::{Guard, Sealed, SharedGuard};
 
 /// A member that is locked. Dropping it gives it up in the background.

@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::engine::Driver;
+use tokio::runtime::Handle;
+
 use crate::liveness::LossReason;
 use crate::token::FencingToken;
 
@@ -90,15 +91,25 @@ impl Alerts {
     pub(crate) fn threshold(&self) -> Option<Duration> {
         self.held_longer_than
     }
-
-    pub(crate) fn raise(&self, driver: &Driver, alert: Alert) {
-        let hook = self.hook.clone();
-        driver.handle().spawn_blocking(move || hook(alert));
-    }
 }
 
 impl fmt::Debug for Alerts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Alerts").field("held_longer_than", &self.held_longer_than).finish_non_exhaustive()
+    }
+}
+
+/// Delivers alerts to the application's hook, if there is one.
+pub(crate) struct AlertSink {
+    pub(crate) alerts: Option<Alerts>,
+    pub(crate) runtime: Handle,
+}
+
+impl AlertSink {
+    pub(super) fn raise(&self, alert: Alert) {
+        if let Some(alerts) = &self.alerts {
+            let hook = alerts.hook.clone();
+            self.runtime.spawn_blocking(move || hook(alert));
+        }
     }
 }

@@ -7,11 +7,11 @@ use tracing::field::display;
 use tracing::{Instrument, debug, debug_span, info, warn};
 
 use super::{Subject, error_name, reason_name};
-use crate::acquisition::Answer;
+use crate::backend::Session;
 use crate::backend_error::BackendError;
 use crate::contenders::AttemptId;
+use crate::error::Error;
 use crate::liveness::LossReason;
-use crate::session_keeper::LiveSession;
 use crate::stats::Outcome;
 use crate::token::FencingToken;
 
@@ -21,12 +21,12 @@ const TARGET: &str = "leasehold";
 pub(crate) struct Span(tracing::Span);
 
 impl Span {
-    pub(super) fn acquisition(subject: &Subject, operation: &'static str) -> Self {
+    pub(crate) fn acquisition(subject: &Subject, operation: &'static str) -> Self {
         let (lock, kind, backend) = (&**subject.name(), subject.kind(), subject.backend());
         Self(debug_span!(target: TARGET, "acquisition", lock, kind, backend, operation))
     }
 
-    pub(super) fn hold(subject: &Subject, attempt: AttemptId, token: FencingToken) -> Self {
+    pub(crate) fn hold(subject: &Subject, attempt: AttemptId, token: FencingToken) -> Self {
         let (lock, kind, backend) = (&**subject.name(), subject.kind(), subject.backend());
         Self(debug_span!(target: TARGET, "hold", lock, kind, backend, %attempt, %token))
     }
@@ -42,13 +42,12 @@ pub(super) fn acquisition_ended(
     attempt: Option<AttemptId>,
     waited: Duration,
     outcome: Outcome,
-    answer: &Answer,
+    answer: Result<Option<FencingToken>, &Error>,
 ) {
     let (lock, kind, backend) = (&**subject.name(), subject.kind(), subject.backend());
     let (attempt, waited) = (attempt.map(display), waited.as_secs_f64());
     match (outcome, answer) {
-        (Outcome::Acquired(_), Ok(Some(grant))) => {
-            let token = grant.held().fencing_token();
+        (Outcome::Acquired(_), Ok(Some(token))) => {
             debug!(target: TARGET, lock, kind, backend, attempt, %token, waited, "granted");
         }
         (Outcome::Failed, Err(error)) => {
@@ -87,23 +86,23 @@ pub(super) fn held_long(subject: &Subject, attempt: AttemptId, token: FencingTok
     warn!(target: TARGET, lock, kind, backend, %attempt, %token, held, "held long");
 }
 
-pub(super) fn session_opened(backend: &'static str, live: &LiveSession) {
-    let (session, ttl) = (live.session.id(), live.session.ttl().as_secs_f64());
+pub(super) fn session_opened(backend: &'static str, session: &dyn Session) {
+    let (session, ttl) = (session.id(), session.ttl().as_secs_f64());
     info!(target: TARGET, backend, session, ttl, "session opened");
 }
 
-pub(super) fn session_suspect(backend: &'static str, live: &LiveSession, rest: Duration) {
-    let (session, rest) = (live.session.id(), rest.as_secs_f64());
+pub(super) fn session_suspect(backend: &'static str, session: &dyn Session, rest: Duration) {
+    let (session, rest) = (session.id(), rest.as_secs_f64());
     warn!(target: TARGET, backend, session, rest, "session suspect");
 }
 
-pub(super) fn session_recovered(backend: &'static str, live: &LiveSession, rest: Duration) {
-    let (session, rest) = (live.session.id(), rest.as_secs_f64());
+pub(super) fn session_recovered(backend: &'static str, session: &dyn Session, rest: Duration) {
+    let (session, rest) = (session.id(), rest.as_secs_f64());
     info!(target: TARGET, backend, session, rest, "session recovered");
 }
 
-pub(super) fn session_lost(backend: &'static str, live: &LiveSession, reason: LossReason) {
-    let (session, reason) = (live.session.id(), reason_name(reason));
+pub(super) fn session_lost(backend: &'static str, session: &dyn Session, reason: LossReason) {
+    let (session, reason) = (session.id(), reason_name(reason));
     warn!(target: TARGET, backend, session, reason, "session lost");
 }
 
@@ -111,12 +110,12 @@ pub(super) fn session_refused(backend: &'static str, error: &BackendError) {
     warn!(target: TARGET, backend, %error, "session refused");
 }
 
-pub(super) fn session_closed(backend: &'static str, live: &LiveSession) {
-    let session = live.session.id();
+pub(super) fn session_closed(backend: &'static str, session: &dyn Session) {
+    let session = session.id();
     info!(target: TARGET, backend, session, "session closed");
 }
 
-pub(super) fn renewal_late(backend: &'static str, live: &LiveSession, rest: Duration) {
-    let (session, rest) = (live.session.id(), rest.as_secs_f64());
+pub(super) fn renewal_late(backend: &'static str, session: &dyn Session, rest: Duration) {
+    let (session, rest) = (session.id(), rest.as_secs_f64());
     warn!(target: TARGET, backend, session, rest, "renewal late");
 }

@@ -43,48 +43,24 @@ mod session;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::acquisition::{Answer, Request};
 use crate::contenders::AttemptId;
-use crate::coordinator::Named;
-use crate::engine::Engine;
-use crate::error::ErrorKind;
-use crate::held::HeldState;
+use crate::error::{Error, ErrorKind};
 use crate::liveness::LossReason;
 use crate::name::KeyPath;
 use crate::stats::{Outcome, Recorder};
 use crate::token::FencingToken;
 
+pub(crate) use alerts::AlertSink;
 pub use alerts::{Alert, Alerts};
 pub(crate) use events::Span;
 #[cfg(feature = "metrics")]
 pub use meters::describe_metrics;
 pub(crate) use session::{SessionObserver, session_closed, session_refused};
 
-/// What an acquisition is traced in, from the call to the confirmed end of its entry.
-pub(crate) fn acquisition_span(engine: &Engine, request: &Request) -> Span {
-    Span::acquisition(&Subject::of(engine, request), request.operation)
-}
-
-/// What a hold is traced in, from the grant to the confirmed end of its entry.
-pub(crate) fn hold_span(state: &HeldState) -> Span {
-    Span::hold(state.subject(), state.entry().1, state.token())
-}
-
-/// Something is held for longer than the application wants to hear of.
-pub(crate) fn held_long(engine: &Engine, state: &HeldState, held: Duration) {
-    let (subject, token) = (state.subject(), state.token());
-    events::held_long(subject, state.entry().1, token, held);
-    meters::alert(subject.backend(), "held_long");
-    if let Some(alerts) = &engine.alerts {
-        let (name, backend) = (subject.name().clone(), subject.backend());
-        alerts.raise(&engine.driver, Alert::HeldLong { name, backend, token, held });
-    }
-}
-
 /// Counts an entry as one that is to be removed, until the answer is dropped.
-pub(crate) fn withdrawing(engine: &Engine) -> Withdrawing {
-    meters::withdrawals_pending(engine.backend_name, 1.0);
-    Withdrawing { backend: engine.backend_name }
+pub(crate) fn withdrawing(backend: &'static str) -> Withdrawing {
+    meters::withdrawals_pending(backend, 1.0);
+    Withdrawing { backend }
 }
 
 /// An entry whose removal is not confirmed yet.
@@ -151,36 +127,21 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// What is held.
-    pub(crate) fn of(engine: &Engine, request: &Request) -> Self {
+    #[cfg_attr(not(any(feature = "tracing", feature = "metrics")), expect(unused_variables))]
+    pub(crate) fn new(name: Arc<str>, path: &KeyPath, backend: &'static str, stats: Arc<Recorder>) -> Self {
         Self {
-            name: request.name.clone(),
-            backend: engine.backend_name,
-            #[cfg(any(feature = "tracing", feature = "metrics"))]
-            kind: request.path.kind_segment(),
-            stats: request.stats.clone(),
-            is_step: false,
-        }
-    }
-
-    /// What is asked for.
-    pub(crate) fn of_asked(engine: &Engine, request: &Request) -> Self {
-        let is_step = !Arc::ptr_eq(&request.outcomes, &request.stats);
-        Self { stats: request.outcomes.clone(), is_step, ..Self::of(engine, request) }
-    }
-
-    /// What is asked for in steps.
-    pub(crate) fn of_whole(named: &Named, path: &KeyPath) -> Self {
-        #[cfg(not(any(feature = "tracing", feature = "metrics")))]
-        let _ = path;
-        Self {
-            name: named.name().clone(),
-            backend: named.coordinator().engine().backend_name,
+            name,
+            backend,
             #[cfg(any(feature = "tracing", feature = "metrics"))]
             kind: path.kind_segment(),
-            stats: named.recorder().clone(),
+            stats,
             is_step: false,
         }
+    }
+
+    /// Counts in `stats` instead. If that is another recorder, this is one step of a larger acquisition.
+    pub(crate) fn counted_in(self, stats: &Arc<Recorder>) -> Self {
+        Self { is_step: !Arc::ptr_eq(stats, &self.stats), stats: stats.clone(), ..self }
     }
 
     /// What is held in turns, of what is held by the entry: no more than counted.
@@ -214,7 +175,7 @@ impl Subject {
         attempt: Option<AttemptId>,
         waited: Duration,
         outcome: Outcome,
-        answer: &Answer,
+        answer: Result<Option<FencingToken>, &Error>,
     ) {
         self.acquisition_counted(outcome);
         events::acquisition_ended(self, attempt, waited, outcome, answer);
@@ -230,6 +191,19 @@ impl Subject {
 
     pub(crate) fn hold_began(&self) {
         meters::hold_began(self);
+    }
+
+    /// Reports a hold that has passed the threshold of [`Alerts::held_longer_than`].
+    pub(crate) fn held_long(
+        &self,
+        alerts: &AlertSink,
+        attempt: AttemptId,
+        token: FencingToken,
+        held: Duration,
+    ) {
+        events::held_long(self, attempt, token, held);
+        meters::alert(self.backend, "held_long");
+        alerts.raise(Alert::HeldLong { name: self.name.clone(), backend: self.backend, token, held });
     }
 
     pub(crate) fn hold_ended(
@@ -255,11 +229,11 @@ mod events {
     use std::time::Duration;
 
     use super::Subject;
-    use crate::acquisition::Answer;
+    use crate::backend::Session;
     use crate::backend_error::BackendError;
     use crate::contenders::AttemptId;
+    use crate::error::Error;
     use crate::liveness::LossReason;
-    use crate::session_keeper::LiveSession;
     use crate::stats::Outcome;
     use crate::token::FencingToken;
 
@@ -267,11 +241,11 @@ mod events {
     pub(crate) struct Span;
 
     impl Span {
-        pub(super) fn acquisition(_: &Subject, _: &'static str) -> Self {
+        pub(crate) fn acquisition(_: &Subject, _: &'static str) -> Self {
             Self
         }
 
-        pub(super) fn hold(_: &Subject, _: AttemptId, _: FencingToken) -> Self {
+        pub(crate) fn hold(_: &Subject, _: AttemptId, _: FencingToken) -> Self {
             Self
         }
 
@@ -281,25 +255,32 @@ mod events {
         }
     }
 
-    pub(super) fn acquisition_ended(_: &Subject, _: Option<AttemptId>, _: Duration, _: Outcome, _: &Answer) {}
+    pub(super) fn acquisition_ended(
+        _: &Subject,
+        _: Option<AttemptId>,
+        _: Duration,
+        _: Outcome,
+        _: Result<Option<FencingToken>, &Error>,
+    ) {
+    }
 
     pub(super) fn hold_ended(_: &Subject, _: AttemptId, _: FencingToken, _: Duration, _: LossReason) {}
 
     pub(super) fn held_long(_: &Subject, _: AttemptId, _: FencingToken, _: Duration) {}
 
-    pub(super) fn session_opened(_: &'static str, _: &LiveSession) {}
+    pub(super) fn session_opened(_: &'static str, _: &dyn Session) {}
 
-    pub(super) fn session_suspect(_: &'static str, _: &LiveSession, _: Duration) {}
+    pub(super) fn session_suspect(_: &'static str, _: &dyn Session, _: Duration) {}
 
-    pub(super) fn session_recovered(_: &'static str, _: &LiveSession, _: Duration) {}
+    pub(super) fn session_recovered(_: &'static str, _: &dyn Session, _: Duration) {}
 
-    pub(super) fn session_lost(_: &'static str, _: &LiveSession, _: LossReason) {}
+    pub(super) fn session_lost(_: &'static str, _: &dyn Session, _: LossReason) {}
 
     pub(super) fn session_refused(_: &'static str, _: &BackendError) {}
 
-    pub(super) fn session_closed(_: &'static str, _: &LiveSession) {}
+    pub(super) fn session_closed(_: &'static str, _: &dyn Session) {}
 
-    pub(super) fn renewal_late(_: &'static str, _: &LiveSession, _: Duration) {}
+    pub(super) fn renewal_late(_: &'static str, _: &dyn Session, _: Duration) {}
 }
 
 /// No metrics: the crate was built without the feature `metrics`.

@@ -45,15 +45,15 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::assignment::assigned;
-use crate::acquisition::Patience;
+use crate::budget::Patience;
 use crate::contenders::Mode;
 use crate::coordinator::{Acquire, Named};
 use crate::error::{Error, ErrorKind};
 use crate::group::{Group, Member, Standing};
 use crate::held::Held;
 use crate::liveness::LossReason;
-use crate::mutex::FirstInLine;
 use crate::name::{Kind, joined};
+use crate::rule::FirstInLine;
 
 /// A set of items that the members of a [`Group`] divide among themselves: shards, queues, tenants.
 ///
@@ -113,6 +113,20 @@ impl fmt::Debug for OwnedItem {
             .field("item", &self.item)
             .field("held", &self.held)
             .finish_non_exhaustive()
+    }
+}
+
+impl Group {
+    /// Divides `items` among the members that [run](Partition::run) it; see [`Partition`]. It touches no service.
+    ///
+    /// # Errors
+    /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item cannot be a name together with the group's.
+    pub fn partition<I>(&self, items: I) -> Result<Partition, Error>
+    where
+        I: IntoIterator,
+        I::Item: AsRef<str>,
+    {
+        Partition::new(self.clone(), items)
     }
 }
 

@@ -19,10 +19,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::QuorumLock;
 use super::guard::{QuorumGuard, release};
-use crate::acquisition::Patience;
+use crate::budget::Patience;
+use crate::coordinator::HeldGuard;
 use crate::environment::Backoff;
 use crate::error::{Error, ErrorKind};
-use crate::held::{HeldGuard, any_lost};
+use crate::held::any_lost;
 
 /// What is told to whoever has asked for the lock.
 type Reply = oneshot::Sender<Result<Option<QuorumGuard>, Error>>;

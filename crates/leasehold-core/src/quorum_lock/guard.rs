@@ -13,9 +13,9 @@ use super::QuorumLock;
 use super::asking::Question;
 use super::held::{QuorumHeld, State};
 use super::keeper::{Keeper, Release};
-use crate::acquisition::until;
+use crate::coordinator::HeldGuard;
+use crate::environment::until;
 use crate::error::{Error, ErrorKind, ReleaseError};
-use crate::held::HeldGuard;
 use crate::liveness::LossReason;
 use crate::shared_guard::{Guard, Sealed, SharedGuard};
 

@@ -32,10 +32,11 @@ use super::QuorumLock;
 use super::asking::Question;
 use super::guard::{Report, release};
 use super::held::State;
-use crate::acquisition::Patience;
+use crate::budget::Patience;
+use crate::coordinator::HeldGuard;
 use crate::environment::Backoff;
 use crate::error::{Error, ErrorKind};
-use crate::held::{Held, HeldGuard};
+use crate::held::Held;
 use crate::liveness::LossReason;
 
 /// How long a member that refuses is left alone, at the most.
