@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use leasehold::{HolderInfo, Recipe, Released, Standing};
+use leasehold::{ContenderState, HolderInfo, Recipe, Released};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -41,7 +41,10 @@ async fn main() -> Result<(), Failure> {
     for contender in &contenders {
         println!("  {contender}");
     }
-    assert_eq!((contenders[0].standing, contenders[1].standing), (Standing::Holds, Standing::Waits));
+    assert_eq!(
+        (contenders[0].state, contenders[1].state),
+        (ContenderState::Holding, ContenderState::Waiting)
+    );
     assert_eq!(contenders[0].token, first.fencing_token());
 
     println!("The holder is asked to give up.");

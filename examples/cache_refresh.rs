@@ -30,7 +30,7 @@ struct Entry {
 }
 
 /// What the nodes share, beside the service.
-struct World {
+struct SharedState {
     /// The name of the entry.
     key: String,
     /// The cache has this entry only.
@@ -51,7 +51,7 @@ async fn main() -> Result<(), AnyError> {
     for _ in 0..NODES {
         nodes.push(leasehold::builder(&url)?.ttl(TTL).connect().await?);
     }
-    let world = Arc::new(World {
+    let shared = Arc::new(SharedState {
         key: fresh_name("users"),
         cache: Mutex::default(),
         loads: watch::Sender::new(0),
@@ -60,49 +60,49 @@ async fn main() -> Result<(), AnyError> {
     println!("{REQUESTERS} requesters on {NODES} nodes over {}", nodes[0].backend_name());
 
     let start = Instant::now();
-    let served = collect(crowd(&nodes, &world, false)).await?;
+    let served = collect(spawn_requesters(&nodes, &shared, false)).await?;
     assert!(served.iter().all(|(entry, _)| entry.generation == 1));
-    assert_eq!((world.loads(), loaders(&served)), (1, 1));
+    assert_eq!((shared.loads(), loaders(&served)), (1, 1));
     println!("  nothing to serve:       one loads it, the others wait; {:.1?}", start.elapsed());
 
-    world.expire();
+    shared.expire();
     // The database answers only after somebody was served.
-    world.answers.send_replace(false);
-    let mut requesters = crowd(&nodes, &world, true);
+    shared.answers.send_replace(false);
+    let mut requesters = spawn_requesters(&nodes, &shared, true);
     let first = requesters.join_next().await.ok_or("nobody came")???;
     assert_eq!((first.0.generation, first.1), (1, false), "while one loads, the old value is served");
-    world.answers.send_replace(true);
+    shared.answers.send_replace(true);
     let mut served = collect(requesters).await?;
     served.push(first);
     let old = served.iter().filter(|(entry, _)| entry.generation == 1).count();
     assert!(served.iter().all(|(entry, _)| entry.generation <= 2));
-    assert_eq!((world.loads(), loaders(&served)), (2, 1));
+    assert_eq!((shared.loads(), loaders(&served)), (2, 1));
     println!("  the old one will do:    one loads it, {old} are served the old one meanwhile");
 
-    world.expire();
-    world.answers.send_replace(false);
+    shared.expire();
+    shared.answers.send_replace(false);
     let (ended, has_ended) = oneshot::channel();
     let doomed = NodeThread::start("doomed".into(), {
-        let (url, world) = (url.clone(), world.clone());
+        let (url, shared) = (url.clone(), shared.clone());
         async move |runtime| {
             let refreshed = async {
                 let node = leasehold::builder(&url)?.ttl(TTL).runtime(runtime).connect().await?;
-                let seen = world.look();
-                get(&node, &world, seen, false).await
+                let seen = shared.cached_entry();
+                get(&node, &shared, seen, false).await
             };
             let _ = ended.send(refreshed.await);
         }
     })?;
     tokio::select! {
-        loads = world.begun(3) => loads?,
+        loads = shared.wait_for_loads(3) => loads?,
         how = has_ended => return Err(format!("it should load, and ended: {how:?}").into()),
     }
     doomed.kill()?;
     let start = Instant::now();
-    world.answers.send_replace(true);
-    let served = collect(crowd(&nodes, &world, false)).await?;
+    shared.answers.send_replace(true);
+    let served = collect(spawn_requesters(&nodes, &shared, false)).await?;
     assert!(served.iter().all(|(entry, _)| entry.generation == 3));
-    assert_eq!((world.loads(), loaders(&served)), (4, 1), "one more load than refreshes");
+    assert_eq!((shared.loads(), loaders(&served)), (4, 1), "one more load than refreshes");
     println!("  the loader dies:        another takes over, the others wait; {:.1?}", start.elapsed());
 
     for node in nodes {
@@ -112,15 +112,19 @@ async fn main() -> Result<(), AnyError> {
 }
 
 /// All look at the cache before any of them does something about it.
-fn crowd(nodes: &[Coordinator], world: &Arc<World>, old_will_do: bool) -> JoinSet<Result<Served, AnyError>> {
+fn spawn_requesters(
+    nodes: &[Coordinator],
+    shared: &Arc<SharedState>,
+    old_will_do: bool,
+) -> JoinSet<Result<Served, AnyError>> {
     let together = Arc::new(Barrier::new(REQUESTERS));
     let mut requesters = JoinSet::new();
     for number in 0..REQUESTERS {
-        let (node, world, together) = (nodes[number % NODES].clone(), world.clone(), together.clone());
+        let (node, shared, together) = (nodes[number % NODES].clone(), shared.clone(), together.clone());
         requesters.spawn(async move {
-            let seen = world.look();
+            let seen = shared.cached_entry();
             together.wait().await;
-            get(&node, &world, seen, old_will_do).await
+            get(&node, &shared, seen, old_will_do).await
         });
     }
     requesters
@@ -129,7 +133,7 @@ fn crowd(nodes: &[Coordinator], world: &Arc<World>, old_will_do: bool) -> JoinSe
 /// Serves the entry as a requester saw it, or refreshes it.
 async fn get(
     node: &Coordinator,
-    world: &World,
+    shared: &SharedState,
     seen: Option<Entry>,
     old_will_do: bool,
 ) -> Result<Served, AnyError> {
@@ -138,9 +142,9 @@ async fn get(
         Some(entry) => entry.generation + 1,
         None => 1,
     };
-    let refresh = node.once(&world.key).occurrence(generation.to_string());
+    let refresh = node.once(&shared.key).occurrence(generation.to_string());
     let load = async |_| {
-        world.load(generation).await;
+        shared.load(generation).await;
         Ok::<_, Infallible>("")
     };
     let Ok(done) = match seen.filter(|_| old_will_do) {
@@ -150,7 +154,7 @@ async fn get(
         },
         None => refresh.run(load).await?,
     };
-    Ok((world.look().ok_or("it was loaded, and is not there")?, done.ran_here()))
+    Ok((shared.cached_entry().ok_or("it was loaded, and is not there")?, done.ran_here()))
 }
 
 async fn collect(mut requesters: JoinSet<Result<Served, AnyError>>) -> Result<Vec<Served>, AnyError> {
@@ -165,8 +169,8 @@ fn loaders(served: &[Served]) -> usize {
     served.iter().filter(|(_, loaded)| *loaded).count()
 }
 
-impl World {
-    fn look(&self) -> Option<Entry> {
+impl SharedState {
+    fn cached_entry(&self) -> Option<Entry> {
         self.cache.lock().unwrap().clone()
     }
 
@@ -181,7 +185,7 @@ impl World {
     }
 
     /// Resolves when the database was asked so many times.
-    async fn begun(&self, loads: usize) -> Result<(), AnyError> {
+    async fn wait_for_loads(&self, loads: usize) -> Result<(), AnyError> {
         self.loads.subscribe().wait_for(|begun| *begun == loads).await?;
         Ok(())
     }

@@ -8,22 +8,22 @@ use std::time::Instant;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-use crate::lines::{Line, Said, Say};
+use crate::lines::{LineChannel, Message, SendLine};
 
 /// A process of this program, which ends with this.
 pub struct ChildProcess {
     child: Child,
-    tell: ChildStdin,
+    stdin: ChildStdin,
 }
 
 impl ChildProcess {
     /// Starts it, as number `by`, with these arguments. What it says, the judge hears; after the last line, `failed its process has ended`.
     ///
-    /// Call it on the main thread: see [`ChildProcess::line`].
+    /// Call it on the main thread: see [`ChildProcess::parent_channel`].
     ///
     /// # Errors
     /// If it cannot be started.
-    pub fn start(by: usize, arguments: &[String], judge: UnboundedSender<Said>) -> io::Result<Self> {
+    pub fn start(by: usize, arguments: &[String], judge: UnboundedSender<Message>) -> io::Result<Self> {
         let mut child = Command::new(std::env::current_exe()?)
             .args(arguments)
             .stdin(Stdio::piped())
@@ -32,12 +32,12 @@ impl ChildProcess {
         let (Some(tell), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(io::Error::other("a process without its pipes"));
         };
-        let process = Self { child, tell };
+        let process = Self { child, stdin: tell };
         std::thread::spawn(move || {
             let lines = BufReader::new(output).lines().map_while(Result::ok);
             // The last counts only if the process has not said before how it ended.
             for line in lines.chain(["failed its process has ended".into()]) {
-                let _ = judge.send(Said { by, at: Instant::now(), line });
+                let _ = judge.send(Message { sender: by, at: Instant::now(), line });
             }
         });
         Ok(process)
@@ -47,7 +47,7 @@ impl ChildProcess {
     ///
     /// # Errors
     /// If the kernel refuses.
-    pub fn line() -> io::Result<Line> {
+    pub fn parent_channel() -> io::Result<LineChannel> {
         // A stopped process does not see its input end when the judge dies. (The signal comes when the thread ends that started this
         // process, which was the judge's main thread.)
         #[cfg(target_os = "linux")]
@@ -59,20 +59,20 @@ impl ChildProcess {
             }
             std::process::exit(1);
         });
-        let say: Say = Arc::new(|line| {
+        let say: SendLine = Arc::new(|line| {
             if writeln!(io::stdout(), "{line}").is_err() {
                 std::process::exit(1);
             }
         });
-        Ok(Line { say, heard })
+        Ok(LineChannel { send: say, incoming: heard })
     }
 
     /// Tells it a line.
     ///
     /// # Errors
     /// If it does not listen any more.
-    pub fn tell(&mut self, line: &str) -> io::Result<()> {
-        writeln!(self.tell, "{line}")
+    pub fn send_line(&mut self, line: &str) -> io::Result<()> {
+        writeln!(self.stdin, "{line}")
     }
 
     /// Its process id.

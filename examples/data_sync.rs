@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold::fencing::{FencedRegister, Stale};
+use leasehold::fencing::{FencedRegister, StaleToken};
 use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, FencingToken, MutexGuard, Recipe};
 use leasehold_examples::{fresh_name, url_argument};
@@ -34,7 +34,7 @@ struct Batch {
 }
 
 #[derive(Default)]
-struct World {
+struct Databases {
     source: Mutex<Vec<(usize, usize)>>,
     fenced: FencedRegister<Table>,
     unfenced: Mutex<Table>,
@@ -44,46 +44,46 @@ struct World {
 async fn main() -> Result<(), AnyError> {
     let url = url_argument()?;
     let (a, b) = (leasehold::connect(&url).await?, leasehold::connect(&url).await?);
-    let (world, lock) = (Arc::new(World::default()), fresh_name("data_sync"));
-    world.change(60);
+    let (databases, lock) = (Arc::new(Databases::default()), fresh_name("data_sync"));
+    databases.change(60);
 
     let guard = a.mutex(&lock).lock().await?;
     let token = guard.fencing_token();
-    let behind = world.sync_batches(token, 2)?;
+    let behind = databases.sync_batches(token, 2)?;
     println!("A, token {token:?}: has written 2 batches, read the third, and {behind} changes are to come");
-    let batch = world.read(token)?.ok_or("there is nothing to be read")?;
+    let batch = databases.read(token)?.ok_or("there is nothing to be read")?;
     let takes_over = tokio::spawn({
-        let (mutex, world) = (b.mutex(&lock), world.clone());
+        let (mutex, databases) = (b.mutex(&lock), databases.clone());
         async move {
             let guard = mutex.lock().await?;
-            let behind = world.sync_batches(guard.fencing_token(), usize::MAX)?;
+            let behind = databases.sync_batches(guard.fencing_token(), usize::MAX)?;
             println!("B, token {:?}: has written the rest, {behind} are to come", guard.fencing_token());
             let token = guard.fencing_token();
             guard.release().await?;
             Ok::<_, AnyError>(token)
         }
     });
-    lose(&guard, &a, &b, &url).await?;
+    revoke_lock(&guard, &a, &b, &url).await?;
     println!("A: has lost the lock: {}", guard.lost().await);
     let next = takes_over.await??;
 
     // A had no chance to look: its batch was on its way.
-    let late = world.write(token, &batch);
-    assert_eq!(late, Err(Stale { token, highest: next }));
+    let late = databases.write(token, &batch);
+    assert_eq!(late, Err(StaleToken { token, highest: next }));
     println!("A: its third batch arrives late, and is rejected");
     assert!(guard.release().await.is_err_and(|error| error.is_lost()));
 
-    world.change(5);
+    databases.change(5);
     let guard = a.mutex(&lock).lock().await?;
-    let behind = world.sync_batches(guard.fencing_token(), usize::MAX)?;
+    let behind = databases.sync_batches(guard.fencing_token(), usize::MAX)?;
     println!(
         "A, token {:?}: has locked anew and written the rest, {behind} are to come",
         guard.fencing_token()
     );
-    let replica = world.fenced.read(guard.fencing_token())?;
+    let replica = databases.fenced.read(guard.fencing_token())?;
     guard.release().await?;
 
-    let (source, unfenced) = (world.whole_source(), world.unfenced.lock().unwrap().clone());
+    let (source, unfenced) = (databases.whole_source(), databases.unfenced.lock().unwrap().clone());
     assert_eq!(replica, source);
     println!(
         "The replica is equal to its source: {} rows after {} changes.",
@@ -101,7 +101,12 @@ async fn main() -> Result<(), AnyError> {
 }
 
 /// Takes the lock away from A.
-async fn lose(guard: &MutexGuard, a: &Coordinator, b: &Coordinator, url: &str) -> Result<(), AnyError> {
+async fn revoke_lock(
+    guard: &MutexGuard,
+    a: &Coordinator,
+    b: &Coordinator,
+    url: &str,
+) -> Result<(), AnyError> {
     if let Some(name) = url.strip_prefix("memory://") {
         let session = a.status().borrow().session.clone().ok_or("A has no session")?;
         let service = MemoryService::named(name.split('/').next().unwrap_or_default());
@@ -115,7 +120,7 @@ async fn lose(guard: &MutexGuard, a: &Coordinator, b: &Coordinator, url: &str) -
     Ok(())
 }
 
-impl World {
+impl Databases {
     /// The source changes so many times, each of its ten rows in turn.
     fn change(&self, times: usize) {
         let mut source = self.source.lock().unwrap();
@@ -130,7 +135,7 @@ impl World {
     }
 
     /// Writes up to so many batches under one hold; answers how many changes are left.
-    fn sync_batches(&self, token: FencingToken, batches: usize) -> Result<usize, Stale> {
+    fn sync_batches(&self, token: FencingToken, batches: usize) -> Result<usize, StaleToken> {
         for _ in 0..batches {
             let Some(batch) = self.read(token)? else { break };
             self.write(token, &batch)?;
@@ -139,13 +144,13 @@ impl World {
     }
 
     /// What comes next, by the replica itself: from this touch on it takes nothing of earlier holders.
-    fn read(&self, token: FencingToken) -> Result<Option<Batch>, Stale> {
+    fn read(&self, token: FencingToken) -> Result<Option<Batch>, StaleToken> {
         let from = self.fenced.update(token, |replica| replica.changes)?;
         let changes: Vec<_> = self.source.lock().unwrap().iter().skip(from).take(BATCH).copied().collect();
         Ok(if changes.is_empty() { None } else { Some(Batch { from, changes }) })
     }
 
-    fn write(&self, token: FencingToken, batch: &Batch) -> Result<(), Stale> {
+    fn write(&self, token: FencingToken, batch: &Batch) -> Result<(), StaleToken> {
         self.unfenced.lock().unwrap().apply(batch);
         // Rows and position change in one step with the check.
         self.fenced.update(token, |replica| replica.apply(batch))

@@ -46,7 +46,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             other => return Err(format!("not a worker that joins: {other:?}").into()),
         }
     }
-    let before = settled(&owners, &names).await?;
+    let before = wait_until_balanced(&owners, &names).await?;
     show(&before);
 
     let (name, worker) = workers.next().ok_or("there are three")?;
@@ -58,7 +58,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         Some(GroupEvent::Left(member)) if member.value == name => println!("  the group has seen it"),
         other => return Err(format!("not {name} that leaves: {other:?}").into()),
     }
-    let after = settled(&owners, &names[1..]).await?;
+    let after = wait_until_balanced(&owners, &names[1..]).await?;
     show(&after);
     let moved: Vec<_> = before.iter().filter(|(shard, owner)| after.get(*shard) != Some(owner)).collect();
     println!("  {} of {SHARDS} shards have moved", moved.len());
@@ -104,7 +104,7 @@ fn start(coordinator: &Coordinator, name: &'static str, owners: Arc<watch::Sende
 }
 
 /// Waits until all shards are worked on by these and nobody else, and nothing has moved for a while.
-async fn settled(
+async fn wait_until_balanced(
     owners: &watch::Sender<Owners>,
     names: &[&'static str],
 ) -> Result<Owners, Box<dyn Error + Send + Sync>> {

@@ -8,9 +8,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// What one of them said.
 #[derive(Debug)]
-pub struct Said {
+pub struct Message {
     /// Who.
-    pub by: usize,
+    pub sender: usize,
     /// When the judge heard it.
     pub at: Instant,
     /// What.
@@ -18,55 +18,55 @@ pub struct Said {
 }
 
 /// Says a line to the judge.
-pub type Say = Arc<dyn Fn(String) + Send + Sync>;
+pub type SendLine = Arc<dyn Fn(String) + Send + Sync>;
 
 /// The line to the judge.
-pub struct Line {
+pub struct LineChannel {
     /// Its one end.
-    pub say: Say,
+    pub send: SendLine,
     /// Its other end.
-    pub heard: UnboundedReceiver<String>,
+    pub incoming: UnboundedReceiver<String>,
 }
 
-impl Line {
+impl LineChannel {
     /// A line within this process, and by what its owner, number `by`, is told something.
-    pub fn within(by: usize, judge: UnboundedSender<Said>) -> (UnboundedSender<String>, Self) {
+    pub fn in_process(by: usize, judge: UnboundedSender<Message>) -> (UnboundedSender<String>, Self) {
         let (tell, heard) = unbounded_channel();
-        let say: Say = Arc::new(move |line| {
+        let say: SendLine = Arc::new(move |line| {
             // The judge has gone if a run is given up.
-            let _ = judge.send(Said { by, at: Instant::now(), line });
+            let _ = judge.send(Message { sender: by, at: Instant::now(), line });
         });
-        (tell, Self { say, heard })
+        (tell, Self { send: say, incoming: heard })
     }
 
     /// Says a line.
-    pub fn say(&self, line: impl Into<String>) {
-        (self.say)(line.into());
+    pub fn send(&self, line: impl Into<String>) {
+        (self.send)(line.into());
     }
 
     /// What is heard next.
     ///
     /// # Errors
     /// If the judge is gone.
-    pub async fn hear(&mut self) -> Result<String, Box<dyn Error>> {
-        self.heard.recv().await.ok_or_else(|| "the judge is gone".into())
+    pub async fn receive(&mut self) -> Result<String, Box<dyn Error>> {
+        self.incoming.recv().await.ok_or_else(|| "the judge is gone".into())
     }
 
     /// Says a line and waits for the answer.
     ///
     /// # Errors
     /// If the judge is gone.
-    pub async fn ask(&mut self, line: String) -> Result<String, Box<dyn Error>> {
-        self.say(line);
-        self.hear().await
+    pub async fn request(&mut self, line: String) -> Result<String, Box<dyn Error>> {
+        self.send(line);
+        self.receive().await
     }
 
     /// Says a line and waits until it is told to go on with `word`.
     ///
     /// # Errors
     /// If the judge is gone or says something else.
-    pub async fn wait(&mut self, line: &str, word: &str) -> Result<(), Box<dyn Error>> {
-        let heard = self.ask(line.into()).await?;
+    pub async fn send_and_expect(&mut self, line: &str, word: &str) -> Result<(), Box<dyn Error>> {
+        let heard = self.request(line.into()).await?;
         if heard == word { Ok(()) } else { Err(format!("{heard:?} instead of {word:?}").into()) }
     }
 }

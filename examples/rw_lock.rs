@@ -62,7 +62,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
 
     println!("Six readers over {}, and a writer that comes while they read.", desk.backend_name());
     let readers: Vec<_> =
-        (0..6).map(|_| tokio::spawn(read_on(desk.rw_lock("table"), table.clone()))).collect();
+        (0..6).map(|_| tokio::spawn(read_repeatedly(desk.rw_lock("table"), table.clone()))).collect();
     while table.most_readers.load(Ordering::SeqCst) < 2 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -103,7 +103,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
 }
 
 /// Reads again and again; answers how often.
-async fn read_on(lock: RwLock, table: Arc<Table>) -> Result<u32, leasehold::Error> {
+async fn read_repeatedly(lock: RwLock, table: Arc<Table>) -> Result<u32, leasehold::Error> {
     let mut reads = 0;
     while !table.closing.load(Ordering::SeqCst) {
         let guard = lock.read().await?;

@@ -39,7 +39,7 @@ const LATE: (usize, Duration) = (NODES - 1, Duration::from_millis(900));
 /// Whose first runner dies.
 const UNLUCKY: u32 = 2;
 
-struct World {
+struct SharedState {
     url: String,
     job: String,
     /// Everybody is connected.
@@ -60,24 +60,24 @@ enum Report {
 async fn main() -> Result<(), AnyError> {
     let (reports, mut reported) = unbounded_channel();
     let (url, job) = (url_argument()?, fresh_name("job"));
-    let world = World {
+    let shared = SharedState {
         url: url.clone(),
         job: job.clone(),
         together: Barrier::new(NODES),
         unlucky: AtomicBool::new(false),
         reports,
     };
-    let world = Arc::new(world);
+    let shared = Arc::new(shared);
     println!(
         "{NODES} nodes, {MINUTES} minutes of {MINUTE:?}; the clock of node {} is {:?} late",
         LATE.0, LATE.1
     );
     let mut nodes = BTreeMap::new();
     for number in 0..NODES {
-        let world = world.clone();
+        let shared = shared.clone();
         let node = NodeThread::start(format!("node-{number}"), async move |runtime| {
-            let how = live(world.clone(), number, runtime).await;
-            let _ = world.reports.send(Report::Ended { node: number, how });
+            let how = run_node(shared.clone(), number, runtime).await;
+            let _ = shared.reports.send(Report::Ended { node: number, how });
         })?;
         nodes.insert(number, node);
     }
@@ -137,17 +137,17 @@ async fn main() -> Result<(), AnyError> {
 }
 
 /// A node's life.
-async fn live(world: Arc<World>, number: usize, runtime: Handle) -> Result<(), AnyError> {
-    let node = leasehold::builder(&world.url)?.ttl(TTL).runtime(runtime).connect().await?;
-    world.together.wait().await;
+async fn run_node(shared: Arc<SharedState>, number: usize, runtime: Handle) -> Result<(), AnyError> {
+    let node = leasehold::builder(&shared.url)?.ttl(TTL).runtime(runtime).connect().await?;
+    shared.together.wait().await;
     let start = Instant::now() + if number == LATE.0 { LATE.1 } else { Duration::ZERO };
     let mut minutes = JoinSet::new();
     for minute in 0..MINUTES {
-        let (world, node) = (world.clone(), node.clone());
+        let (shared, node) = (shared.clone(), node.clone());
         // One that is long under way does not keep the next ones.
         minutes.spawn(async move {
             sleep_until((start + minute * MINUTE).into()).await;
-            run(&world, &node, number, minute).await
+            run(&shared, &node, number, minute).await
         });
     }
     while let Some(ended) = minutes.join_next().await {
@@ -156,14 +156,14 @@ async fn live(world: Arc<World>, number: usize, runtime: Handle) -> Result<(), A
     Ok(node.shutdown(Duration::from_secs(5)).await?)
 }
 
-async fn run(world: &World, node: &Coordinator, number: usize, minute: u32) -> Result<(), AnyError> {
-    let occurrence = occurrence(node, &world.job, minute);
+async fn run(shared: &SharedState, node: &Coordinator, number: usize, minute: u32) -> Result<(), AnyError> {
+    let occurrence = occurrence(node, &shared.job, minute);
     let was_done = occurrence.completion().await?.is_some();
     let Ok(completion) = occurrence
         .run(async |_held| {
             // Who hears it outlives the nodes.
-            let _ = world.reports.send(Report::Runs { node: number, minute });
-            if minute == UNLUCKY && !world.unlucky.swap(true, Ordering::SeqCst) {
+            let _ = shared.reports.send(Report::Runs { node: number, minute });
+            if minute == UNLUCKY && !shared.unlucky.swap(true, Ordering::SeqCst) {
                 // In the middle of it for the rest of its life.
                 pending::<()>().await;
             }
@@ -171,7 +171,7 @@ async fn run(world: &World, node: &Coordinator, number: usize, minute: u32) -> R
             Ok::<_, Infallible>(format!("by node {number}"))
         })
         .await?;
-    Ok(world.reports.send(Report::Done { node: number, minute, was_done, completion })?)
+    Ok(shared.reports.send(Report::Done { node: number, minute, was_done, completion })?)
 }
 
 /// Remembered for longer than any node can be late.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::measure::Measured;
+use crate::measure::Measurement;
 
 const BAR: f64 = 26.0;
 const GROUP: f64 = 2.0 * BAR + 30.0;
@@ -11,7 +11,7 @@ const WIDTH: f64 = 440.0;
 const TOP: f64 = 64.0;
 
 /// Handoffs per second and L = N/T of every service, on a logarithmic scale: memory is far from the others.
-pub(crate) fn svg(workers: usize, rows: &[Measured]) -> String {
+pub(crate) fn svg(workers: usize, rows: &[Measurement]) -> String {
     let largest = rows.iter().flat_map(|row| [row.handoffs_per_second, row.throughput]).fold(10.0, f64::max);
     let decades = largest.log10().ceil();
     let x = |value: f64| value.max(1.0).log10() / decades * WIDTH;

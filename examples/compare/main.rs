@@ -14,7 +14,7 @@ mod options;
 
 use std::error::Error;
 
-use measure::Measured;
+use measure::Measurement;
 use options::Options;
 
 #[tokio::main]
@@ -36,7 +36,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn print_table(options: &Options, rows: &[Measured]) {
+fn print_table(options: &Options, rows: &[Measurement]) {
     let (workers, rounds) = (options.workers, options.rounds);
     println!("\n| backend | lock p50 | lock p99 | lock + release | handoffs/s, N = {workers} | L = N/T |");
     println!("|---|---:|---:|---:|---:|---:|");

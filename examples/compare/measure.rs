@@ -8,7 +8,7 @@ use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
 /// What was measured of one service.
-pub(crate) struct Measured {
+pub(crate) struct Measurement {
     pub(crate) backend: String,
     pub(crate) lock_p50: Duration,
     pub(crate) lock_p99: Duration,
@@ -22,23 +22,28 @@ pub(crate) fn contended_rounds(rounds: usize, workers: usize) -> usize {
     (rounds / workers).max(10)
 }
 
-pub(crate) async fn measure(name: &str, url: &str, workers: usize, rounds: usize) -> Result<Measured, Error> {
+pub(crate) async fn measure(
+    name: &str,
+    url: &str,
+    workers: usize,
+    rounds: usize,
+) -> Result<Measurement, Error> {
     // Names of this run only, so that nobody else's queue is measured.
     let run = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
     let mut nodes = Vec::new();
     for _ in 0..workers {
         nodes.push(leasehold::connect(url).await?);
     }
-    let (mut locks, mut pairs) = alone(&nodes[0], &format!("alone-{run}"), rounds).await?;
+    let (mut locks, mut pairs) = measure_uncontended(&nodes[0], &format!("alone-{run}"), rounds).await?;
     let contended = contended_rounds(rounds, workers);
     // Once to warm up: the queue's directory, the watch streams.
-    together(&nodes, &format!("warm-up-{run}"), 1).await?;
-    let (_, all) = together(&nodes, &format!("together-{run}"), contended).await?;
-    let (last, _) = together(&nodes, &format!("once-{run}"), 1).await?;
+    measure_contended(&nodes, &format!("warm-up-{run}"), 1).await?;
+    let (_, all) = measure_contended(&nodes, &format!("together-{run}"), contended).await?;
+    let (last, _) = measure_contended(&nodes, &format!("once-{run}"), 1).await?;
     for node in nodes {
         node.shutdown(Duration::from_secs(5)).await?;
     }
-    Ok(Measured {
+    Ok(Measurement {
         backend: name.to_owned(),
         lock_p50: percentile(&mut locks, 50),
         lock_p99: percentile(&mut locks, 99),
@@ -49,7 +54,7 @@ pub(crate) async fn measure(name: &str, url: &str, workers: usize, rounds: usize
 }
 
 /// One worker locks and releases; answers how long the locking took, and both together.
-async fn alone(
+async fn measure_uncontended(
     node: &Coordinator,
     lock: &str,
     rounds: usize,
@@ -72,7 +77,11 @@ async fn alone(
 
 /// All nodes lock and release at once; answers how long it took until each had obtained the lock `rounds` times, and until
 /// all was released.
-async fn together(nodes: &[Coordinator], lock: &str, rounds: usize) -> Result<(Duration, Duration), Error> {
+async fn measure_contended(
+    nodes: &[Coordinator],
+    lock: &str,
+    rounds: usize,
+) -> Result<(Duration, Duration), Error> {
     let start_line = Arc::new(Barrier::new(nodes.len() + 1));
     let mut workers = JoinSet::new();
     for node in nodes {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::options::Options;
-use crate::worker::{Step, Worker, World};
+use crate::worker::{Database, Step, Worker};
 
 /// Updates between two actions of the operator.
 const UPDATES: u64 = 30;
@@ -18,8 +18,8 @@ const UPDATES: u64 = 30;
 type Failure = Box<dyn Error + Send + Sync>;
 
 pub(crate) struct Fleet {
-    world: Arc<World>,
-    hands: Vec<(watch::Sender<Step>, watch::Receiver<Step>)>,
+    database: Arc<Database>,
+    controls: Vec<(watch::Sender<Step>, watch::Receiver<Step>)>,
     workers: JoinSet<Result<(), Failure>>,
     shutdowns: Vec<leasehold::Coordinator>,
 }
@@ -33,26 +33,30 @@ impl Fleet {
                 tokio::spawn(async move { tokio::try_join!(options.connect_old(), options.connect_new()) })
             })
             .collect();
-        let mut fleet =
-            Self { world: Arc::default(), hands: Vec::new(), workers: JoinSet::new(), shutdowns: Vec::new() };
+        let mut fleet = Self {
+            database: Arc::default(),
+            controls: Vec::new(),
+            workers: JoinSet::new(),
+            shutdowns: Vec::new(),
+        };
         for connection in connections {
             let (old, new) = connection.await??;
             fleet.shutdowns.extend([old.clone(), new.clone()]);
             let (wants, wanted) = watch::channel(Step::Old);
             let (at, is_at) = watch::channel(Step::Old);
-            fleet.hands.push((wants, is_at));
-            fleet.workers.spawn(Worker { world: fleet.world.clone(), old, new, wanted, at }.run());
+            fleet.controls.push((wants, is_at));
+            fleet.workers.spawn(Worker { database: fleet.database.clone(), old, new, wanted, at }.run());
         }
         Ok(fleet)
     }
 
     pub(crate) fn store(&self) -> &FencedRegister<u64> {
-        &self.world.store
+        &self.database.store
     }
 
     /// Lets them work for a while.
     pub(crate) async fn work(&mut self) -> Result<String, Failure> {
-        let mut updates = self.world.updates.subscribe();
+        let mut updates = self.database.updates.subscribe();
         let until = *updates.borrow() + UPDATES;
         let updates = tokio::select! {
             updates = updates.wait_for(|updates| *updates >= until) => *updates?,
@@ -67,8 +71,8 @@ impl Fleet {
 
     /// Takes one worker after the other to the next step, and lets the fleet work in between.
     pub(crate) async fn advance(&mut self, step: Step) -> Result<(), Failure> {
-        for at in 0..self.hands.len() {
-            let (wants, is_at) = &mut self.hands[at];
+        for at in 0..self.controls.len() {
+            let (wants, is_at) = &mut self.controls[at];
             wants.send(step)?;
             is_at.wait_for(|at| *at == step).await?;
             self.work().await?;
@@ -78,16 +82,16 @@ impl Fleet {
 
     /// Ends the work, and compares what is there with what was done.
     pub(crate) async fn finish(mut self) -> Result<String, Failure> {
-        self.hands.clear();
+        self.controls.clear();
         while let Some(ended) = self.workers.join_next().await {
             ended??;
         }
         for coordinator in self.shutdowns {
             coordinator.shutdown(Duration::from_secs(5)).await?;
         }
-        let late = self.world.late_writes.load(Ordering::SeqCst);
-        let (updates, fence) = (*self.world.updates.borrow(), self.world.store.fence());
-        let number = self.world.store.read(fence.exclusive())?;
+        let late = self.database.late_writes.load(Ordering::SeqCst);
+        let (updates, fence) = (*self.database.updates.borrow(), self.database.store.fence());
+        let number = self.database.store.read(fence.exclusive())?;
         if number != updates || late == 0 || fence.exclusive().epoch() != 1 {
             return Err(format!("{updates} updates gave {number}, {late} late writes, {fence}").into());
         }

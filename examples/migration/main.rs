@@ -25,14 +25,14 @@ use worker::{NAME, Step};
 const WORKERS: usize = 4;
 
 /// What a run may take before it is given up.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let Some(options) = Options::read()? else { return Ok(()) };
-    match tokio::time::timeout(PATIENCE, migrate(&options)).await {
+    match tokio::time::timeout(RUN_TIMEOUT, migrate(&options)).await {
         Ok(migrated) => migrated,
-        Err(_) => Err(format!("nothing for {PATIENCE:?}").into()),
+        Err(_) => Err(format!("nothing for {RUN_TIMEOUT:?}").into()),
     }
 }
 

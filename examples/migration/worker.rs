@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use leasehold::fencing::{FencedRegister, Stale};
+use leasehold::fencing::{FencedRegister, StaleToken};
 use leasehold::{Coordinator, FencingToken, MultiLock};
 use tokio::sync::watch;
 
@@ -26,7 +26,7 @@ pub(crate) enum Step {
 
 /// What the workers share: a database, say.
 #[derive(Default)]
-pub(crate) struct World {
+pub(crate) struct Database {
     pub(crate) store: FencedRegister<u64>,
     /// Tells of each tenure that has reached the store.
     pub(crate) tenures: watch::Sender<()>,
@@ -35,7 +35,7 @@ pub(crate) struct World {
 }
 
 pub(crate) struct Worker {
-    pub(crate) world: Arc<World>,
+    pub(crate) database: Arc<Database>,
     pub(crate) old: Coordinator,
     pub(crate) new: Coordinator,
     /// What the operator wants; the end of the channel is the end of the work.
@@ -45,7 +45,7 @@ pub(crate) struct Worker {
 }
 
 /// The tokens of one tenure.
-struct Tenure {
+struct HoldTokens {
     step: Step,
     old: Option<FencingToken>,
     new: Option<FencingToken>,
@@ -60,29 +60,29 @@ impl Worker {
             self.at.send_replace(step);
             let guard = self.locks(step).lock().await?;
             let [old, new] = ["old", "new"].map(|label| guard.token(label, NAME));
-            let tenure = Tenure { step, old, new };
-            let read = tenure.access(&self.world.store, |store, token| store.read(token))?;
-            self.world.tenures.send_replace(());
+            let tenure = HoldTokens { step, old, new };
+            let read = tenure.access(&self.database.store, |store, token| store.read(token))?;
+            self.database.tenures.send_replace(());
             tokio::task::yield_now().await;
             rounds += 1;
             if !rounds.is_multiple_of(8) {
-                tenure.access(&self.world.store, |store, token| store.write(token, read + 1))?;
-                self.world.updates.send_modify(|updates| *updates += 1);
+                tenure.access(&self.database.store, |store, token| store.write(token, read + 1))?;
+                self.database.updates.send_modify(|updates| *updates += 1);
                 guard.release().await?;
                 continue;
             }
             // This one sleeps over its write: by the time it wakes, the lock has had another holder.
-            let seen = self.world.store.fence().exclusive();
-            let mut tenures = self.world.tenures.subscribe();
+            let seen = self.database.store.fence().exclusive();
+            let mut tenures = self.database.tenures.subscribe();
             guard.release().await?;
-            while self.world.store.fence().exclusive() == seen {
+            while self.database.store.fence().exclusive() == seen {
                 tokio::select! {
                     _ = tenures.changed() => {}
                     wanted = self.wanted.changed() => if wanted.is_err() { return Ok(()) },
                 }
             }
-            match tenure.access(&self.world.store, |store, token| store.write(token, read + 1)) {
-                Err(_stale) => self.world.late_writes.fetch_add(1, Ordering::SeqCst),
+            match tenure.access(&self.database.store, |store, token| store.write(token, read + 1)) {
+                Err(_stale) => self.database.late_writes.fetch_add(1, Ordering::SeqCst),
                 Ok(()) => return Err(format!("{step:?}: the store took a late write").into()),
             };
         }
@@ -101,11 +101,11 @@ impl Worker {
     }
 }
 
-impl Tenure {
+impl HoldTokens {
     fn access<T>(
         &self,
         store: &FencedRegister<u64>,
-        access: impl Fn(&FencedRegister<u64>, FencingToken) -> Result<T, Stale>,
+        access: impl Fn(&FencedRegister<u64>, FencingToken) -> Result<T, StaleToken>,
     ) -> Result<T, Box<dyn Error + Send + Sync>> {
         let token = || self.token(store).ok_or("the lock is not a member");
         match access(store, token()?) {

@@ -7,7 +7,7 @@ use leasehold::Coordinator;
 use leasehold::memory::MemoryService;
 
 /// Cuts a holder off and answers the tale.
-pub(crate) async fn tell(ttl: Duration) -> Result<String, Box<dyn Error>> {
+pub(crate) async fn run_scenario(ttl: Duration) -> Result<String, Box<dyn Error>> {
     let service = MemoryService::new();
     let connection = service.backend();
     let a = Coordinator::builder(connection.clone()).ttl(ttl).connect().await?;

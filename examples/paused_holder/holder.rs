@@ -3,22 +3,22 @@
 use std::error::Error;
 
 use leasehold_examples::child_process::ChildProcess;
-use leasehold_examples::lines::{Line, Said};
+use leasehold_examples::lines::{LineChannel, Message};
 use leasehold_examples::node_thread::NodeThread;
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::worker::{self, Job};
 
 pub(crate) trait Holder {
-    fn tell(&mut self, line: &str) -> Result<(), Box<dyn Error>>;
+    fn send_line(&mut self, line: &str) -> Result<(), Box<dyn Error>>;
     /// Returns when it stands still, and tells by what means.
     fn stop(&mut self) -> Result<&'static str, Box<dyn Error>>;
     fn resume(&mut self) -> Result<(), Box<dyn Error>>;
 }
 
 impl Holder for ChildProcess {
-    fn tell(&mut self, line: &str) -> Result<(), Box<dyn Error>> {
-        Ok(self.tell(line)?)
+    fn send_line(&mut self, line: &str) -> Result<(), Box<dyn Error>> {
+        Ok(self.send_line(line)?)
     }
 
     fn stop(&mut self) -> Result<&'static str, Box<dyn Error>> {
@@ -33,28 +33,32 @@ impl Holder for ChildProcess {
 
 /// The `main` of a holder that is a process.
 pub(crate) async fn work(job: Job) -> Result<(), Box<dyn Error>> {
-    worker::work(job, None, ChildProcess::line()?).await;
+    worker::work(job, None, ChildProcess::parent_channel()?).await;
     Ok(())
 }
 
 pub(crate) struct Thread {
     node: NodeThread,
-    tell: UnboundedSender<String>,
+    commands: UnboundedSender<String>,
 }
 
 impl Thread {
-    pub(crate) fn start(by: usize, job: Job, judge: UnboundedSender<Said>) -> Result<Self, Box<dyn Error>> {
-        let (tell, line) = Line::within(by, judge);
+    pub(crate) fn start(
+        by: usize,
+        job: Job,
+        supervisor: UnboundedSender<Message>,
+    ) -> Result<Self, Box<dyn Error>> {
+        let (tell, line) = LineChannel::in_process(by, supervisor);
         let node = NodeThread::start(format!("holder-{by}"), async move |runtime| {
             worker::work(job, Some(runtime), line).await;
         })?;
-        Ok(Self { node, tell })
+        Ok(Self { node, commands: tell })
     }
 }
 
 impl Holder for Thread {
-    fn tell(&mut self, line: &str) -> Result<(), Box<dyn Error>> {
-        Ok(self.tell.send(line.into())?)
+    fn send_line(&mut self, line: &str) -> Result<(), Box<dyn Error>> {
+        Ok(self.commands.send(line.into())?)
     }
 
     fn stop(&mut self) -> Result<&'static str, Box<dyn Error>> {

@@ -8,26 +8,26 @@ use std::error::Error;
 use std::time::Instant;
 
 use leasehold::FencingToken;
-use leasehold::fencing::{FencedRegister, Stale};
-use leasehold_examples::lines::Said;
+use leasehold::fencing::{FencedRegister, StaleToken};
+use leasehold_examples::lines::Message;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::holder::Holder;
 
-pub(crate) struct Judge {
+pub(crate) struct Supervisor {
     pub(crate) holders: [Box<dyn Holder>; 2],
-    pub(crate) said: UnboundedReceiver<Said>,
+    pub(crate) messages: UnboundedReceiver<Message>,
     done: [bool; 2],
     fenced: FencedRegister<u64>,
     unfenced: u64,
     /// What the fenced store has rejected.
-    pub(crate) rejected: Vec<Stale>,
+    pub(crate) rejected: Vec<StaleToken>,
 }
 
-impl Judge {
-    pub(crate) fn new(holders: [Box<dyn Holder>; 2], said: UnboundedReceiver<Said>) -> Self {
+impl Supervisor {
+    pub(crate) fn new(holders: [Box<dyn Holder>; 2], said: UnboundedReceiver<Message>) -> Self {
         let fenced = FencedRegister::new(0);
-        Self { holders, said, done: [false; 2], fenced, unfenced: 0, rejected: Vec::new() }
+        Self { holders, messages: said, done: [false; 2], fenced, unfenced: 0, rejected: Vec::new() }
     }
 
     /// The fenced and the unfenced number in the end.
@@ -38,9 +38,9 @@ impl Judge {
     /// Waits until both holders are connected; they say nothing more before they are told to start.
     pub(crate) async fn connected(&mut self) -> Result<(), Box<dyn Error>> {
         for _ in 0..self.holders.len() {
-            let said = self.said.recv().await.ok_or("nobody is there any more")?;
+            let said = self.messages.recv().await.ok_or("nobody is there any more")?;
             if said.line != "connected" {
-                return Err(format!("holder {}: {}", said.by, said.line).into());
+                return Err(format!("holder {}: {}", said.sender, said.line).into());
             }
         }
         Ok(())
@@ -60,20 +60,20 @@ impl Judge {
     }
 
     /// What `holder` says next, while the stores answer. It fails if the other one, which should stand still, speaks.
-    pub(crate) async fn next(&mut self, holder: usize) -> Result<Said, Box<dyn Error>> {
+    pub(crate) async fn next(&mut self, holder: usize) -> Result<Message, Box<dyn Error>> {
         loop {
-            let said = self.said.recv().await.ok_or("nobody is there any more")?;
-            if self.done[said.by] {
+            let said = self.messages.recv().await.ok_or("nobody is there any more")?;
+            if self.done[said.sender] {
                 continue;
             }
             if let Some(error) = said.line.strip_prefix("failed ") {
-                return Err(format!("holder {}: {error}", said.by).into());
+                return Err(format!("holder {}: {error}", said.sender).into());
             }
-            if said.by != holder {
-                return Err(format!("holder {} says {:?} out of turn", said.by, said.line).into());
+            if said.sender != holder {
+                return Err(format!("holder {} says {:?} out of turn", said.sender, said.line).into());
             }
             match self.access(&said.line)? {
-                Some(answer) => self.holders[holder].tell(&answer)?,
+                Some(answer) => self.holders[holder].send_line(&answer)?,
                 None => {
                     self.done[holder] = said.line == "done";
                     return Ok(said);

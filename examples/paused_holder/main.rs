@@ -23,33 +23,33 @@ mod worker;
 use std::error::Error;
 use std::time::Duration;
 
-use options::{Options, Task};
+use options::{Options, Role};
 
 /// What a run may take before it is given up.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     match Options::read()? {
         None => Ok(()),
-        Some(Task::Work(job)) => holder::work(job).await,
-        Some(Task::Judge(options)) => judge(options).await,
+        Some(Role::Worker(job)) => holder::work(job).await,
+        Some(Role::Supervisor(options)) => supervise(options).await,
     }
 }
 
-async fn judge(options: Options) -> Result<(), Box<dyn Error>> {
+async fn supervise(options: Options) -> Result<(), Box<dyn Error>> {
     for url in &options.urls {
         let told = async {
             if url.starts_with("memory:") {
                 // Two services of their own, so that the second story need not wait for the first.
                 let (stopped, cut_off) =
-                    tokio::join!(story::tell(url, options.ttl), cut_off::tell(options.ttl));
+                    tokio::join!(story::run_scenario(url, options.ttl), cut_off::run_scenario(options.ttl));
                 return Ok::<_, Box<dyn Error>>([stopped?, cut_off?].join("\n"));
             }
-            story::tell(url, options.ttl).await
+            story::run_scenario(url, options.ttl).await
         };
-        let told = tokio::time::timeout(PATIENCE, told).await;
-        println!("{}", told.map_err(|_| format!("{url}: nothing for {PATIENCE:?}"))??);
+        let told = tokio::time::timeout(RUN_TIMEOUT, told).await;
+        println!("{}", told.map_err(|_| format!("{url}: nothing for {RUN_TIMEOUT:?}"))??);
     }
     Ok(())
 }

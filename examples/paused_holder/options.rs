@@ -19,11 +19,11 @@ to a store with a fence and to one without.
   --ttl SECONDS   the TTL of both holders (3)";
 
 /// What this process is for.
-pub(crate) enum Task {
+pub(crate) enum Role {
     /// To stop a holder and judge what comes of it.
-    Judge(Options),
+    Supervisor(Options),
     /// To be one of the holders.
-    Work(Job),
+    Worker(Job),
 }
 
 /// What to show.
@@ -34,7 +34,7 @@ pub(crate) struct Options {
 
 impl Options {
     /// Reads the command line; `None` if it asked for help, which is printed.
-    pub(crate) fn read() -> Result<Option<Task>, lexopt::Error> {
+    pub(crate) fn read() -> Result<Option<Role>, lexopt::Error> {
         let (mut urls, mut ttl, mut worker) = (Vec::new(), 3, None);
         let mut arguments = lexopt::Parser::from_env();
         while let Some(argument) = arguments.next()? {
@@ -59,12 +59,12 @@ impl Options {
         let ttl = Duration::from_secs(ttl);
         if let Some((lock, rounds, pauses)) = worker {
             let url = urls.pop().ok_or("--worker takes a --url")?;
-            return Ok(Some(Task::Work(Job { url, ttl, lock, rounds, pauses })));
+            return Ok(Some(Role::Worker(Job { url, ttl, lock, rounds, pauses })));
         }
         if urls.is_empty() {
             urls.push("memory://paused_holder".into());
             urls.extend(["etcd", "zookeeper", "redis"].into_iter().filter_map(url_from_environment));
         }
-        Ok(Some(Task::Judge(Options { urls, ttl })))
+        Ok(Some(Role::Supervisor(Options { urls, ttl })))
     }
 }

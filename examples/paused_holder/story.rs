@@ -9,7 +9,7 @@ use leasehold_examples::child_process::ChildProcess;
 use tokio::sync::mpsc::unbounded_channel;
 
 use crate::holder::{self, Holder};
-use crate::judge::Judge;
+use crate::judge::Supervisor;
 use crate::worker::Job;
 
 /// Holder A, which is stopped, and holder B, which gets the lock meanwhile.
@@ -22,7 +22,7 @@ const ROUNDS: u32 = 10;
 /// What happened, and when.
 struct Outcome {
     /// By what means A was stopped.
-    means: &'static str,
+    pause_method: &'static str,
     stopped: Instant,
     granted: Instant,
     resumed: Instant,
@@ -36,11 +36,11 @@ struct Outcome {
 }
 
 /// Runs it over a service; answers the tale, or what of it is not true.
-pub(crate) async fn tell(url: &str, ttl: Duration) -> Result<String, Box<dyn Error>> {
-    let mut judge = cast(url, ttl)?;
-    let outcome = run(&mut judge).await?;
-    let rejected = judge.rejected.clone();
-    let (fenced, unfenced) = judge.numbers();
+pub(crate) async fn run_scenario(url: &str, ttl: Duration) -> Result<String, Box<dyn Error>> {
+    let mut supervisor = start_holders(url, ttl)?;
+    let outcome = run(&mut supervisor).await?;
+    let rejected = supervisor.rejected.clone();
+    let (fenced, unfenced) = supervisor.numbers();
     let wanted = u64::from(ROUNDS) + 1;
 
     let [a, b, last_b] = outcome.tokens;
@@ -64,7 +64,7 @@ pub(crate) async fn tell(url: &str, ttl: Duration) -> Result<String, Box<dyn Err
     writeln!(
         tale,
         "  +0.000 s  A holds token {a}, has read both stores, and stands still: {}",
-        outcome.means
+        outcome.pause_method
     )?;
     writeln!(tale, "  {granted:+.3} s  the service has given the lock to B, token {b}")?;
     writeln!(tale, "  {resumed:+.3} s  B has added 1 to both stores {ROUNDS} times; A goes on, and writes")?;
@@ -91,36 +91,36 @@ fn check(holds: bool, otherwise: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
 
-fn cast(url: &str, ttl: Duration) -> Result<Judge, Box<dyn Error>> {
+fn start_holders(url: &str, ttl: Duration) -> Result<Supervisor, Box<dyn Error>> {
     // What cannot work is said here rather than by a process that has ended.
     let _ = leasehold::builder(url)?;
-    let (judge, said) = unbounded_channel();
+    let (supervisor, said) = unbounded_channel();
     let lock = format!("paused_holder/{}", std::process::id());
     let holder = |number, rounds, pauses| -> Result<Box<dyn Holder>, Box<dyn Error>> {
         let job = Job { url: url.into(), ttl, lock: lock.clone(), rounds, pauses };
-        let judge = judge.clone();
+        let supervisor = supervisor.clone();
         Ok(if url.starts_with("memory:") {
-            Box::new(holder::Thread::start(number, job, judge)?)
+            Box::new(holder::Thread::start(number, job, supervisor)?)
         } else {
-            Box::new(ChildProcess::start(number, &job.arguments(), judge)?)
+            Box::new(ChildProcess::start(number, &job.arguments(), supervisor)?)
         })
     };
-    Ok(Judge::new([holder(A, 1, true)?, holder(B, ROUNDS, false)?], said))
+    Ok(Supervisor::new([holder(A, 1, true)?, holder(B, ROUNDS, false)?], said))
 }
 
-async fn run(judge: &mut Judge) -> Result<Outcome, Box<dyn Error>> {
-    judge.connected().await?;
-    judge.holders[A].tell("start")?;
-    let (_, a) = judge.expect(A, "granted").await?;
-    judge.expect(A, "thinking").await?;
-    let means = judge.holders[A].stop()?;
+async fn run(supervisor: &mut Supervisor) -> Result<Outcome, Box<dyn Error>> {
+    supervisor.connected().await?;
+    supervisor.holders[A].send_line("start")?;
+    let (_, a) = supervisor.expect(A, "granted").await?;
+    supervisor.expect(A, "thinking").await?;
+    let means = supervisor.holders[A].stop()?;
     let stopped = Instant::now();
 
-    judge.holders[B].tell("start")?;
-    let (granted, b) = judge.expect(B, "granted").await?;
+    supervisor.holders[B].send_line("start")?;
+    let (granted, b) = supervisor.expect(B, "granted").await?;
     let mut last_b = b.clone();
     loop {
-        let said = judge.next(B).await?;
+        let said = supervisor.next(B).await?;
         match said.line.split_once(' ') {
             None if said.line == "done" => break,
             Some(("granted", token)) => last_b = token.into(),
@@ -129,11 +129,11 @@ async fn run(judge: &mut Judge) -> Result<Outcome, Box<dyn Error>> {
     }
 
     let resumed = Instant::now();
-    judge.holders[A].tell("go on")?;
-    judge.holders[A].resume()?;
+    supervisor.holders[A].send_line("go on")?;
+    supervisor.holders[A].resume()?;
     let (mut believed, mut lost, mut again) = (None, None, None);
     loop {
-        let said = judge.next(A).await?;
+        let said = supervisor.next(A).await?;
         match said.line.split_once(' ') {
             None if said.line == "done" => break,
             Some(("awake", held)) => believed = Some(held.parse()?),
@@ -143,7 +143,7 @@ async fn run(judge: &mut Judge) -> Result<Outcome, Box<dyn Error>> {
         }
     }
     Ok(Outcome {
-        means,
+        pause_method: means,
         stopped,
         granted,
         resumed,

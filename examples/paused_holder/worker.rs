@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use leasehold::{CoordinatorBuilder, LossReason, Mutex, MutexGuard, ReleaseError};
-use leasehold_examples::lines::Line;
+use leasehold_examples::lines::LineChannel;
 use tokio::runtime::Handle;
 
 /// What a holder is to do.
@@ -34,21 +34,21 @@ impl Job {
 }
 
 /// Does the job, over a session that is driven on `runtime` if one is given, and says how it ended.
-pub(crate) async fn work(job: Job, runtime: Option<Handle>, mut line: Line) {
+pub(crate) async fn work(job: Job, runtime: Option<Handle>, mut line: LineChannel) {
     match rounds(job, runtime, &mut line).await {
-        Ok(()) => line.say("done"),
-        Err(error) => line.say(format!("failed {error}")),
+        Ok(()) => line.send("done"),
+        Err(error) => line.send(format!("failed {error}")),
     }
 }
 
-async fn rounds(job: Job, runtime: Option<Handle>, line: &mut Line) -> Result<(), Box<dyn Error>> {
+async fn rounds(job: Job, runtime: Option<Handle>, line: &mut LineChannel) -> Result<(), Box<dyn Error>> {
     let mut builder = job.builder()?;
     if let Some(runtime) = runtime {
         builder = builder.runtime(runtime);
     }
     let coordinator = builder.connect().await?;
     let mutex = coordinator.mutex(&job.lock);
-    line.wait("connected", "start").await?;
+    line.send_and_expect("connected", "start").await?;
     for _ in 0..job.rounds {
         add_one(&mutex, job.pauses, line).await?;
     }
@@ -57,23 +57,23 @@ async fn rounds(job: Job, runtime: Option<Handle>, line: &mut Line) -> Result<()
 }
 
 /// Adds 1 to both stores under the lock; and once more to the fenced one, under the lock once more, if that has rejected it.
-async fn add_one(mutex: &Mutex, pauses: bool, line: &mut Line) -> Result<(), Box<dyn Error>> {
+async fn add_one(mutex: &Mutex, pauses: bool, line: &mut LineChannel) -> Result<(), Box<dyn Error>> {
     let guard = lock(mutex, line).await?;
-    let (told, say) = (guard.lost(), line.say.clone());
+    let (told, say) = (guard.lost(), line.send.clone());
     let told = tokio::spawn(async move {
         match told.await {
             LossReason::Released => {}
             reason => say(format!("lost {reason}")),
         }
     });
-    let unfenced = number(&line.ask("unfenced read".into()).await?)?;
+    let unfenced = number(&line.request("unfenced read".into()).await?)?;
     let fenced = read_fenced(&guard, line).await?;
     if pauses {
-        line.wait("thinking", "go on").await?;
-        line.say(format!("awake {}", guard.is_held()));
+        line.send_and_expect("thinking", "go on").await?;
+        line.send(format!("awake {}", guard.is_held()));
     }
     // Whoever looks at the guard here can be stopped just after it looked. So this one does not even look.
-    line.ask(format!("unfenced write {}", unfenced + 1)).await?;
+    line.request(format!("unfenced write {}", unfenced + 1)).await?;
     let rejected = !write_fenced(&guard, fenced + 1, line).await?;
     let released = guard.release().await;
     told.await?;
@@ -93,19 +93,23 @@ async fn add_one(mutex: &Mutex, pauses: bool, line: &mut Line) -> Result<(), Box
     Ok(())
 }
 
-async fn lock(mutex: &Mutex, line: &Line) -> Result<MutexGuard, Box<dyn Error>> {
+async fn lock(mutex: &Mutex, line: &LineChannel) -> Result<MutexGuard, Box<dyn Error>> {
     let guard = mutex.lock().await?;
-    line.say(format!("granted {}", guard.fencing_token()));
+    line.send(format!("granted {}", guard.fencing_token()));
     Ok(guard)
 }
 
-async fn read_fenced(guard: &MutexGuard, line: &mut Line) -> Result<u64, Box<dyn Error>> {
-    number(&line.ask(format!("fenced read {}", guard.fencing_token())).await?)
+async fn read_fenced(guard: &MutexGuard, line: &mut LineChannel) -> Result<u64, Box<dyn Error>> {
+    number(&line.request(format!("fenced read {}", guard.fencing_token())).await?)
 }
 
 /// Whether the store took it.
-async fn write_fenced(guard: &MutexGuard, value: u64, line: &mut Line) -> Result<bool, Box<dyn Error>> {
-    Ok(line.ask(format!("fenced write {} {value}", guard.fencing_token())).await? != "stale")
+async fn write_fenced(
+    guard: &MutexGuard,
+    value: u64,
+    line: &mut LineChannel,
+) -> Result<bool, Box<dyn Error>> {
+    Ok(line.request(format!("fenced write {} {value}", guard.fencing_token())).await? != "stale")
 }
 
 fn number(answer: &str) -> Result<u64, Box<dyn Error>> {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use leasehold::FencingToken;
-use leasehold::fencing::{FencedRegister, Stale};
+use leasehold::fencing::{FencedRegister, StaleToken};
 
 /// From one tick to the next.
 pub(crate) const PERIOD: Duration = Duration::from_millis(100);
@@ -23,7 +23,7 @@ impl TickLog {
     }
 
     /// Which tick comes after the last one that is there, and in how long.
-    pub(crate) fn next(&mut self, token: FencingToken) -> Result<(u64, Duration), Stale> {
+    pub(crate) fn next(&mut self, token: FencingToken) -> Result<(u64, Duration), StaleToken> {
         let last = self.ticks.update(token, |ticks| ticks.last().copied())?;
         let next = last.map_or(0, |(tick, _)| tick + 1);
         let (now, due) =
@@ -34,12 +34,12 @@ impl TickLog {
         Ok((next, due.saturating_sub(now)))
     }
 
-    pub(crate) fn done(&self, token: FencingToken, tick: u64) -> Result<(), Stale> {
+    pub(crate) fn done(&self, token: FencingToken, tick: u64) -> Result<(), StaleToken> {
         self.ticks.update(token, |ticks| ticks.push((tick, token)))
     }
 
     /// How many ticks are there, or what is wrong with them: `due` had been due before it was read.
-    pub(crate) fn judge(self, due: u64) -> Result<u64, String> {
+    pub(crate) fn verify(self, due: u64) -> Result<u64, String> {
         let ticks = self.ticks.into_inner();
         for (expected, &(tick, _)) in (0..).zip(&ticks) {
             if tick != expected {

@@ -24,19 +24,19 @@ mod worker;
 use std::error::Error;
 use std::time::Duration;
 
-use options::Task;
+use options::Role;
 
 /// What a run may take before it is given up.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    match Task::read()? {
-        Task::Work(job) => worker::main(job).await,
-        Task::Judge(urls) => {
+    match Role::read()? {
+        Role::Worker(job) => worker::main(job).await,
+        Role::Supervisor(urls) => {
             for url in urls {
-                let told = tokio::time::timeout(PATIENCE, story::tell(&url)).await;
-                told.map_err(|_| format!("{url}: nothing for {PATIENCE:?}"))??;
+                let told = tokio::time::timeout(RUN_TIMEOUT, story::run_scenario(&url)).await;
+                told.map_err(|_| format!("{url}: nothing for {RUN_TIMEOUT:?}"))??;
             }
             Ok(())
         }

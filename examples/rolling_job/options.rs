@@ -6,14 +6,14 @@ use lexopt::prelude::*;
 use crate::worker::Job;
 
 /// What this process is for.
-pub(crate) enum Task {
+pub(crate) enum Role {
     /// To start the workers over each of these services, and judge what they do.
-    Judge(Vec<String>),
+    Supervisor(Vec<String>),
     /// To be one of them.
-    Work(Job),
+    Worker(Job),
 }
 
-impl Task {
+impl Role {
     /// Reads the command line.
     pub(crate) fn read() -> Result<Self, lexopt::Error> {
         let (mut urls, mut election) = (Vec::new(), None);
@@ -28,7 +28,7 @@ impl Task {
         }
         if let Some(election) = election {
             let url = urls.pop().ok_or("--worker takes a --url")?;
-            return Ok(Self::Work(Job { url, election }));
+            return Ok(Self::Worker(Job { url, election }));
         }
         if urls.is_empty() {
             urls.extend(["etcd", "zookeeper", "redis"].into_iter().filter_map(url_from_environment));
@@ -36,6 +36,6 @@ impl Task {
         if urls.is_empty() {
             urls.push("memory://rolling_job".into());
         }
-        Ok(Self::Judge(urls))
+        Ok(Self::Supervisor(urls))
     }
 }

@@ -15,13 +15,13 @@ const WORKERS: usize = 3;
 const TICKS: u64 = 4;
 
 /// What a handover may take that does not wait for the TTL.
-const AT_ONCE: Duration = Duration::from_secs(1);
+const MAX_HANDOVER: Duration = Duration::from_secs(1);
 
 /// What the services may take to expire a session once its TTL is over: etcd looks every 500 ms, ZooKeeper rounds up to its tick; and this machine is
 /// busy.
-const BOUND: Duration = Duration::from_millis(2500);
+const MAX_EXPIRY_DELAY: Duration = Duration::from_millis(2500);
 
-pub(crate) async fn tell(url: &str) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn run_scenario(url: &str) -> Result<(), Box<dyn Error>> {
     let job = Job { url: url.into(), election: fresh_name("rolling_job") };
     let coordinator = job.builder()?.connect().await?;
     let ttl = coordinator.status().borrow().ttl.ok_or("connected without a session")?;
@@ -30,25 +30,25 @@ pub(crate) async fn tell(url: &str) -> Result<(), Box<dyn Error>> {
     for number in 1..=WORKERS {
         rollout.start(&number.to_string()).await?;
     }
-    rollout.until(|rollout| rollout.leader.is_some()).await?;
-    let mut story = Story { rollout };
-    story.first_leads()?;
+    rollout.run_until(|rollout| rollout.leader.is_some()).await?;
+    let mut scenario = Scenario { rollout };
+    scenario.first_leads()?;
 
     // They lead in the order in which they stand: each of the three is the leader when its turn to be restarted comes.
     let mut longest = Duration::ZERO;
     for number in 0..WORKERS {
-        longest = longest.max(story.restart(number).await?);
-        story.rollout.start(&format!("{}'", number + 1)).await?;
+        longest = longest.max(scenario.restart(number).await?);
+        scenario.rollout.start(&format!("{}'", number + 1)).await?;
     }
-    let (killed, handover) = story.kill(WORKERS, ttl).await?;
+    let (killed, handover) = scenario.kill(WORKERS, ttl).await?;
     check(longest < handover, "a killed worker was succeeded faster than one that said goodbye")?;
-    story.rollout.start("1''").await?;
-    let due = story.catch_up().await?;
-    story.end().await?;
+    scenario.rollout.start("1''").await?;
+    let due = scenario.catch_up().await?;
+    scenario.end().await?;
     coordinator.shutdown(Duration::from_secs(5)).await?;
 
-    let Rollout { log, begun, .. } = story.rollout;
-    let count = log.judge(due)?;
+    let Rollout { log, begun, .. } = scenario.rollout;
+    let count = log.verify(due)?;
     for tick in 0..count {
         let (times, wanted) = (begun.get(&tick).copied(), if tick == killed { 2 } else { 1 });
         check(times == Some(wanted), &format!("tick {tick} was begun {times:?} times"))?;
@@ -58,11 +58,11 @@ pub(crate) async fn tell(url: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-struct Story {
+struct Scenario {
     rollout: Rollout,
 }
 
-impl Story {
+impl Scenario {
     fn first_leads(&self) -> Result<(), Box<dyn Error>> {
         let (leader, since) = self.rollout.leader.ok_or("nobody leads")?;
         self.print(since, format!("{} leads", self.name(leader)));
@@ -76,13 +76,13 @@ impl Story {
         self.rollout.terminate(worker)?;
         self.print(asked, format!("SIGTERM to {}, in the middle of tick {tick}", self.name(worker)));
         let (leader, since) = self.successor(worker).await?;
-        self.rollout.until(|rollout| rollout.workers[worker].is_gone()).await?;
+        self.rollout.run_until(|rollout| rollout.workers[worker].has_exited()).await?;
         let (last, done) = self.rollout.workers[worker].done.ok_or("it has done nothing")?;
         check(last >= tick, "it has given up a tick in the middle")?;
         self.print(done, format!("  it has done tick {last}"));
         let (handover, all) = (since.saturating_duration_since(done), since - asked);
         self.print(since, format!("{} leads, {handover:.1?} later", self.name(leader)));
-        check(all < AT_ONCE, &format!("that took {all:?}"))?;
+        check(all < MAX_HANDOVER, &format!("that took {all:?}"))?;
         Ok(handover)
     }
 
@@ -95,14 +95,14 @@ impl Story {
         let (leader, since) = self.successor(worker).await?;
         let handover = since - at;
         self.print(since, format!("{} leads, {handover:.1?} later", self.name(leader)));
-        check(handover < ttl + BOUND, "that took longer than the TTL and the service's own time")?;
+        check(handover < ttl + MAX_EXPIRY_DELAY, "that took longer than the TTL and the service's own time")?;
         Ok((tick, handover))
     }
 
     /// Waits until no tick is late; answers how many were due by then.
     async fn catch_up(&mut self) -> Result<u64, Box<dyn Error>> {
         self.rollout.log.up_to_date = None;
-        self.rollout.until(|rollout| rollout.log.up_to_date.is_some()).await?;
+        self.rollout.run_until(|rollout| rollout.log.up_to_date.is_some()).await?;
         let due = self.rollout.log.up_to_date.ok_or("it is late")?;
         self.print(Instant::now(), "it has caught up with the ticks that were late".into());
         Ok(due)
@@ -115,7 +115,7 @@ impl Story {
         let standing = (0..self.rollout.workers.len()).filter(|&worker| worker != leader);
         for worker in standing.chain([leader]) {
             self.rollout.terminate(worker)?;
-            self.rollout.until(|rollout| rollout.workers[worker].is_gone()).await?;
+            self.rollout.run_until(|rollout| rollout.workers[worker].has_exited()).await?;
         }
         self.print(asked, "SIGTERM to all three; they end".into());
         Ok(())
@@ -127,13 +127,15 @@ impl Story {
         check(leads, &format!("{} should lead, and {} does", self.name(worker), self.leader_name()))?;
         let last = self.rollout.begun.keys().last().copied().unwrap_or_default();
         let far_enough = |tick: u64| tick >= last + TICKS;
-        self.rollout.until(|rollout| rollout.workers[worker].in_hand.is_some_and(far_enough)).await?;
-        Ok(self.rollout.workers[worker].in_hand.ok_or("it works on nothing")?)
+        self.rollout
+            .run_until(|rollout| rollout.workers[worker].current_tick.is_some_and(far_enough))
+            .await?;
+        Ok(self.rollout.workers[worker].current_tick.ok_or("it works on nothing")?)
     }
 
     async fn successor(&mut self, worker: usize) -> Result<(usize, Instant), Box<dyn Error>> {
         let is_another = |(leader, _): (usize, Instant)| leader != worker;
-        self.rollout.until(|rollout| rollout.leader.is_some_and(is_another)).await?;
+        self.rollout.run_until(|rollout| rollout.leader.is_some_and(is_another)).await?;
         Ok(self.rollout.leader.ok_or("nobody leads")?)
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use leasehold::{CoordinatorBuilder, FencingToken, Held};
 use leasehold_examples::child_process::{self, ChildProcess};
-use leasehold_examples::lines::Line;
+use leasehold_examples::lines::LineChannel;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
@@ -42,13 +42,13 @@ impl Job {
 pub(crate) async fn main(job: Job) -> Result<(), Box<dyn Error>> {
     let terminated = child_process::terminated()?;
     let builder = job.builder()?;
-    work(job, builder, terminated, ChildProcess::line()?).await;
+    work(job, builder, terminated, ChildProcess::parent_channel()?).await;
     Ok(())
 }
 
 /// Does the job until `stop` resolves, and says how it ended.
-pub(crate) async fn work(job: Job, builder: CoordinatorBuilder, stop: impl Future, line: Line) {
-    let say = line.say.clone();
+pub(crate) async fn work(job: Job, builder: CoordinatorBuilder, stop: impl Future, line: LineChannel) {
+    let say = line.send.clone();
     match campaign(job, builder, stop, line).await {
         Ok(()) => say("ended".into()),
         Err(error) => say(format!("failed {error}")),
@@ -59,7 +59,7 @@ async fn campaign(
     job: Job,
     builder: CoordinatorBuilder,
     stop: impl Future,
-    line: Line,
+    line: LineChannel,
 ) -> Result<(), Box<dyn Error>> {
     let coordinator = builder.connect().await?;
     let election = coordinator.election(&job.election).proclaiming(std::process::id().to_string());
@@ -72,11 +72,11 @@ async fn campaign(
 }
 
 /// One leadership.
-async fn ticks(held: Held, line: &Mutex<Line>) -> Result<(), Box<dyn Error>> {
+async fn ticks(held: Held, line: &Mutex<LineChannel>) -> Result<(), Box<dyn Error>> {
     let (line, token, stop) = (&mut *line.lock().await, held.fencing_token(), held.cancellation_token());
-    line.say(format!("leads {token}"));
+    line.send(format!("leads {token}"));
     while !stop.is_cancelled() {
-        let next = ask(line, token, format!("next {token}")).await?;
+        let next = query_log(line, token, format!("next {token}")).await?;
         let Some((tick, due)) = next.split_once(' ') else {
             // Stale: another one leads, and this one will hear of it.
             held.lost().await;
@@ -87,20 +87,24 @@ async fn ticks(held: Held, line: &Mutex<Line>) -> Result<(), Box<dyn Error>> {
             () = stop.cancelled() => break,
         }
         // The work of a tick is not given up in the middle, unless the leadership is lost.
-        line.say(format!("begins {tick}"));
+        line.send(format!("begins {tick}"));
         sleep(WORK).await;
-        ask(line, token, format!("done {token} {tick}")).await?;
+        query_log(line, token, format!("done {token} {tick}")).await?;
     }
     Ok(())
 }
 
 /// The log's answer to this leadership. What an earlier one had asked may be answered late.
-async fn ask(line: &mut Line, token: FencingToken, question: String) -> Result<String, Box<dyn Error>> {
-    let mut answer = line.ask(question).await?;
+async fn query_log(
+    line: &mut LineChannel,
+    token: FencingToken,
+    question: String,
+) -> Result<String, Box<dyn Error>> {
+    let mut answer = line.request(question).await?;
     loop {
         match answer.split_once(' ') {
             Some((to, answer)) if to == token.to_string() => return Ok(answer.into()),
-            _ => answer = line.hear().await?,
+            _ => answer = line.receive().await?,
         }
     }
 }

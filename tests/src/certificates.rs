@@ -8,7 +8,7 @@ use rcgen::{
 };
 
 /// The names by which tests reach their servers.
-pub const HERE: [&str; 2] = ["127.0.0.1", "localhost"];
+pub const LOCAL_HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
 
 /// Who signs certificates.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub enum Flaw {
     /// It is over.
     Expired,
     /// It has not begun.
-    Early,
+    NotYetValid,
     /// It is for `server.example`.
     OtherHost,
 }
@@ -59,14 +59,15 @@ impl Authority {
         self.sign(params(&[], name))
     }
 
-    /// A certificate for [`HERE`], but for one thing.
+    /// A certificate for [`LOCAL_HOSTS`], but for one thing.
     pub fn sign_flawed(&self, flaw: Flaw) -> Identity {
-        let (mut here, mut there) = (params(&HERE, HERE[0]), params(&["server.example"], "server.example"));
+        let (mut here, mut there) =
+            (params(&LOCAL_HOSTS, LOCAL_HOSTS[0]), params(&["server.example"], "server.example"));
         match flaw {
             Flaw::Expired => {
                 (here.not_before, here.not_after) = (date_time_ymd(2000, 1, 1), date_time_ymd(2001, 1, 1))
             }
-            Flaw::Early => {
+            Flaw::NotYetValid => {
                 (here.not_before, here.not_after) = (date_time_ymd(3000, 1, 1), date_time_ymd(3001, 1, 1))
             }
             Flaw::OtherHost => std::mem::swap(&mut here, &mut there),

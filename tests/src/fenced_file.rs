@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use leasehold::FencingToken;
-use leasehold::fencing::{Fence, Stale};
+use leasehold::fencing::{Fence, StaleToken};
 use rustix::fs::{FlockOperation, flock};
 
 /// A register in a file, with its [`Fence`] beside it: reads are checked too. Each operation is atomic, as a database's would be, whatever happens to the process in its midst; a read and a later write
@@ -59,16 +59,21 @@ impl FencedFile {
     /// The value.
     ///
     /// # Errors
-    /// Those of the file system, and inside [`Stale`].
-    pub fn read(&self, token: FencingToken) -> io::Result<Result<u64, Stale>> {
+    /// Those of the file system, and inside [`StaleToken`].
+    pub fn read(&self, token: FencingToken) -> io::Result<Result<u64, StaleToken>> {
         self.operate(token, |record| record.value)
     }
 
     /// Replaces the value, in the name of a worker.
     ///
     /// # Errors
-    /// Those of the file system, and inside [`Stale`].
-    pub fn write(&self, token: FencingToken, worker: usize, value: u64) -> io::Result<Result<(), Stale>> {
+    /// Those of the file system, and inside [`StaleToken`].
+    pub fn write(
+        &self,
+        token: FencingToken,
+        worker: usize,
+        value: u64,
+    ) -> io::Result<Result<(), StaleToken>> {
         self.operate(token, |record| {
             record.value = value;
             record.writes[worker] += 1;
@@ -79,7 +84,7 @@ impl FencedFile {
         &self,
         token: FencingToken,
         operation: impl FnOnce(&mut Record) -> T,
-    ) -> io::Result<Result<T, Stale>> {
+    ) -> io::Result<Result<T, StaleToken>> {
         let guard = File::create(self.path.with_extension("guard"))?;
         flock(&guard, FlockOperation::LockExclusive)?;
         let mut record = self.inspect()?;

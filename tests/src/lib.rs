@@ -6,5 +6,5 @@ mod witness;
 mod zookeeper_snapshot;
 
 pub use fenced_file::{FencedFile, Record};
-pub use witness::{Gauge, Witness, Witnessed};
+pub use witness::{FileConcurrencyCounter, FlockChecker, FlockGuard};
 pub use zookeeper_snapshot::{PLAIN_SNAPSHOTS, set_counter};

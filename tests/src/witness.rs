@@ -16,18 +16,18 @@ use rustix::io::Errno;
 
 /// Sees whether a lock of several processes excludes, and whether its tokens rise.
 #[derive(Debug, Clone)]
-pub struct Witness {
+pub struct FlockChecker {
     path: PathBuf,
 }
 
 /// To be inside; dropping it is to be outside again.
 #[derive(Debug)]
 #[must_use = "dropped at once, it is outside at once"]
-pub struct Witnessed {
+pub struct FlockGuard {
     _locked: File,
 }
 
-impl Witness {
+impl FlockChecker {
     /// The witness of one lock; its file is made when it is needed.
     pub fn new(dir: &Path, name: &str) -> Self {
         Self { path: dir.join(name) }
@@ -38,22 +38,22 @@ impl Witness {
     /// # Errors
     /// Those of the file system; of kind `Other` if somebody is inside, or if the token is not greater than that of everybody who
     /// was inside alone before.
-    pub fn alone(&self, token: FencingToken) -> io::Result<Witnessed> {
+    pub fn enter_exclusive(&self, token: FencingToken) -> io::Result<FlockGuard> {
         let mut file = self.enter(FlockOperation::NonBlockingLockExclusive)?;
         check(&mut file, token)?;
         file.seek(SeekFrom::Start(0))?;
         file.write_all(token.to_string().as_bytes())?;
-        Ok(Witnessed { _locked: file })
+        Ok(FlockGuard { _locked: file })
     }
 
     /// Goes in, beside others of the same kind.
     ///
     /// # Errors
-    /// As [`Witness::alone`], where somebody is inside alone.
-    pub fn beside_others(&self, token: FencingToken) -> io::Result<Witnessed> {
+    /// As [`FlockChecker::enter_exclusive`], where somebody is inside alone.
+    pub fn enter_shared(&self, token: FencingToken) -> io::Result<FlockGuard> {
         let mut file = self.enter(FlockOperation::NonBlockingLockShared)?;
         check(&mut file, token)?;
-        Ok(Witnessed { _locked: file })
+        Ok(FlockGuard { _locked: file })
     }
 
     fn enter(&self, how: FlockOperation) -> io::Result<File> {
@@ -84,11 +84,11 @@ fn check(file: &mut File, token: FencingToken) -> io::Result<()> {
 
 /// Counts how much is inside. What a killed process counted stays.
 #[derive(Debug, Clone)]
-pub struct Gauge {
+pub struct FileConcurrencyCounter {
     path: PathBuf,
 }
 
-impl Gauge {
+impl FileConcurrencyCounter {
     /// The gauge in a file, which is made when it is needed.
     pub fn new(path: &Path) -> Self {
         Self { path: path.to_owned() }
@@ -130,32 +130,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_witness_sees_overlaps_and_tokens_that_do_not_rise() {
+    fn checker_detects_overlaps_and_non_rising_tokens() {
         let dir = tempfile::tempdir().unwrap();
-        let witness = Witness::new(dir.path(), "lock");
+        let checker = FlockChecker::new(dir.path(), "lock");
         let token = |order| FencingToken::new(0, order, 0);
-        let one = witness.beside_others(token(1)).unwrap();
-        let other = witness.beside_others(token(1)).unwrap();
-        witness.alone(token(2)).unwrap_err();
+        let one = checker.enter_shared(token(1)).unwrap();
+        let other = checker.enter_shared(token(1)).unwrap();
+        checker.enter_exclusive(token(2)).unwrap_err();
         drop((one, other));
-        let alone = witness.alone(token(2)).unwrap();
-        witness.alone(token(3)).unwrap_err();
-        witness.beside_others(token(3)).unwrap_err();
+        let alone = checker.enter_exclusive(token(2)).unwrap();
+        checker.enter_exclusive(token(3)).unwrap_err();
+        checker.enter_shared(token(3)).unwrap_err();
         drop(alone);
-        witness.alone(token(2)).unwrap_err();
-        witness.beside_others(token(2)).unwrap_err();
-        drop(witness.beside_others(token(3)).unwrap());
-        drop(witness.alone(token(10)).unwrap());
-        witness.alone(token(9)).unwrap_err();
-        drop(Witness::new(dir.path(), "another").alone(token(1)).unwrap());
+        checker.enter_exclusive(token(2)).unwrap_err();
+        checker.enter_shared(token(2)).unwrap_err();
+        drop(checker.enter_shared(token(3)).unwrap());
+        drop(checker.enter_exclusive(token(10)).unwrap());
+        checker.enter_exclusive(token(9)).unwrap_err();
+        drop(FlockChecker::new(dir.path(), "another").enter_exclusive(token(1)).unwrap());
     }
 
     #[test]
-    fn a_gauge_counts() {
+    fn concurrency_counter_sums_weights() {
         let dir = tempfile::tempdir().unwrap();
-        let gauge = Gauge::new(&dir.path().join("gauge"));
-        assert_eq!([gauge.enter(9).unwrap(), gauge.enter(2).unwrap()], [9, 11]);
-        assert_eq!([gauge.leave(9).unwrap(), gauge.leave(2).unwrap()], [2, 0]);
-        gauge.leave(1).unwrap_err();
+        let counter = FileConcurrencyCounter::new(&dir.path().join("gauge"));
+        assert_eq!([counter.enter(9).unwrap(), counter.enter(2).unwrap()], [9, 11]);
+        assert_eq!([counter.leave(9).unwrap(), counter.leave(2).unwrap()], [2, 0]);
+        counter.leave(1).unwrap_err();
     }
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use leasehold_core::LockBackend;
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_testkit::contract::World;
-use leasehold_testkit::worlds::EtcdWorld;
+use leasehold_testkit::contract::TestService;
+use leasehold_testkit::worlds::EtcdTestService;
 
 fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
     Arc::new(EtcdBackend::new(EtcdConfig::new([endpoint])).expect("an endpoint"))
 }
 
-async fn etcd() -> Arc<dyn World> {
-    Arc::new(EtcdWorld::start(connect).await)
+async fn etcd() -> Arc<dyn TestService> {
+    Arc::new(EtcdTestService::start(connect).await)
 }
 
 fn main() -> ExitCode {

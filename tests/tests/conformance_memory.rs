@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use leasehold_testkit::contract::{MemoryWorld, World};
+use leasehold_testkit::contract::{MemoryTestService, TestService};
 
-async fn memory() -> Arc<dyn World> {
-    Arc::new(MemoryWorld::new())
+async fn memory() -> Arc<dyn TestService> {
+    Arc::new(MemoryTestService::new())
 }
 
 fn main() -> ExitCode {
-    leasehold_testkit::conformance::main(&MemoryWorld::new().backend(), memory)
+    leasehold_testkit::conformance::main(&MemoryTestService::new().backend(), memory)
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use leasehold_core::LockBackend;
 use leasehold_redis::{RedisBackend, RedisConfig};
-use leasehold_testkit::contract::World;
-use leasehold_testkit::worlds::RedisWorld;
+use leasehold_testkit::contract::TestService;
+use leasehold_testkit::worlds::RedisTestService;
 
 fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
     Arc::new(RedisBackend::new(RedisConfig::new(endpoint)).expect("an endpoint"))
 }
 
-async fn redis() -> Arc<dyn World> {
-    Arc::new(RedisWorld::start(connect).await)
+async fn redis() -> Arc<dyn TestService> {
+    Arc::new(RedisTestService::start(connect).await)
 }
 
 fn main() -> ExitCode {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::LockBackend;
-use leasehold_testkit::contract::World;
-use leasehold_testkit::worlds::ZooKeeperWorld;
+use leasehold_testkit::contract::TestService;
+use leasehold_testkit::worlds::ZooKeeperTestService;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 
-async fn zookeeper() -> Arc<dyn World> {
-    Arc::new(ZooKeeperWorld::start(connect).await)
+async fn zookeeper() -> Arc<dyn TestService> {
+    Arc::new(ZooKeeperTestService::start(connect).await)
 }
 
 fn connect(endpoint: &str) -> Arc<dyn LockBackend> {

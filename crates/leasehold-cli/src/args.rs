@@ -3,21 +3,21 @@
 use clap::{Parser, Subcommand};
 
 use crate::commands::{ask, bench, completions, doctor, elect, force_release, ls, observe, run, watch, who};
-use crate::exit::STATUSES;
-use crate::target::Target;
+use crate::exit::EXIT_STATUS_HELP;
+use crate::target::ConnectionArgs;
 
 /// How this program calls itself to hold the leash of a command. People do not write this, nor the next.
-pub(crate) const LEASH: &str = "__leash";
+pub(crate) const WATCHDOG_ARG: &str = "__leash";
 
 /// How this program calls itself to become a command.
-pub(crate) const LAUNCH: &str = "__launch";
+pub(crate) const LAUNCH_ARG: &str = "__launch";
 
 /// Run commands under distributed locks, and see who holds and who waits
 #[derive(Debug, Parser)]
 #[command(
     name = "leasehold",
     version,
-    after_help = STATUSES,
+    after_help = EXIT_STATUS_HELP,
     max_term_width = 80,
     subcommand_required = true,
     arg_required_else_help = false,
@@ -25,7 +25,7 @@ pub(crate) const LAUNCH: &str = "__launch";
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) connection: ConnectionArgs,
     #[command(subcommand)]
     pub(crate) command: Command,
 }

@@ -8,13 +8,13 @@ use leasehold::{
     RwLockReadGuard, RwLockWriteGuard, SemaphorePermit,
 };
 
-use crate::exit::Failure;
-use crate::place::Place;
+use crate::exit::CliError;
+use crate::place::LockTarget;
 use crate::service::Service;
 
 /// What is claimed.
 #[derive(Debug, Clone)]
-pub(crate) enum Claim {
+pub(crate) enum LockRequest {
     Mutex,
     Shared,
     Exclusive,
@@ -24,130 +24,132 @@ pub(crate) enum Claim {
 
 /// How long to wait for it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Patience {
-    Forever,
-    For(Duration),
-    None,
+pub(crate) enum AcquireTimeout {
+    Never,
+    After(Duration),
+    Immediate,
 }
 
 /// What one has.
-pub(crate) enum Holding {
+pub(crate) enum AnyGuard {
     Mutex(MutexGuard),
     Shared(RwLockReadGuard),
     Exclusive(RwLockWriteGuard),
     Permits(SemaphorePermit),
     Leadership(Leadership),
     #[cfg(feature = "redis")]
-    Key(leasehold::redis::SharedKeyGuard),
+    SingleKey(leasehold::redis::SingleKeyGuard),
 }
 
 /// What others decide when.
-type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-impl Claim {
+impl LockRequest {
     pub(crate) fn recipe(&self) -> Recipe {
         match self {
-            Claim::Mutex => Recipe::Mutex,
-            Claim::Shared | Claim::Exclusive => Recipe::RwLock,
-            Claim::Permits { .. } => Recipe::Semaphore,
-            Claim::Leadership { .. } => Recipe::Election,
+            LockRequest::Mutex => Recipe::Mutex,
+            LockRequest::Shared | LockRequest::Exclusive => Recipe::RwLock,
+            LockRequest::Permits { .. } => Recipe::Semaphore,
+            LockRequest::Leadership { .. } => Recipe::Election,
         }
     }
 
-    /// Claims it; `None` if others had it for as long as patience lasted.
+    /// Claims it; `Immediate` if others had it for as long as patience lasted.
     pub(crate) async fn acquire(
         &self,
         service: &Service,
-        place: &Place,
-        patience: Patience,
-    ) -> Result<Option<Holding>, Failure> {
+        lock_target: &LockTarget,
+        acquire_timeout: AcquireTimeout,
+    ) -> Result<Option<AnyGuard>, CliError> {
         match service {
-            Service::Queues(coordinator) => Ok(self.contend(coordinator, place, patience).await?),
+            Service::Queues(coordinator) => {
+                Ok(self.acquire_queued(coordinator, lock_target, acquire_timeout).await?)
+            }
             #[cfg(feature = "redis")]
-            Service::Key(lock) => {
-                place.takes(self)?;
-                let guard = match patience {
-                    Patience::Forever => Some(lock.lock().await?),
-                    Patience::For(time) => lock.try_lock_for(time).await?,
-                    Patience::None => lock.try_lock().await?,
+            Service::SingleKey(lock) => {
+                lock_target.check_supports(self)?;
+                let guard = match acquire_timeout {
+                    AcquireTimeout::Never => Some(lock.lock().await?),
+                    AcquireTimeout::After(time) => lock.try_lock_for(time).await?,
+                    AcquireTimeout::Immediate => lock.try_lock().await?,
                 };
-                Ok(guard.map(Holding::Key))
+                Ok(guard.map(AnyGuard::SingleKey))
             }
         }
     }
 
-    async fn contend(
+    async fn acquire_queued(
         &self,
         coordinator: &Coordinator,
-        place: &Place,
-        patience: Patience,
-    ) -> Result<Option<Holding>, Error> {
-        let holding = match self {
-            Claim::Mutex => {
-                let mutex = place.mutex(coordinator)?;
-                let guard = match patience {
-                    Patience::Forever => Some(mutex.lock().await?),
-                    Patience::For(time) => mutex.try_lock_for(time).await?,
-                    Patience::None => mutex.try_lock().await?,
+        lock_target: &LockTarget,
+        acquire_timeout: AcquireTimeout,
+    ) -> Result<Option<AnyGuard>, Error> {
+        let any_guard = match self {
+            LockRequest::Mutex => {
+                let mutex = lock_target.mutex(coordinator)?;
+                let guard = match acquire_timeout {
+                    AcquireTimeout::Never => Some(mutex.lock().await?),
+                    AcquireTimeout::After(time) => mutex.try_lock_for(time).await?,
+                    AcquireTimeout::Immediate => mutex.try_lock().await?,
                 };
-                guard.map(Holding::Mutex)
+                guard.map(AnyGuard::Mutex)
             }
-            Claim::Shared => {
-                let lock = place.rw_lock(coordinator)?;
-                let guard = match patience {
-                    Patience::Forever => Some(lock.read().await?),
-                    Patience::For(time) => lock.try_read_for(time).await?,
-                    Patience::None => lock.try_read().await?,
+            LockRequest::Shared => {
+                let lock = lock_target.rw_lock(coordinator)?;
+                let guard = match acquire_timeout {
+                    AcquireTimeout::Never => Some(lock.read().await?),
+                    AcquireTimeout::After(time) => lock.try_read_for(time).await?,
+                    AcquireTimeout::Immediate => lock.try_read().await?,
                 };
-                guard.map(Holding::Shared)
+                guard.map(AnyGuard::Shared)
             }
-            Claim::Exclusive => {
-                let lock = place.rw_lock(coordinator)?;
-                let guard = match patience {
-                    Patience::Forever => Some(lock.write().await?),
-                    Patience::For(time) => lock.try_write_for(time).await?,
-                    Patience::None => lock.try_write().await?,
+            LockRequest::Exclusive => {
+                let lock = lock_target.rw_lock(coordinator)?;
+                let guard = match acquire_timeout {
+                    AcquireTimeout::Never => Some(lock.write().await?),
+                    AcquireTimeout::After(time) => lock.try_write_for(time).await?,
+                    AcquireTimeout::Immediate => lock.try_write().await?,
                 };
-                guard.map(Holding::Exclusive)
+                guard.map(AnyGuard::Exclusive)
             }
-            Claim::Permits { count, limit } => {
-                let semaphore = place.semaphore(coordinator, *limit)?;
-                let permit = match patience {
-                    Patience::Forever => Some(semaphore.acquire_many(*count).await?),
-                    Patience::For(time) => semaphore.try_acquire_many_for(*count, time).await?,
-                    Patience::None => semaphore.try_acquire_many(*count).await?,
+            LockRequest::Permits { count, limit } => {
+                let semaphore = lock_target.semaphore(coordinator, *limit)?;
+                let permit = match acquire_timeout {
+                    AcquireTimeout::Never => Some(semaphore.acquire_many(*count).await?),
+                    AcquireTimeout::After(time) => semaphore.try_acquire_many_for(*count, time).await?,
+                    AcquireTimeout::Immediate => semaphore.try_acquire_many(*count).await?,
                 };
-                permit.map(Holding::Permits)
+                permit.map(AnyGuard::Permits)
             }
-            Claim::Leadership { value } => {
-                let (election, value) = (place.election(coordinator)?, value.clone());
-                let leadership = match patience {
-                    Patience::Forever => Some(election.campaign(value).await?),
-                    Patience::For(time) => election.try_campaign_for(value, time).await?,
-                    Patience::None => election.try_campaign(value).await?,
+            LockRequest::Leadership { value } => {
+                let (election, value) = (lock_target.election(coordinator)?, value.clone());
+                let leadership = match acquire_timeout {
+                    AcquireTimeout::Never => Some(election.campaign(value).await?),
+                    AcquireTimeout::After(time) => election.try_campaign_for(value, time).await?,
+                    AcquireTimeout::Immediate => election.try_campaign(value).await?,
                 };
-                leadership.map(Holding::Leadership)
+                leadership.map(AnyGuard::Leadership)
             }
         };
-        Ok(holding)
+        Ok(any_guard)
     }
 }
 
-impl Holding {
-    /// `None` at a key, which knows no more than its guard.
+impl AnyGuard {
+    /// `Immediate` at a key, which knows no more than its guard.
     fn held(&self) -> Option<Held> {
         Some(match self {
-            Holding::Mutex(guard) => guard.held(),
-            Holding::Shared(guard) => guard.held(),
-            Holding::Exclusive(guard) => guard.held(),
-            Holding::Permits(permit) => permit.held(),
-            Holding::Leadership(leadership) => leadership.held(),
+            AnyGuard::Mutex(guard) => guard.held(),
+            AnyGuard::Shared(guard) => guard.held(),
+            AnyGuard::Exclusive(guard) => guard.held(),
+            AnyGuard::Permits(permit) => permit.held(),
+            AnyGuard::Leadership(leadership) => leadership.held(),
             #[cfg(feature = "redis")]
-            Holding::Key(_) => return None,
+            AnyGuard::SingleKey(_) => return None,
         })
     }
 
-    /// `None` at a key, which has no such token.
+    /// `Immediate` at a key, which has no such token.
     pub(crate) fn fencing_token(&self) -> Option<FencingToken> {
         self.held().map(|held| held.fencing_token())
     }
@@ -155,16 +157,16 @@ impl Holding {
     pub(crate) fn is_held(&self) -> bool {
         match self {
             #[cfg(feature = "redis")]
-            Holding::Key(guard) => guard.is_held(),
+            AnyGuard::SingleKey(guard) => guard.is_held(),
             other => other.held().is_some_and(|held| held.is_held()),
         }
     }
 
     /// Resolves when it is held no longer.
-    pub(crate) fn lost(&self) -> Boxed<LossReason> {
+    pub(crate) fn lost(&self) -> BoxedFuture<LossReason> {
         match self {
             #[cfg(feature = "redis")]
-            Holding::Key(guard) => Box::pin(guard.lost()),
+            AnyGuard::SingleKey(guard) => Box::pin(guard.lost()),
             other => match other.held() {
                 Some(held) => Box::pin(held.lost()),
                 None => Box::pin(std::future::pending()),
@@ -173,7 +175,7 @@ impl Holding {
     }
 
     /// Resolves when somebody asks for it, with who that is.
-    pub(crate) fn asked_to_release(&self) -> Boxed<String> {
+    pub(crate) fn asked_to_release(&self) -> BoxedFuture<String> {
         match self.held() {
             Some(held) => Box::pin(held.asked_to_release()),
             None => Box::pin(std::future::pending()),
@@ -182,13 +184,13 @@ impl Holding {
 
     pub(crate) async fn release(self) -> Result<(), ReleaseError> {
         match self {
-            Holding::Mutex(guard) => guard.release().await,
-            Holding::Shared(guard) => guard.release().await,
-            Holding::Exclusive(guard) => guard.release().await,
-            Holding::Permits(permit) => permit.release().await,
-            Holding::Leadership(leadership) => leadership.resign().await,
+            AnyGuard::Mutex(guard) => guard.release().await,
+            AnyGuard::Shared(guard) => guard.release().await,
+            AnyGuard::Exclusive(guard) => guard.release().await,
+            AnyGuard::Permits(permit) => permit.release().await,
+            AnyGuard::Leadership(leadership) => leadership.resign().await,
             #[cfg(feature = "redis")]
-            Holding::Key(guard) => guard.release().await,
+            AnyGuard::SingleKey(guard) => guard.release().await,
         }
     }
 }

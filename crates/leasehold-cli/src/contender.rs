@@ -4,11 +4,11 @@ use clap::ValueEnum;
 use leasehold::{ContenderInfo, Mode, Recipe};
 use serde_json::{Value, json};
 
-use crate::output::{moment, span};
+use crate::output::{format_duration, format_timestamp};
 
 /// A recipe, as it is called on the command line and in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum RecipeArg {
     Mutex,
     RwLock,
     Semaphore,
@@ -19,44 +19,44 @@ pub(crate) enum Kind {
     Once,
 }
 
-impl Kind {
+impl RecipeArg {
     pub(crate) fn recipe(self) -> Recipe {
         match self {
-            Kind::Mutex => Recipe::Mutex,
-            Kind::RwLock => Recipe::RwLock,
-            Kind::Semaphore => Recipe::Semaphore,
-            Kind::Election => Recipe::Election,
-            Kind::Group => Recipe::Group,
-            Kind::Partition => Recipe::Partition,
-            Kind::DoubleBarrier => Recipe::DoubleBarrier,
-            Kind::Once => Recipe::Once,
+            RecipeArg::Mutex => Recipe::Mutex,
+            RecipeArg::RwLock => Recipe::RwLock,
+            RecipeArg::Semaphore => Recipe::Semaphore,
+            RecipeArg::Election => Recipe::Election,
+            RecipeArg::Group => Recipe::Group,
+            RecipeArg::Partition => Recipe::Partition,
+            RecipeArg::DoubleBarrier => Recipe::DoubleBarrier,
+            RecipeArg::Once => Recipe::Once,
         }
     }
 
     /// This one, or all.
-    pub(crate) fn or_all(chosen: Option<Kind>) -> Vec<Kind> {
-        chosen.map_or_else(|| Kind::value_variants().to_vec(), |kind| vec![kind])
+    pub(crate) fn or_all(chosen: Option<RecipeArg>) -> Vec<RecipeArg> {
+        chosen.map_or_else(|| RecipeArg::value_variants().to_vec(), |kind| vec![kind])
     }
 
-    pub(crate) fn word(self) -> String {
+    pub(crate) fn cli_name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
 
 /// The heads of the columns of [`row`].
-pub(crate) fn heads() -> Vec<String> {
+pub(crate) fn column_headers() -> Vec<String> {
     ["#", "STANDING", "HOST", "PID", "AGE", "MODE", "TOKEN", "PURPOSE"].map(str::to_owned).into()
 }
 
 /// A contender at its place, which counts from 1.
-pub(crate) fn row(place: usize, contender: &ContenderInfo) -> Vec<String> {
-    let mut row = vec![place.to_string(), contender.standing.to_string()];
+pub(crate) fn row(position: usize, contender: &ContenderInfo) -> Vec<String> {
+    let mut row = vec![position.to_string(), contender.state.to_string()];
     match &contender.details {
         // Others wrote it: it must not break the line.
         Some(details) => row.extend([
             details.holder.host.escape_debug().to_string(),
             details.holder.pid.to_string(),
-            span(details.age),
+            format_duration(details.age),
         ]),
         None => row.extend(["?".to_owned(), "?".to_owned(), "?".to_owned()]),
     }
@@ -87,9 +87,9 @@ fn mode(mode: Mode) -> String {
 }
 
 /// A contender in JSON.
-pub(crate) fn document(place: usize, contender: &ContenderInfo) -> Value {
+pub(crate) fn contender_json(position: usize, contender: &ContenderInfo) -> Value {
     let mut document = json!({
-        "place": place,
+        "place": position,
         "entry": contender.entry.to_string(),
         "holds": contender.holds(),
         "mode": mode(contender.mode),
@@ -100,7 +100,7 @@ pub(crate) fn document(place: usize, contender: &ContenderInfo) -> Value {
             ("host".to_owned(), json!(details.holder.host)),
             ("pid".to_owned(), json!(details.holder.pid)),
             ("purpose".to_owned(), json!(details.holder.purpose)),
-            ("since".to_owned(), json!(moment(details.since))),
+            ("since".to_owned(), json!(format_timestamp(details.since))),
             ("age_seconds".to_owned(), json!(details.age.as_secs_f64())),
             ("payload".to_owned(), json!(String::from_utf8_lossy(&details.payload))),
             ("asked_to_release_by".to_owned(), json!(details.asked_to_release)),
@@ -111,14 +111,14 @@ pub(crate) fn document(place: usize, contender: &ContenderInfo) -> Value {
 }
 
 /// A queue in JSON.
-pub(crate) fn queue(kind: Kind, name: &str, contenders: &[ContenderInfo]) -> Value {
+pub(crate) fn queue_json(kind: RecipeArg, name: &str, contenders: &[ContenderInfo]) -> Value {
     let queue = contenders.iter().enumerate();
-    let queue: Vec<_> = queue.map(|(index, contender)| document(index + 1, contender)).collect();
-    json!({ "recipe": kind.word(), "name": name, "queue": queue })
+    let queue: Vec<_> = queue.map(|(index, contender)| contender_json(index + 1, contender)).collect();
+    json!({ "recipe": kind.cli_name(), "name": name, "queue": queue })
 }
 
 /// A queue as a table.
 pub(crate) fn table(contenders: &[ContenderInfo]) -> String {
     let rows = contenders.iter().enumerate().map(|(index, contender)| row(index + 1, contender));
-    crate::output::table(&[heads()].into_iter().chain(rows).collect::<Vec<_>>())
+    crate::output::table(&[column_headers()].into_iter().chain(rows).collect::<Vec<_>>())
 }

@@ -6,7 +6,7 @@ use leasehold::{Error, ErrorKind, ReleaseError, ShutdownError};
 use rustix::process::Signal;
 
 /// `who` or `ask` found no holder.
-pub(crate) const NOBODY_HOLDS: u8 = 1;
+pub(crate) const NO_HOLDER: u8 = 1;
 /// The command line, the URL or a name cannot be used.
 pub(crate) const USAGE: u8 = 64;
 /// The service was not reached.
@@ -29,7 +29,7 @@ pub(crate) const NOT_EXECUTABLE: u8 = 126;
 pub(crate) const NOT_FOUND: u8 = 127;
 
 /// The same for people; it stands in the help and in the manual page.
-pub(crate) const STATUSES: &str = "\
+pub(crate) const EXIT_STATUS_HELP: &str = "\
 Exit status:
   0    done; with a command to run: whatever it ended with
   1    who, ask: nobody holds it
@@ -47,26 +47,26 @@ Exit status:
          and SIGTERM leasehold ends too, which shells call 128+N";
 
 /// How a subcommand ends.
-pub(crate) type Outcome = Result<End, Failure>;
+pub(crate) type CliResult = Result<Exit, CliError>;
 
 /// An end that needs no word of explanation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum Exit {
     /// With this exit status.
     Status(u8),
     /// By this signal, so that whoever waits for us sees what has happened: a shell's loop ends at Ctrl-C.
     Signal(Signal),
 }
 
-impl End {
-    pub(crate) const DONE: Self = End::Status(0);
+impl Exit {
+    pub(crate) const SUCCESS: Self = Exit::Status(0);
 
     /// That of whatever a signal has ended.
-    pub(crate) fn of_signal(number: i32) -> Self {
-        const OURS_TOO: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
-        match OURS_TOO.into_iter().find(|signal| signal.as_raw() == number) {
-            Some(signal) => End::Signal(signal),
-            None => End::Status(status_of(number)),
+    pub(crate) fn from_signal(number: i32) -> Self {
+        const RERAISED_SIGNALS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
+        match RERAISED_SIGNALS.into_iter().find(|signal| signal.as_raw() == number) {
+            Some(signal) => Exit::Signal(signal),
+            None => Exit::Status(status_of(number)),
         }
     }
 }
@@ -78,7 +78,7 @@ pub(crate) fn status_of(signal: i32) -> u8 {
 
 /// An end that needs a word of explanation.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub(crate) struct CliError {
     pub(crate) status: u8,
     /// One line; empty if there is nothing to say.
     pub(crate) message: String,
@@ -86,13 +86,13 @@ pub(crate) struct Failure {
     remedy: Option<String>,
 }
 
-impl Failure {
+impl CliError {
     pub(crate) fn new(status: u8, message: impl Into<String>) -> Self {
         Self { status, message: message.into(), remedy: None }
     }
 
     /// Returns the cause, and what helps where that is known.
-    pub(crate) fn parts(&self) -> (&str, Option<&str>) {
+    pub(crate) fn cause_and_remedy(&self) -> (&str, Option<&str>) {
         let remedy = self.remedy.as_deref();
         let cause = remedy.and_then(|remedy| self.message.strip_suffix(remedy)?.strip_suffix("; "));
         (cause.unwrap_or(&self.message), remedy)
@@ -104,7 +104,7 @@ impl Failure {
     }
 
     /// Whoever read our output has seen enough, as `head` does.
-    pub(crate) fn unread() -> Self {
+    pub(crate) fn broken_pipe() -> Self {
         Self::new(status_of(Signal::PIPE.as_raw()), "")
     }
 
@@ -114,7 +114,7 @@ impl Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CliError {
     fn from(error: Error) -> Self {
         let status = match error.kind() {
             ErrorKind::InvalidName
@@ -140,13 +140,13 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<ReleaseError> for Failure {
+impl From<ReleaseError> for CliError {
     fn from(error: ReleaseError) -> Self {
         Error::from(error).into()
     }
 }
 
-impl From<ShutdownError> for Failure {
+impl From<ShutdownError> for CliError {
     fn from(error: ShutdownError) -> Self {
         Error::from(error).into()
     }
@@ -157,16 +157,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_is_told_once_and_without_the_name_of_a_method() {
+    fn message_has_the_cause_once_and_no_method_name() {
         let client = io::Error::other("tcp connect error");
         let error = Error::new(ErrorKind::Unavailable, "try_lock_for", "no answer").with_source(client);
-        assert_eq!(Failure::from(error.clone()).message, "no answer");
-        assert_eq!(Failure::from(error.with_name("users")).message, "\"users\": no answer");
+        assert_eq!(CliError::from(error.clone()).message, "no answer");
+        assert_eq!(CliError::from(error.with_name("users")).message, "\"users\": no answer");
     }
 
     #[test]
     fn each_kind_has_its_status() {
-        let status = |kind| Failure::from(Error::new(kind, "lock", "x")).status;
+        let status = |kind| CliError::from(Error::new(kind, "lock", "x")).status;
         assert_eq!(status(ErrorKind::UnknownScheme), USAGE);
         assert_eq!(status(ErrorKind::Unavailable), UNAVAILABLE);
         assert_eq!(status(ErrorKind::Untrusted), UNTRUSTED);
@@ -177,12 +177,12 @@ mod tests {
 
     #[test]
     fn the_help_lists_every_status() {
-        assert_eq!(End::of_signal(15), End::Signal(Signal::TERM));
-        assert_eq!(End::of_signal(9), End::Status(137));
+        assert_eq!(Exit::from_signal(15), Exit::Signal(Signal::TERM));
+        assert_eq!(Exit::from_signal(9), Exit::Status(137));
         for status in
-            [NOBODY_HOLDS, USAGE, UNAVAILABLE, SOFTWARE, OS, LOST, NOT_OBTAINED, UNTRUSTED, NO_PERMISSION]
+            [NO_HOLDER, USAGE, UNAVAILABLE, SOFTWARE, OS, LOST, NOT_OBTAINED, UNTRUSTED, NO_PERMISSION]
         {
-            assert!(STATUSES.contains(&format!("\n  {status:<5}")), "{status}");
+            assert!(EXIT_STATUS_HELP.contains(&format!("\n  {status:<5}")), "{status}");
         }
     }
 }

@@ -8,9 +8,9 @@ use leasehold::LossReason;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::child::{Child, Event};
-use crate::claim::Holding;
-use crate::exit::{End, Failure, LOST, Outcome};
+use crate::child::{Child, ChildEvent};
+use crate::claim::AnyGuard;
+use crate::exit::{CliError, CliResult, Exit, LOST};
 use crate::output::note;
 use crate::signals::Signals;
 
@@ -38,7 +38,7 @@ pub(crate) enum OnAsked {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Limits {
     /// End the command if it has not ended by then, and release after that
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     max_hold: Option<Duration>,
     /// What becomes of the command when the lock is lost
     #[arg(long, value_name = "HOW", value_enum, default_value_t = OnLost::Term)]
@@ -48,41 +48,42 @@ pub(crate) struct Limits {
     #[arg(long, value_name = "HOW", value_enum, default_value_t = OnAsked::Term)]
     on_asked: OnAsked,
     /// Between SIGTERM and SIGKILL when the lock is lost
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5s")]
     grace: Duration,
 }
 
 /// A duration on the command line.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|_| "it reads 30s, 500ms or 1h 30m".to_owned())
 }
 
 /// How the command came to its end.
-enum Course {
+enum CommandOutcome {
     /// By itself, in that way.
-    Itself(End),
+    Exited(Exit),
     /// It has to be ended, for this reason.
-    Ours(String),
+    MustTerminate(String),
 }
 
 /// Runs the command, for as long as the lock is held; releases, and answers how to end.
 pub(crate) async fn run(
     name: &str,
-    holding: Holding,
+    guard: AnyGuard,
     command: &[OsString],
     limits: &Limits,
     signals: &mut Signals,
-) -> Outcome {
-    let outcome = supervise(name, &holding, command, limits, signals).await;
-    let lost = limits.on_lost != OnLost::Warn && !holding.is_held();
-    match holding.release().await {
+) -> CliResult {
+    let outcome = supervise(name, &guard, command, limits, signals).await;
+    let lost = limits.on_lost != OnLost::Warn && !guard.is_held();
+    match guard.release().await {
         Ok(()) => outcome,
-        Err(error) if error.is_lost() && lost => outcome
-            .and_then(|_| Err(Failure::new(LOST, format!("{name:?} was lost before the command had ended")))),
+        Err(error) if error.is_lost() && lost => outcome.and_then(|_| {
+            Err(CliError::new(LOST, format!("{name:?} was lost before the command had ended")))
+        }),
         // It was told by the outcome, or is of no interest.
         Err(error) if error.is_lost() => outcome,
         Err(error) => {
-            note(&Failure::from(error).message);
+            note(&CliError::from(error).message);
             outcome
         }
     }
@@ -90,79 +91,79 @@ pub(crate) async fn run(
 
 async fn supervise(
     name: &str,
-    holding: &Holding,
+    guard: &AnyGuard,
     command: &[OsString],
     limits: &Limits,
     signals: &mut Signals,
-) -> Outcome {
+) -> CliResult {
     let environment = [
-        ("LEASEHOLD_TOKEN", holding.fencing_token().map(|token| token.to_string())),
+        ("LEASEHOLD_TOKEN", guard.fencing_token().map(|token| token.to_string())),
         ("LEASEHOLD_NAME", Some(name.to_owned())),
     ];
     let mut child = Child::start(command, &environment)?;
-    let over = async {
+    let max_hold_elapsed = async {
         match limits.max_hold {
             Some(time) => sleep(time).await,
             None => std::future::pending().await,
         }
     };
-    tokio::pin!(over);
+    tokio::pin!(max_hold_elapsed);
     let lost = |reason: LossReason| format!("{name:?} was lost: {reason}");
     let (mut warned, mut asked) = (false, false);
-    let course = loop {
+    let outcome = loop {
         tokio::select! {
             // A command that has ended while we were stopped was not ended by the loss; a loss is looked for below.
             biased;
-            event = child.event() => match event? {
-                Event::Ended(end) => break Course::Itself(end),
+            event = child.next_event() => match event? {
+                ChildEvent::Exited(exit) => break CommandOutcome::Exited(exit),
                 // Whoever has continued us meanwhile has continued both.
-                Event::Stopped { told: true } if !signals.is_to_stop() => child.resume(),
-                Event::Stopped { .. } => {
-                    child.stop_with_it();
-                    signals.continued();
+                ChildEvent::Stopped { requested: true } if !signals.is_stop_requested() => child.resume(),
+                ChildEvent::Stopped { .. } => {
+                    child.suspend_parent();
+                    signals.mark_continued();
                     // It was not stopped for so long that it may go on in any case.
-                    if limits.on_lost != OnLost::Warn && !holding.is_held() {
-                        break Course::Ours(lost(holding.lost().await));
+                    if limits.on_lost != OnLost::Warn && !guard.is_held() {
+                        break CommandOutcome::MustTerminate(lost(guard.lost().await));
                     }
                     child.resume();
                 }
             },
-            reason = holding.lost(), if !warned => {
+            reason = guard.lost(), if !warned => {
                 if limits.on_lost != OnLost::Warn {
-                    break Course::Ours(lost(reason));
+                    break CommandOutcome::MustTerminate(lost(reason));
                 }
                 note(&format!("{}; the command goes on without it", lost(reason)));
                 warned = true;
             }
-            () = &mut over => {
+            () = &mut max_hold_elapsed => {
                 let most = humantime::format_duration(limits.max_hold.unwrap_or_default());
-                break Course::Ours(format!("{name:?} was held for {most}, the most that was asked for"));
+                break CommandOutcome::MustTerminate(format!("{name:?} was held for {most}, the most that was asked for"));
             }
-            who = holding.asked_to_release(), if !asked => {
+            who = guard.asked_to_release(), if !asked => {
                 let asker = who.escape_debug();
                 match limits.on_asked {
                     OnAsked::Term => {
                         note(&format!("{name:?} is asked for by {asker}; the command is sent SIGTERM"));
-                        child.pass_on(Signal::TERM);
+                        child.forward_signal(Signal::TERM);
                     }
                     OnAsked::Ignore => note(&format!("{name:?} is asked for by {asker}; the command goes on")),
                 }
                 asked = true;
             }
-            signal = signals.next() => child.pass_on(signal),
+            signal = signals.next() => child.forward_signal(signal),
         }
     };
-    match course {
-        Course::Itself(end) => {
-            child.collect(end);
-            Ok(end)
+    match outcome {
+        CommandOutcome::Exited(exit) => {
+            child.handle_exit(exit);
+            Ok(exit)
         }
-        Course::Ours(why) => {
+        CommandOutcome::MustTerminate(why) => {
             note(&format!("{why}; ending the command"));
             let grace = (limits.on_lost != OnLost::Kill).then_some(limits.grace);
-            child.end(grace).await?;
+            child.terminate(grace).await?;
             // Again: a command that had the screen may have taken the first away.
-            Err(Failure::new(LOST, format!("{why}; the command was ended")))
+            Err(CliError::new(LOST, format!("{why}; the command was ended")))
         }
     }
 }

@@ -21,34 +21,34 @@ mod waiting;
 use std::process::ExitCode;
 
 use args::{Cli, Command};
-use exit::{End, Failure, Outcome};
+use exit::{CliError, CliResult, Exit};
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let outcome = match arguments.next() {
-        Some(word) if word == args::LEASH => child::hold_leash(),
-        Some(word) if word == args::LAUNCH => child::launch(arguments),
-        _ => match usage::read() {
+        Some(word) if word == args::WATCHDOG_ARG => child::hold_leash(),
+        Some(word) if word == args::LAUNCH_ARG => child::launch(arguments),
+        _ => match usage::parse_args() {
             Ok(cli) => start(cli),
             Err(ending) => ending,
         },
     };
     match outcome {
-        Ok(End::Status(status)) => status.into(),
-        Ok(End::Signal(signal)) => {
-            signals::end_by(signal);
+        Ok(Exit::Status(status)) => status.into(),
+        Ok(Exit::Signal(signal)) => {
+            signals::exit_by_signal(signal);
             exit::status_of(signal.as_raw()).into()
         }
-        Err(failure) => {
-            if !failure.message.is_empty() {
-                output::note(&failure.message);
+        Err(error) => {
+            if !error.message.is_empty() {
+                output::note(&error.message);
             }
-            failure.status.into()
+            error.status.into()
         }
     }
 }
 
-fn start(cli: Cli) -> Outcome {
+fn start(cli: Cli) -> CliResult {
     match cli.command {
         Command::Completions(arguments) => return commands::completions::run(&arguments),
         Command::Man => return commands::man::run(),
@@ -56,21 +56,21 @@ fn start(cli: Cli) -> Outcome {
     }
     // The sessions are renewed on a thread of the library's; all that is done here is to wait.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failure::os("cannot start", error))?.block_on(serve(cli))
+    runtime.map_err(|error| CliError::os("cannot start", error))?.block_on(dispatch(cli))
 }
 
-async fn serve(Cli { target, command }: Cli) -> Outcome {
+async fn dispatch(Cli { connection, command }: Cli) -> CliResult {
     match command {
-        Command::Run(arguments) => commands::run::run(&target, arguments).await,
-        Command::Elect(arguments) => commands::elect::run(&target, arguments).await,
-        Command::Observe(arguments) => commands::observe::run(&target, &arguments).await,
-        Command::Ls(arguments) => commands::ls::run(&target, &arguments).await,
-        Command::Who(arguments) => commands::who::run(&target, &arguments).await,
-        Command::Ask(arguments) => commands::ask::run(&target, &arguments).await,
-        Command::ForceRelease(arguments) => commands::force_release::run(&target, &arguments).await,
-        Command::Watch(arguments) => commands::watch::run(&target, &arguments).await,
-        Command::Doctor(arguments) => commands::doctor::run(&target, &arguments).await,
-        Command::Bench(arguments) => commands::bench::run(&target, &arguments).await,
-        Command::Completions(_) | Command::Man => Ok(End::DONE),
+        Command::Run(arguments) => commands::run::run(&connection, arguments).await,
+        Command::Elect(arguments) => commands::elect::run(&connection, arguments).await,
+        Command::Observe(arguments) => commands::observe::run(&connection, &arguments).await,
+        Command::Ls(arguments) => commands::ls::run(&connection, &arguments).await,
+        Command::Who(arguments) => commands::who::run(&connection, &arguments).await,
+        Command::Ask(arguments) => commands::ask::run(&connection, &arguments).await,
+        Command::ForceRelease(arguments) => commands::force_release::run(&connection, &arguments).await,
+        Command::Watch(arguments) => commands::watch::run(&connection, &arguments).await,
+        Command::Doctor(arguments) => commands::doctor::run(&connection, &arguments).await,
+        Command::Bench(arguments) => commands::bench::run(&connection, &arguments).await,
+        Command::Completions(_) | Command::Man => Ok(Exit::SUCCESS),
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use serde_json::Value;
 
-use crate::exit::{Failure, OS};
+use crate::exit::{CliError, OS};
 
 /// How data is printed.
 #[derive(Debug, Clone, Copy, Args)]
@@ -17,21 +17,21 @@ pub(crate) struct Format {
 }
 
 /// Prints a line of data.
-pub(crate) fn line(text: &str) -> Result<(), Failure> {
+pub(crate) fn line(text: &str) -> Result<(), CliError> {
     write(&format!("{text}\n"))
 }
 
 /// Prints a document, on a line.
-pub(crate) fn json(value: &Value) -> Result<(), Failure> {
+pub(crate) fn json(value: &Value) -> Result<(), CliError> {
     write(&format!("{value}\n"))
 }
 
 /// Prints as it is.
-pub(crate) fn write(text: &str) -> Result<(), Failure> {
+pub(crate) fn write(text: &str) -> Result<(), CliError> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Failure::unread()),
-        Err(error) => Err(Failure::new(OS, format!("cannot write to the standard output: {error}"))),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(CliError::broken_pipe()),
+        Err(error) => Err(CliError::new(OS, format!("cannot write to the standard output: {error}"))),
         Ok(()) => Ok(()),
     }
 }
@@ -43,12 +43,12 @@ pub(crate) fn note(text: &str) {
 }
 
 /// A time span for people, to the second.
-pub(crate) fn span(time: Duration) -> String {
+pub(crate) fn format_duration(time: Duration) -> String {
     humantime::format_duration(Duration::from_secs(time.as_secs())).to_string()
 }
 
 /// A moment, as in `2026-01-31T12:00:00Z`.
-pub(crate) fn moment(time: SystemTime) -> String {
+pub(crate) fn format_timestamp(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_stand_below_each_other_and_end_without_spaces() {
+    fn columns_are_aligned_without_trailing_spaces() {
         let rows = [vec!["a".into(), "bb".into(), String::new()], vec!["ccc".into(), "d".into(), "e".into()]];
         assert_eq!(table(&rows), "a    bb\nccc  d   e\n");
     }

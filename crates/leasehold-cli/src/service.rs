@@ -5,80 +5,83 @@ use std::time::{Duration, Instant};
 use leasehold::Coordinator;
 use tokio::time::{sleep, timeout};
 
-use crate::claim::Patience;
-use crate::exit::{Failure, UNAVAILABLE};
-use crate::place::Place;
+use crate::claim::AcquireTimeout;
+use crate::exit::{CliError, UNAVAILABLE};
+use crate::place::LockTarget;
 #[cfg(feature = "redis")]
 use crate::shared_key;
-use crate::target::{self, Target};
+use crate::target::{self, ConnectionArgs};
 
 /// The pause before another try to reach a service.
-const BETWEEN_TRIES: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The least time to reach a service, however short the wait for the lock may be.
-const LEAST: Duration = Duration::from_secs(1);
+const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is connected to.
 pub(crate) enum Service {
     Queues(Coordinator),
     #[cfg(feature = "redis")]
-    Key(leasehold::redis::SharedKeyLock),
+    SingleKey(leasehold::redis::SingleKeyLock),
 }
 
 impl Service {
     /// Connects, with a TTL other than the URL's and in words that others can read, where they are given.
     pub(crate) async fn connect(
-        target: &Target,
-        place: &Place,
+        connection: &ConnectionArgs,
+        lock_target: &LockTarget,
         ttl: Option<Duration>,
         purpose: Option<&str>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CliError> {
         #[cfg(feature = "redis")]
-        if place.is_key() {
-            return shared_key::connect(target, place, ttl).await.map(Service::Key);
+        if lock_target.is_single_key() {
+            return shared_key::connect(connection, lock_target, ttl).await.map(Service::SingleKey);
         }
-        let _ = place;
-        target.connect(ttl, purpose).await.map(Service::Queues)
+        let _ = lock_target;
+        connection.connect(ttl, purpose).await.map(Service::Queues)
     }
 
     /// Connects as [`Service::connect`]. If the service is not reached, a patience that is limited lasts for more tries, and so much less is left of it.
-    pub(crate) async fn reach(
-        target: &Target,
-        place: &Place,
+    pub(crate) async fn connect_with_retry(
+        connection: &ConnectionArgs,
+        lock_target: &LockTarget,
         ttl: Option<Duration>,
         purpose: Option<&str>,
-        patience: Patience,
-    ) -> Result<(Self, Patience), Failure> {
+        acquire_timeout: AcquireTimeout,
+    ) -> Result<(Self, AcquireTimeout), CliError> {
         let begun = Instant::now();
-        let connect = || Self::connect(target, place, ttl, purpose);
-        let Patience::For(time) = patience else { return Ok((connect().await?, patience)) };
-        let mut failure = match timeout(time.max(LEAST), connect()).await {
-            Ok(Ok(service)) => return Ok((service, patience)),
-            Ok(Err(failure)) => failure,
+        let connect = || Self::connect(connection, lock_target, ttl, purpose);
+        let AcquireTimeout::After(time) = acquire_timeout else {
+            return Ok((connect().await?, acquire_timeout));
+        };
+        let mut error = match timeout(time.max(MIN_CONNECT_TIMEOUT), connect()).await {
+            Ok(Ok(service)) => return Ok((service, acquire_timeout)),
+            Ok(Err(error)) => error,
             Err(_) => {
-                let (time, at) = (humantime::format_duration(time.max(LEAST)), target.hosts()?);
-                Failure::new(UNAVAILABLE, format!("the service at {at} did not answer within {time}"))
+                let (time, at) =
+                    (humantime::format_duration(time.max(MIN_CONNECT_TIMEOUT)), connection.hosts()?);
+                CliError::new(UNAVAILABLE, format!("the service at {at} did not answer within {time}"))
             }
         };
-        while failure.status == UNAVAILABLE && begun.elapsed() + BETWEEN_TRIES < time {
-            sleep(BETWEEN_TRIES).await;
-            let left = || time.saturating_sub(begun.elapsed());
-            match timeout(left(), connect()).await {
-                Ok(Ok(service)) => return Ok((service, Patience::For(left()))),
-                Ok(Err(again)) => failure = again,
+        while error.status == UNAVAILABLE && begun.elapsed() + RETRY_DELAY < time {
+            sleep(RETRY_DELAY).await;
+            let remaining = || time.saturating_sub(begun.elapsed());
+            match timeout(remaining(), connect()).await {
+                Ok(Ok(service)) => return Ok((service, AcquireTimeout::After(remaining()))),
+                Ok(Err(again)) => error = again,
                 Err(_) => break,
             }
         }
-        Err(failure)
+        Err(error)
     }
 
     /// Ends the session; what it has not given up by then is free after the TTL.
-    pub(crate) async fn leave(&self) {
+    pub(crate) async fn shutdown(&self) {
         match self {
-            Service::Queues(coordinator) => target::leave(coordinator).await,
+            Service::Queues(coordinator) => target::close_session(coordinator).await,
             // It has no session.
             #[cfg(feature = "redis")]
-            Service::Key(_) => {}
+            Service::SingleKey(_) => {}
         }
     }
 }

@@ -2,52 +2,52 @@
 
 use std::time::Duration;
 
-use leasehold::redis::{SharedKeyHolder, SharedKeyLock, SharedKeys};
+use leasehold::redis::{SingleKeyClient, SingleKeyHolder, SingleKeyLock};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::exit::Failure;
-use crate::output::span;
-use crate::place::Place;
+use crate::exit::CliError;
+use crate::output::format_duration;
+use crate::place::LockTarget;
 use crate::status_line::StatusLine;
-use crate::target::Target;
-use crate::waiting::TICK;
+use crate::target::ConnectionArgs;
+use crate::waiting::REFRESH_INTERVAL;
 
 /// Connects, with a TTL other than the URL's where it is given.
 pub(crate) async fn connect(
-    target: &Target,
-    place: &Place,
+    connection: &ConnectionArgs,
+    lock_target: &LockTarget,
     ttl: Option<Duration>,
-) -> Result<SharedKeyLock, Failure> {
-    let mut builder = SharedKeys::from_url(target.url()?)?;
+) -> Result<SingleKeyLock, CliError> {
+    let mut builder = SingleKeyClient::from_url(connection.url()?)?;
     if let Some(ttl) = ttl {
         builder = builder.ttl(ttl);
     }
-    Ok(builder.connect().await?.lock(place.text()))
+    Ok(builder.connect().await?.lock(lock_target.name_or_path()))
 }
 
 /// Shows on a terminal how it stands, for as long as it is polled. The key tells nobody of its changes, so that it is looked at.
-pub(crate) async fn show_waiting<T>(lock: &SharedKeyLock, line: &StatusLine) -> Result<T, Failure> {
+pub(crate) async fn show_waiting<T>(lock: &SingleKeyLock, line: &StatusLine) -> Result<T, CliError> {
     loop {
         if let Some(holder) = lock.holder().await? {
             line.show(&format!("waiting for {:?}; held by {}", lock.key(), summary(&holder)));
         }
-        sleep(TICK).await;
+        sleep(REFRESH_INTERVAL).await;
     }
 }
 
 /// The holder, for people.
-pub(crate) fn summary(holder: &SharedKeyHolder) -> String {
+pub(crate) fn summary(holder: &SingleKeyHolder) -> String {
     let expiry = match holder.expires_in() {
-        Some(left) => format!("expires in {} unless it renews", span(left)),
+        Some(left) => format!("expires in {} unless it renews", format_duration(left)),
         None => "never expires".to_owned(),
     };
     format!("{}, {expiry}", token(holder))
 }
 
 /// The holder in JSON: as in a queue, with what a key tells.
-pub(crate) fn document(lock: &SharedKeyLock, holder: Option<&SharedKeyHolder>) -> Value {
-    let entry = |holder: &SharedKeyHolder| {
+pub(crate) fn holder_json(lock: &SingleKeyLock, holder: Option<&SingleKeyHolder>) -> Value {
+    let entry = |holder: &SingleKeyHolder| {
         json!({
             "place": 1,
             "holds": true,
@@ -61,6 +61,6 @@ pub(crate) fn document(lock: &SharedKeyLock, holder: Option<&SharedKeyHolder>) -
 }
 
 /// Others wrote it: it must not break the line.
-fn token(holder: &SharedKeyHolder) -> String {
+fn token(holder: &SingleKeyHolder) -> String {
     String::from_utf8_lossy(holder.token()).escape_debug().to_string()
 }

@@ -23,10 +23,10 @@ use rustix::process::{
 };
 use tokio::signal::unix::{self, SignalKind, signal};
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 
 /// Those that ask a process for something. SIGTSTP is the terminal's Ctrl-Z; SIGWINCH says that it has another size now.
-const PASSED_ON: [Signal; 8] = [
+const FORWARDED_SIGNALS: [Signal; 8] = [
     Signal::HUP,
     Signal::INT,
     Signal::QUIT,
@@ -38,44 +38,44 @@ const PASSED_ON: [Signal; 8] = [
 ];
 
 const STOP: usize = 1;
-const GO: usize = 2;
+const CONTINUE: usize = 2;
 
 /// The signals as they come.
 pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
-    /// The last of those that ask us to stop or have us go on: [`STOP`], [`GO`], or none.
+    /// The last of those that ask us to stop or have us go on: [`STOP`], [`CONTINUE`], or none.
     last: Arc<AtomicUsize>,
 }
 
 impl Signals {
     /// From now on they do nothing by themselves.
-    pub(crate) fn listen() -> Result<Self, Failure> {
+    pub(crate) fn listen() -> Result<Self, CliError> {
         let ignored = ignored();
-        let heard = PASSED_ON.into_iter().filter(|signal| ignored & bit(*signal) == 0);
+        let heard = FORWARDED_SIGNALS.into_iter().filter(|signal| ignored & bit(*signal) == 0);
         let stream = |kind: Signal| {
             let stream = signal(SignalKind::from_raw(kind.as_raw()));
             stream
                 .map(|stream| (kind, stream))
-                .map_err(|error| Failure::os(&format!("cannot listen to {kind:?}"), error))
+                .map_err(|error| CliError::os(&format!("cannot listen to {kind:?}"), error))
         };
         let last = Arc::<AtomicUsize>::default();
-        for (kind, value) in [(Signal::TSTP, STOP), (Signal::CONT, GO)] {
+        for (kind, value) in [(Signal::TSTP, STOP), (Signal::CONT, CONTINUE)] {
             if ignored & bit(kind) == 0 {
                 signal_hook::flag::register_usize(kind.as_raw(), last.clone(), value)
-                    .map_err(|error| Failure::os(&format!("cannot listen to {kind:?}"), error))?;
+                    .map_err(|error| CliError::os(&format!("cannot listen to {kind:?}"), error))?;
             }
         }
         Ok(Self { streams: heard.map(stream).collect::<Result<_, _>>()?, last })
     }
 
     /// Whether we were asked to stop, and not continued since.
-    pub(crate) fn is_to_stop(&self) -> bool {
+    pub(crate) fn is_stop_requested(&self) -> bool {
         self.last.load(Ordering::SeqCst) == STOP
     }
 
     /// We were stopped, and are continued. The handler says so as well, but perhaps on another thread and a little later.
-    pub(crate) fn continued(&self) {
-        self.last.store(GO, Ordering::SeqCst);
+    pub(crate) fn mark_continued(&self) {
+        self.last.store(CONTINUE, Ordering::SeqCst);
     }
 
     /// The next one.
@@ -97,14 +97,14 @@ impl Signals {
     }
 
     /// The next one that asks to end; at one that asks to stop, the process stops, after `tidy`.
-    pub(crate) async fn ending(&mut self, tidy: impl Fn()) -> Signal {
+    pub(crate) async fn next_terminating(&mut self, tidy: impl Fn()) -> Signal {
         loop {
             match self.next().await {
                 Signal::WINCH => {}
                 Signal::TSTP => {
                     tidy();
                     stop_ourselves();
-                    self.continued();
+                    self.mark_continued();
                 }
                 other => return other,
             }
@@ -129,7 +129,7 @@ pub(crate) fn stop_our_group() {
 }
 
 /// Sends a signal that the terminal has sent to the command's group to ours, which has the terminal otherwise.
-pub(crate) fn share_with_our_group(signal: Signal) {
+pub(crate) fn signal_our_group(signal: Signal) {
     let _ = kill_process_group(getpgrp(), signal);
 }
 
@@ -152,7 +152,7 @@ fn parent_of(process: Pid) -> Option<Pid> {
 }
 
 /// Ends this process by that signal. Returns if the system refuses.
-pub(crate) fn end_by(signal: Signal) {
+pub(crate) fn exit_by_signal(signal: Signal) {
     // The one whose state is of interest was the command; of us no core is to be written.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());

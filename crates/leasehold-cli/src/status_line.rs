@@ -17,16 +17,16 @@ impl StatusLine {
     }
 
     /// Whether anybody would see it.
-    pub(crate) fn is_seen(&self) -> bool {
+    pub(crate) fn is_visible(&self) -> bool {
         stderr().is_terminal()
     }
 
     /// Writes it anew; not while the shell has put us into the background, where it would be written into what is typed.
     pub(crate) fn show(&self, text: &str) {
-        if !self.is_seen() || tcgetpgrp(stderr()).is_ok_and(|foreground| foreground != getpgrp()) {
+        if !self.is_visible() || tcgetpgrp(stderr()).is_ok_and(|foreground| foreground != getpgrp()) {
             return;
         }
-        let text = fitted(text, tcgetwinsize(stderr()).map_or(0, |size| size.ws_col));
+        let text = truncate_to_width(text, tcgetwinsize(stderr()).map_or(0, |size| size.ws_col));
         // Back to the margin, the text, and nothing behind it.
         let _ = write_now(&format!("\r{text}\x1b[K"));
         self.shown.set(true);
@@ -53,7 +53,7 @@ fn write_now(text: &str) -> io::Result<()> {
 }
 
 /// As much as fits: a line that is broken could not be taken back. A terminal of no width does not tell it.
-pub(crate) fn fitted(text: &str, columns: u16) -> String {
+pub(crate) fn truncate_to_width(text: &str, columns: u16) -> String {
     match usize::from(columns).checked_sub(1) {
         Some(room) if text.chars().count() > room => {
             text.chars().take(room.saturating_sub(1)).chain(['\u{2026}']).collect()
@@ -68,9 +68,9 @@ mod tests {
 
     #[test]
     fn a_line_that_is_too_long_is_cut() {
-        assert_eq!(fitted("abcdef", 7), "abcdef");
-        assert_eq!(fitted("abcdef", 6), "abcd\u{2026}");
-        assert_eq!(fitted("abcdef", 0), "abcdef");
-        assert_eq!(fitted("\u{e4}\u{e4}", 3), "\u{e4}\u{e4}");
+        assert_eq!(truncate_to_width("abcdef", 7), "abcdef");
+        assert_eq!(truncate_to_width("abcdef", 6), "abcd\u{2026}");
+        assert_eq!(truncate_to_width("abcdef", 0), "abcdef");
+        assert_eq!(truncate_to_width("\u{e4}\u{e4}", 3), "\u{e4}\u{e4}");
     }
 }

@@ -5,43 +5,43 @@ use std::time::Duration;
 use clap::Args;
 use leasehold::{Coordinator, CoordinatorBuilder, HolderInfo};
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 
 /// How long a session that is given up may take to end.
-const FAREWELL: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The service.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Target {
+pub(crate) struct ConnectionArgs {
     /// The service, as etcd://HOST:PORT/NAMESPACE, zookeeper://…, redis://…,
     /// redis+sentinel://… or redis+cluster://…; by TLS etcds://…, zookeepers://…,
     /// rediss://…
     ///
     /// A password in it is seen by whoever lists processes: set LEASEHOLD_URL, or
     /// say by ?password_file=PATH or ?password_env=NAME where the password is.
-    #[arg(long, global = true, env = "LEASEHOLD_URL", hide_env_values = true, value_name = "URL", value_parser = url)]
+    #[arg(long, global = true, env = "LEASEHOLD_URL", hide_env_values = true, value_name = "URL", value_parser = parse_url)]
     url: Option<String>,
 }
 
 /// After an empty variable, the next word of the command line stands in the URL's place.
-fn url(text: &str) -> Result<String, &'static str> {
+fn parse_url(text: &str) -> Result<String, &'static str> {
     match text.is_empty() || text.contains(':') {
         true => Ok(text.to_owned()),
         false => Err("--url, or LEASEHOLD_URL, takes a URL such as etcd://HOST:PORT"),
     }
 }
 
-impl Target {
+impl ConnectionArgs {
     /// The URL, if it names a service that processes can share.
-    pub(crate) fn url(&self) -> Result<&str, Failure> {
+    pub(crate) fn url(&self) -> Result<&str, CliError> {
         let Some(url) = self.url.as_deref().filter(|url| !url.is_empty()) else {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 "no service is named; give --url or set LEASEHOLD_URL, as in etcd://127.0.0.1:2379",
             ));
         };
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
         if scheme.eq_ignore_ascii_case("memory") {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 "memory:// lives in one process, so nobody else could meet this one there; name a \
                  service, as in etcd://127.0.0.1:2379",
             ));
@@ -50,7 +50,7 @@ impl Target {
     }
 
     /// The hosts of the URL, which has been read before.
-    pub(crate) fn hosts(&self) -> Result<&str, Failure> {
+    pub(crate) fn hosts(&self) -> Result<&str, CliError> {
         let url = self.url()?;
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let authority = rest.split(['/', '?']).next().unwrap_or_default();
@@ -58,7 +58,7 @@ impl Target {
     }
 
     /// What connects to it.
-    pub(crate) fn builder(&self) -> Result<CoordinatorBuilder, Failure> {
+    pub(crate) fn builder(&self) -> Result<CoordinatorBuilder, CliError> {
         Ok(leasehold::builder(self.url()?)?)
     }
 
@@ -67,7 +67,7 @@ impl Target {
         &self,
         ttl: Option<Duration>,
         purpose: Option<&str>,
-    ) -> Result<Coordinator, Failure> {
+    ) -> Result<Coordinator, CliError> {
         let mut builder = self.builder()?;
         if let Some(ttl) = ttl {
             builder = builder.ttl(ttl);
@@ -80,7 +80,7 @@ impl Target {
 }
 
 /// Ends the session; what it has not given up by then is free after the TTL.
-pub(crate) async fn leave(coordinator: &Coordinator) {
+pub(crate) async fn close_session(coordinator: &Coordinator) {
     // Whatever is left is the service's to remove, and nobody waits for it here.
-    let _ = coordinator.shutdown(FAREWELL).await;
+    let _ = coordinator.shutdown(SHUTDOWN_TIMEOUT).await;
 }

@@ -6,16 +6,16 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser};
 
 use crate::args::Cli;
-use crate::exit::{End, Failure, Outcome};
+use crate::exit::{CliError, CliResult, Exit};
 use crate::output;
 
 /// The command line, or how the program ends at once.
-pub(crate) fn read() -> Result<Cli, Outcome> {
+pub(crate) fn parse_args() -> Result<Cli, CliResult> {
     Cli::try_parse().map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
-            output::write(&error.render().to_string()).map(|()| End::DONE)
+            output::write(&error.render().to_string()).map(|()| Exit::SUCCESS)
         }
-        _ => Err(Failure::usage(one_line(&error, std::env::args_os().skip(1)))),
+        _ => Err(CliError::usage(one_line(&error, std::env::args_os().skip(1)))),
     })
 }
 
@@ -90,7 +90,7 @@ const OTHER_TOOLS: [(&str, &str); 5] = [
 mod tests {
     use super::*;
 
-    fn told(arguments: &[&str]) -> String {
+    fn error_line(arguments: &[&str]) -> String {
         let line = [&["leasehold"], arguments].concat();
         match Cli::try_parse_from(line) {
             Ok(cli) => panic!("accepted: {cli:?}"),
@@ -99,30 +99,30 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_holds_together() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn one_line_says_what_is_wrong_and_what_would_be_right() {
-        let misspelt = told(&["watc", "nightly"]);
+    fn usage_error_is_one_line_with_a_hint() {
+        let misspelt = error_line(&["watc", "nightly"]);
         assert!(misspelt.contains("'watc'") && misspelt.contains("'watch'"), "{misspelt}");
-        let option = told(&["run", "nightly", "--wiat", "3s", "--", "true"]);
+        let option = error_line(&["run", "nightly", "--wiat", "3s", "--", "true"]);
         assert!(option.contains("--wiat") && option.contains("--wait"), "{option}");
         assert!(!option.contains("as a value"), "{option}");
-        let of_flock = told(&["run", "nightly", "-n", "--", "true"]);
+        let of_flock = error_line(&["run", "nightly", "-n", "--", "true"]);
         assert!(of_flock.contains("--no-wait"), "{of_flock}");
-        let value = told(&["run", "nightly", "--wait", "3x", "--", "true"]);
+        let value = error_line(&["run", "nightly", "--wait", "3x", "--", "true"]);
         assert!(value.contains("3x") && value.contains("30s"), "{value}");
         assert!(value.contains("(see leasehold run --help)"), "{value}");
-        let permits = told(&["run", "nightly", "--permits", "3/2", "--", "true"]);
+        let permits = error_line(&["run", "nightly", "--permits", "3/2", "--", "true"]);
         assert!(permits.contains("3/2"), "{permits}");
-        let missing = told(&["run"]);
+        let missing = error_line(&["run"]);
         assert!(missing.contains("<NAME>") && missing.contains("leasehold run --help"), "{missing}");
-        let no_dashes = told(&["run", "nightly", "--wait", "3s", "echo", "-n", "hi"]);
+        let no_dashes = error_line(&["run", "nightly", "--wait", "3s", "echo", "-n", "hi"]);
         assert!(no_dashes.contains("leasehold run NAME -- echo"), "{no_dashes}");
-        assert!(told(&[]).contains("(see leasehold --help)"));
-        for line in [misspelt, option, value, permits, missing, no_dashes, told(&[])] {
+        assert!(error_line(&[]).contains("(see leasehold --help)"));
+        for line in [misspelt, option, value, permits, missing, no_dashes, error_line(&[])] {
             assert!(!line.contains('\n') && !line.contains("Usage"), "{line}");
         }
     }

@@ -20,7 +20,7 @@
 //! ahead), by a change of its own entry (an administrator removed it), by the loss of its session, by its caller's
 //! end (dropped, out of time, coordinator draining). After every waking it looks at the queue again; nothing is
 //! concluded from the waking itself. Where the rule names a change that somebody may fail to make
-//! ([`Verdict::WaitForHint`]), the task also looks again by itself: once soon after the enqueue, then slowly. The watch of the own entry is
+//! ([`Decision::WaitOrPoll`]), the task also looks again by itself: once soon after the enqueue, then slowly. The watch of the own entry is
 //! armed only after a second: whoever is woken looks for its own entry first, so that until then a removal is found out when it matters, and a
 //! wait costs no more than its enqueue, what it waits for, and its withdrawal.
 //!
@@ -33,7 +33,7 @@
 //! answered at once, the enqueue is awaited (the backend bounds it by the request time-out), and the entry withdrawn. The same goes for a
 //! withdrawal that is under way when the caller ends.
 //! An enqueue that went unanswered even once marks the attempt as ambiguous for its whole life: it might be applied after the
-//! withdrawal, and the backend must prevent that (`Certainty::Ambiguous`).
+//! withdrawal, and the backend must prevent that (`EnqueueStatus::Unknown`).
 //!
 //! **Withdrawing** goes on, with a backoff, until the service confirms it or the session is lost. These tasks are what a
 //! shutdown waits for.
@@ -50,58 +50,58 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use crate::backend::{Certainty, Enqueued, NewEntry};
+use crate::backend::{EnqueueOutcome, EnqueueStatus, NewEntry};
 use crate::backend_error::{BackendError, BackendErrorKind};
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::contenders::{AttemptId, Contenders, Mode};
 use crate::engine::{Engine, LiveSession, NoSession};
-use crate::environment::{Backoff, Entropy, until};
-use crate::errand::{attend, is_attended};
+use crate::environment::{Backoff, RandomSource, sleep_until_deadline};
+use crate::errand::{is_polled_inline, poll_until_done};
 use crate::error::{Error, ErrorKind};
-use crate::held::HeldState;
-use crate::hold::{Grant, HoldLimits, Holding, value_of_new_entry};
+use crate::held::HoldState;
+use crate::hold::{Grant, HoldLimits, HoldTask, value_of_new_entry};
 use crate::liveness::LossReason;
 use crate::name::KeyPath;
-use crate::observe::{Span, Subject};
-use crate::own_entry::{EntryValue, OwnEntry, ValueForm, transient_backoff};
-use crate::rule::{Rule, Verdict};
-use crate::stats::{Outcome, Recorder};
+use crate::observe::{Reporter, Span};
+use crate::own_entry::{EntryValue, QueueEntry, ValueFormat, transient_backoff};
+use crate::rule::{Decision, GrantRule};
+use crate::stats::{AcquireOutcome, StatsRecorder};
 use crate::token::FencingToken;
 
 /// What to acquire, and how.
-pub(crate) struct Request {
+pub(crate) struct AcquireRequest {
     pub(crate) operation: &'static str,
     pub(crate) name: Arc<str>,
     pub(crate) path: KeyPath,
-    pub(crate) rule: &'static dyn Rule,
+    pub(crate) rule: &'static dyn GrantRule,
     pub(crate) mode: Mode,
     /// What the entry says for the application.
     pub(crate) payload: Bytes,
-    pub(crate) patience: Patience,
+    pub(crate) timeout: AcquireTimeout,
     /// Without waiting for anybody, however long the service may take to answer.
     pub(crate) only_if_free: bool,
     pub(crate) limits: HoldLimits,
     /// Where it shows whether others are ahead, if somebody wants to know that.
-    pub(crate) waits: Option<Arc<AtomicBool>>,
+    pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
     /// Where its outcome is counted.
-    pub(crate) outcomes: Arc<Recorder>,
+    pub(crate) outcome_stats: Arc<StatsRecorder>,
     /// Where its hold is counted.
-    pub(crate) stats: Arc<Recorder>,
+    pub(crate) stats: Arc<StatsRecorder>,
     /// What the entry needs as long as it is there, beyond what its guard keeps: a session that nobody closes.
-    pub(crate) _keeps: Option<Arc<dyn Any + Send + Sync>>,
+    pub(crate) _keep_alive: Option<Arc<dyn Any + Send + Sync>>,
 }
 
-pub(crate) type Answer = Result<Option<Grant>, Error>;
+pub(crate) type AcquireResult = Result<Option<Grant>, Error>;
 
 /// Acquires by a task on the driver; `None` when somebody else was there, as far as the request's patience went.
-pub(crate) async fn acquire(engine: &Arc<Engine>, request: Request) -> Answer {
+pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> AcquireResult {
     let (operation, name, backend) = (request.operation, request.name.clone(), engine.backend_name);
     let (reply, answer) = oneshot::channel();
     let acquisition = Acquisition { engine: engine.clone(), request };
     let span = Span::acquisition(&acquisition.subject(), operation);
-    let task = engine.begin(span.around(acquisition.run(reply)));
-    match attend(&task, answer).await {
-        Some(answer) => answer.map(|grant| grant.map(|grant| grant.kept_by(task))),
+    let task = engine.start_inline(span.around(acquisition.run(reply)));
+    match poll_until_done(&task, answer).await {
+        Some(answer) => answer.map(|grant| grant.map(|grant| grant.with_task(task))),
         None => Err(Error::new(ErrorKind::DriverGone, operation, LossReason::DriverGone.to_string())
             .with_name(name)
             .with_backend(backend)),
@@ -110,72 +110,72 @@ pub(crate) async fn acquire(engine: &Arc<Engine>, request: Request) -> Answer {
 
 /// The caller's side of an acquisition as the task sees it.
 struct Caller {
-    reply: Option<oneshot::Sender<Answer>>,
+    reply: Option<oneshot::Sender<AcquireResult>>,
     since: Instant,
     deadline: Option<Instant>,
-    stage: Stage,
-    subject: Subject,
+    phase: AcquirePhase,
+    reporter: Reporter,
     attempt: Option<AttemptId>,
     /// Why the latest request of this attempt has failed, if that may pass.
-    refusal: Option<BackendError>,
+    last_error: Option<BackendError>,
 }
 
 /// Why the caller does not wait any longer.
-enum Stop {
-    Gone,
-    OutOfTime,
+enum AbortReason {
+    Cancelled,
+    TimedOut,
     Draining,
 }
 
 /// How an attempt ended.
-enum Ended {
+enum AttemptOutcome {
     /// The caller has its answer and nothing is left to do.
     Done,
     /// Without a grant, through no doing of the caller's: again.
-    Again,
+    Retry,
 }
 
 /// Where an acquisition stands, which decides what running out of time means.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum AcquirePhase {
     /// The service has not answered yet.
-    Unanswered,
+    Enqueuing,
     /// It has, and others are ahead.
     Waiting,
 }
 
 struct Acquisition {
     engine: Arc<Engine>,
-    request: Request,
+    request: AcquireRequest,
 }
 
 impl Caller {
     /// Resolves when the caller stops waiting; never again once it was answered.
-    async fn stopped(&mut self, engine: &Engine) -> Stop {
+    async fn wait_stopped(&mut self, engine: &Engine) -> AbortReason {
         let Some(reply) = &mut self.reply else { return std::future::pending().await };
         tokio::select! {
-            () = reply.closed() => Stop::Gone,
-            () = engine.draining.cancelled() => Stop::Draining,
-            () = until(self.deadline) => Stop::OutOfTime,
+            () = reply.closed() => AbortReason::Cancelled,
+            () = engine.draining.cancelled() => AbortReason::Draining,
+            () = sleep_until_deadline(self.deadline) => AbortReason::TimedOut,
         }
     }
 
-    fn answer(&mut self, answer: Answer) {
+    fn respond(&mut self, answer: AcquireResult) {
         let outcome = match &answer {
-            Ok(Some(_)) => Outcome::Acquired(self.since.elapsed()),
+            Ok(Some(_)) => AcquireOutcome::Acquired(self.since.elapsed()),
             // A time-out is a wait that the caller has cut, a busy try is none.
-            Ok(None) if self.stage == Stage::Waiting => Outcome::TimedOut,
-            Ok(None) => Outcome::Contended,
-            Err(_) => Outcome::Failed,
+            Ok(None) if self.phase == AcquirePhase::Waiting => AcquireOutcome::TimedOut,
+            Ok(None) => AcquireOutcome::Contended,
+            Err(_) => AcquireOutcome::Failed,
         };
-        self.answer_as(outcome, answer);
+        self.respond_with_outcome(outcome, answer);
     }
 
-    fn answer_as(&mut self, outcome: Outcome, answer: Answer) {
+    fn respond_with_outcome(&mut self, outcome: AcquireOutcome, answer: AcquireResult) {
         if let Some(reply) = self.reply.take() {
             let token = answer.as_ref().map(|grant| grant.as_ref().map(|grant| grant.held().fencing_token()));
             // Recorded first, so that the caller finds itself counted.
-            self.subject.acquisition_ended(self.attempt, self.since.elapsed(), outcome, token);
+            self.reporter.acquisition_ended(self.attempt, self.since.elapsed(), outcome, token);
             // A guard that nobody receives is dropped here, which gives up its hold.
             let _ = reply.send(answer);
         }
@@ -188,96 +188,98 @@ impl Caller {
 
 /// When a waiter first looks again although nobody has said anything: when no copy of the queue that others decide by is older
 /// than its entry, if all is well.
-const FIRST_SECOND_LOOK: Duration = Duration::from_millis(200);
+const FIRST_RECHECK_DELAY: Duration = Duration::from_millis(200);
 
 /// When it does so from then on, for the case that somebody else is not well: between a quarter and a half of the TTL later; never, where no
 /// clock reaches that.
-fn next_second_look(ttl: Duration, entropy: &Entropy) -> Option<Instant> {
-    Instant::now().checked_add(Backoff::with_entropy(ttl / 2, ttl / 2, entropy.clone()).next_delay())
+fn next_recheck_at(ttl: Duration, random_source: &RandomSource) -> Option<Instant> {
+    Instant::now()
+        .checked_add(Backoff::with_random_source(ttl / 2, ttl / 2, random_source.clone()).next_delay())
 }
 
 impl Acquisition {
-    async fn run(self, reply: oneshot::Sender<Answer>) {
-        let patience = match self.request.patience {
+    async fn run(self, reply: oneshot::Sender<AcquireResult>) {
+        let timeout = match self.request.timeout {
             // There is nobody to wait for, but the service must answer in some time.
-            Patience::Try => Some(self.engine.request_timeout),
-            Patience::For(patience) => Some(patience),
-            Patience::Forever => None,
+            AcquireTimeout::Immediate => Some(self.engine.request_timeout),
+            AcquireTimeout::After(timeout) => Some(timeout),
+            AcquireTimeout::Never => None,
         };
         let since = Instant::now();
-        let deadline = patience.and_then(|patience| since.checked_add(patience));
-        let (stage, subject) = (Stage::Unanswered, self.subject().counted_in(&self.request.outcomes));
+        let deadline = timeout.and_then(|timeout| since.checked_add(timeout));
+        let (phase, reporter) =
+            (AcquirePhase::Enqueuing, self.subject().counted_in(&self.request.outcome_stats));
         let mut caller =
-            Caller { reply: Some(reply), since, deadline, stage, subject, attempt: None, refusal: None };
+            Caller { reply: Some(reply), since, deadline, phase, reporter, attempt: None, last_error: None };
         loop {
             let live = tokio::select! {
                 biased;
-                stop = caller.stopped(&self.engine) => return self.stop(&mut caller, stop),
+                reason = caller.wait_stopped(&self.engine) => return self.respond_aborted(&mut caller, reason),
                 live = self.engine.live_session() => live,
             };
             match live {
                 Ok(live) => {
-                    if let Ended::Done = self.attempt(live, &mut caller).await {
+                    if let AttemptOutcome::Done = self.attempt(live, &mut caller).await {
                         return;
                     }
                 }
-                Err(NoSession::Refused(error)) => return caller.answer(Err(self.backend_error(error))),
-                Err(NoSession::Closed) => return caller.answer(Err(self.closed())),
+                Err(NoSession::Refused(error)) => return caller.respond(Err(self.backend_error(error))),
+                Err(NoSession::Closed) => return caller.respond(Err(self.closed_error())),
                 // As if nobody answered.
                 Err(NoSession::DriverGone) => return,
             }
         }
     }
 
-    async fn attempt(&self, live: Arc<LiveSession>, caller: &mut Caller) -> Ended {
-        self.stand(caller, Stage::Unanswered);
-        caller.refusal = None;
+    async fn attempt(&self, live: Arc<LiveSession>, caller: &mut Caller) -> AttemptOutcome {
+        self.set_phase(caller, AcquirePhase::Enqueuing);
+        caller.last_error = None;
         let queue = live.session.queue(&self.request.path);
-        let mut own = OwnEntry::new(live, queue, self.request.mode, self.request.rule);
+        let mut own = QueueEntry::new(live, queue, self.request.mode, self.request.rule);
         caller.attempt = Some(own.attempt);
         let value = value_of_new_entry(&self.engine, &self.request.payload);
         let waited = match self.enqueue(&mut own, &value, caller).await {
-            Ok(contenders) => self.wait(&own, contenders, caller).await,
+            Ok(contenders) => self.wait_for_grant(&own, contenders, caller).await,
             Err(ended) => Err(ended),
         };
         let announce = match waited {
             Ok(announce) => announce,
             Err(ended) => {
-                self.leave_nothing(&own, caller).await;
-                return if caller.is_answered() { Ended::Done } else { ended };
+                self.withdraw_entry(&own, caller).await;
+                return if caller.is_answered() { AttemptOutcome::Done } else { ended };
             }
         };
         let order = own.order;
         let token = FencingToken::new(self.engine.epoch, order, 0);
-        let state = HeldState::new(&self.engine, self.subject(), self.request.path.clone(), &own, token);
+        let state = HoldState::new(&self.engine, self.subject(), self.request.path.clone(), &own, token);
         // As long as nobody has changed the entry, its version is its order.
-        let (grant, mut holding) =
-            Holding::begin(self.engine.clone(), own, state, (value, order), self.request.limits);
-        caller.answer(Ok(Some(grant)));
+        let (grant, mut hold_task) =
+            HoldTask::begin(self.engine.clone(), own, state, (value, order), self.request.limits);
+        caller.respond(Ok(Some(grant)));
         // The caller goes on first: a hold that ends at once needs nobody to watch for its other ends.
         match announce {
-            None if is_attended() => holding.pause().await,
+            None if is_polled_inline() => hold_task.park().await,
             _ => yield_now().await,
         }
-        let span = holding.span();
-        span.around(holding.keep(announce)).await;
-        Ended::Done
+        let span = hold_task.span();
+        span.around(hold_task.run(announce)).await;
+        AttemptOutcome::Done
     }
 
-    fn subject(&self) -> Subject {
-        let Request { name, path, stats, .. } = &self.request;
-        Subject::new(name.clone(), path, self.engine.backend_name, stats.clone())
+    fn subject(&self) -> Reporter {
+        let AcquireRequest { name, path, stats, .. } = &self.request;
+        Reporter::new(name.clone(), path, self.engine.backend_name, stats.clone())
     }
 
-    fn stand(&self, caller: &mut Caller, stage: Stage) {
-        caller.stage = stage;
-        if let Some(waits) = &self.request.waits {
-            waits.store(stage == Stage::Waiting, Ordering::Relaxed);
+    fn set_phase(&self, caller: &mut Caller, phase: AcquirePhase) {
+        caller.phase = phase;
+        if let Some(waiting_flag) = &self.request.waiting_flag {
+            waiting_flag.store(phase == AcquirePhase::Waiting, Ordering::Relaxed);
         }
     }
 
     /// Sees to it that there is no entry and none can come to be. A caller that stops meanwhile is answered at once.
-    async fn leave_nothing(&self, own: &OwnEntry, caller: &mut Caller) {
+    async fn withdraw_entry(&self, own: &QueueEntry, caller: &mut Caller) {
         if !own.may_exist() {
             return;
         }
@@ -286,8 +288,8 @@ impl Acquisition {
         tokio::select! {
             biased;
             () = &mut withdrawn => {}
-            stop = caller.stopped(&self.engine) => {
-                self.stop(caller, stop);
+            reason = caller.wait_stopped(&self.engine) => {
+                self.respond_aborted(caller, reason);
                 withdrawn.await;
             }
         }
@@ -296,12 +298,12 @@ impl Acquisition {
     /// Creates the entry, and answers what came with it.
     async fn enqueue(
         &self,
-        own: &mut OwnEntry,
+        own: &mut QueueEntry,
         value: &EntryValue,
         caller: &mut Caller,
-    ) -> Result<Option<Contenders>, Ended> {
-        let mut backoff = transient_backoff(&self.engine.entropy);
-        let value = ValueForm::of(&self.request.path).encode(value);
+    ) -> Result<Option<Contenders>, AttemptOutcome> {
+        let mut backoff = transient_backoff(&self.engine.random_source);
+        let value = ValueFormat::of(&self.request.path).encode(value);
         loop {
             let entry = NewEntry {
                 attempt: own.attempt,
@@ -315,88 +317,88 @@ impl Acquisition {
                 biased;
                 enqueued = &mut enqueue => enqueued,
                 // What is still on its way belongs to a session that is over.
-                _ = own.live.liveness().seen_lost() => return Err(Ended::Again),
-                stop = caller.stopped(&self.engine) => {
-                    self.stop(caller, stop);
+                _ = own.live.liveness().wait_loss_noticed() => return Err(AttemptOutcome::Retry),
+                reason = caller.wait_stopped(&self.engine) => {
+                    self.respond_aborted(caller, reason);
                     enqueue.await
                 }
             };
             match enqueued {
-                Ok(Enqueued::Placed { order, contenders }) => {
+                Ok(EnqueueOutcome::Placed { order, contenders }) => {
                     own.order = order;
                     if caller.is_answered() {
-                        return Err(Ended::Done);
+                        return Err(AttemptOutcome::Done);
                     }
                     return Ok(contenders);
                 }
-                Ok(Enqueued::Busy { contenders }) => {
-                    self.busy(own, contenders.as_ref(), caller);
-                    return Err(Ended::Done);
+                Ok(EnqueueOutcome::Busy { contenders }) => {
+                    self.respond_busy(own, contenders.as_ref(), caller);
+                    return Err(AttemptOutcome::Done);
                 }
                 Err(error) => {
                     if error.kind() == BackendErrorKind::Indeterminate {
-                        own.certainty = Certainty::Ambiguous;
+                        own.enqueue_status = EnqueueStatus::Unknown;
                     }
                     if caller.is_answered() {
-                        return Err(Ended::Done);
+                        return Err(AttemptOutcome::Done);
                     }
-                    self.after_error(own, error, &mut backoff, caller).await?;
+                    self.handle_error(own, error, &mut backoff, caller).await?;
                 }
             }
         }
     }
 
     /// Answers a try that met others: why they cannot agree, if the rule objects.
-    fn busy(&self, own: &OwnEntry, met: Option<&Contenders>, caller: &mut Caller) {
+    fn respond_busy(&self, own: &QueueEntry, contenders: Option<&Contenders>, caller: &mut Caller) {
         if caller.is_answered() {
             return;
         }
-        let objection = met.and_then(|met| self.request.rule.objection(met, own.mode));
-        caller.answer(match objection {
-            Some(objection) => Err(self.error(ErrorKind::Mismatch, &objection)),
+        let conflict = contenders.and_then(|contenders| self.request.rule.conflict(contenders, own.mode));
+        caller.respond(match conflict {
+            Some(conflict) => Err(self.error(ErrorKind::Mismatch, &conflict)),
             None => Ok(None),
         });
     }
 
     /// Waits until the rule grants, and answers what it announces.
-    async fn wait(
+    async fn wait_for_grant(
         &self,
-        own: &OwnEntry,
+        own: &QueueEntry,
         mut contenders: Option<Contenders>,
         caller: &mut Caller,
-    ) -> Result<Option<Mode>, Ended> {
+    ) -> Result<Option<Mode>, AttemptOutcome> {
         let rule = self.request.rule;
-        let mut backoff = transient_backoff(&self.engine.entropy);
-        let mut second_look = Some(Instant::now() + FIRST_SECOND_LOOK);
+        let mut backoff = transient_backoff(&self.engine.random_source);
+        let mut recheck_at = Some(Instant::now() + FIRST_RECHECK_DELAY);
         loop {
-            let looked = match contenders.take() {
-                Some(contenders) => Ok(rule.verdict(&contenders, own.attempt)),
-                None => self.unless_stopped(own, caller, pin!(own.look(rule))).await?,
+            let decision = match contenders.take() {
+                Some(contenders) => Ok(rule.decide(&contenders, own.attempt)),
+                None => self.unless_stopped(own, caller, pin!(own.evaluate(rule))).await?,
             };
-            let interest = match looked {
+            let target = match decision {
                 // The deadline is looked at last: a grant is never born stale.
-                Ok(Verdict::Granted { announce }) if own.live.liveness().is_alive() => return Ok(announce),
-                Ok(Verdict::Granted { .. } | Verdict::NotQueued) => return Err(Ended::Again),
-                Ok(Verdict::Refused(objection)) => {
-                    caller.answer(Err(self.error(ErrorKind::Mismatch, &objection)));
-                    return Err(Ended::Done);
+                Ok(Decision::Granted { announce }) if own.live.liveness().is_alive() => return Ok(announce),
+                Ok(Decision::Granted { .. } | Decision::NotQueued) => return Err(AttemptOutcome::Retry),
+                Ok(Decision::Refused(conflict)) => {
+                    caller.respond(Err(self.error(ErrorKind::Mismatch, &conflict)));
+                    return Err(AttemptOutcome::Done);
                 }
-                Ok(Verdict::WaitFor(_) | Verdict::WaitForHint(_)) if self.request.only_if_free => {
-                    caller.answer(Ok(None));
-                    return Err(Ended::Done);
+                Ok(Decision::WaitFor(_) | Decision::WaitOrPoll(_)) if self.request.only_if_free => {
+                    caller.respond(Ok(None));
+                    return Err(AttemptOutcome::Done);
                 }
-                Ok(Verdict::WaitFor(interest)) => Ok((interest, None)),
-                Ok(Verdict::WaitForHint(interest)) => Ok((interest, second_look)),
+                Ok(Decision::WaitFor(target)) => Ok((target, None)),
+                Ok(Decision::WaitOrPoll(target)) => Ok((target, recheck_at)),
                 Err(error) => Err(error),
             };
-            let changed = match interest {
-                Ok((interest, look_again)) => {
-                    self.stand(caller, Stage::Waiting);
+            let changed = match target {
+                Ok((target, poll_at)) => {
+                    self.set_phase(caller, AcquirePhase::Waiting);
                     let changed = pin!(async {
                         tokio::select! {
-                            changed = own.changed_with(interest) => changed,
-                            () = until(look_again) => {
-                                second_look = next_second_look(own.live.session.ttl(), &self.engine.entropy);
+                            changed = own.wait_target_or_own_changed(target) => changed,
+                            () = sleep_until_deadline(poll_at) => {
+                                recheck_at = next_recheck_at(own.live.session.ttl(), &self.engine.random_source);
                                 Ok(())
                             }
                         }
@@ -406,8 +408,8 @@ impl Acquisition {
                 Err(error) => Err(error),
             };
             match changed {
-                Ok(()) => backoff = transient_backoff(&self.engine.entropy),
-                Err(error) => self.after_error(own, error, &mut backoff, caller).await?,
+                Ok(()) => backoff = transient_backoff(&self.engine.random_source),
+                Err(error) => self.handle_error(own, error, &mut backoff, caller).await?,
             }
         }
     }
@@ -416,58 +418,60 @@ impl Acquisition {
     /// takes its room twice, and every waiter has that.
     async fn unless_stopped<T>(
         &self,
-        own: &OwnEntry,
+        own: &QueueEntry,
         caller: &mut Caller,
         output: Pin<&mut impl Future<Output = T>>,
-    ) -> Result<T, Ended> {
+    ) -> Result<T, AttemptOutcome> {
         tokio::select! {
             output = output => Ok(output),
-            _ = own.live.liveness().seen_lost() => Err(Ended::Again),
-            stop = caller.stopped(&self.engine) => {
-                self.stop(caller, stop);
-                Err(Ended::Done)
+            _ = own.live.liveness().wait_loss_noticed() => Err(AttemptOutcome::Retry),
+            reason = caller.wait_stopped(&self.engine) => {
+                self.respond_aborted(caller, reason);
+                Err(AttemptOutcome::Done)
             }
         }
     }
 
     /// Decides what an error means: `Ok` to try again on this session, after a delay; `Err` to end the attempt, the
     /// caller answered if it is not to be made again.
-    async fn after_error(
+    async fn handle_error(
         &self,
-        own: &OwnEntry,
+        own: &QueueEntry,
         error: BackendError,
         backoff: &mut Backoff,
         caller: &mut Caller,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), AttemptOutcome> {
         match error.kind() {
             BackendErrorKind::SessionLost => {
                 own.live.liveness().end(LossReason::SessionEnded);
-                Err(Ended::Again)
+                Err(AttemptOutcome::Retry)
             }
-            BackendErrorKind::Withdrawn | BackendErrorKind::NoEntry => Err(Ended::Again),
+            BackendErrorKind::Withdrawn | BackendErrorKind::NoEntry => Err(AttemptOutcome::Retry),
             _ if error.is_transient() => {
-                caller.refusal = Some(error);
+                caller.last_error = Some(error);
                 self.unless_stopped(own, caller, pin!(sleep(backoff.next_delay()))).await
             }
             _ => {
-                caller.answer(Err(self.backend_error(Arc::new(error))));
-                Err(Ended::Done)
+                caller.respond(Err(self.backend_error(Arc::new(error))));
+                Err(AttemptOutcome::Done)
             }
         }
     }
 
     /// Answers a caller that stops waiting.
-    fn stop(&self, caller: &mut Caller, stop: Stop) {
+    fn respond_aborted(&self, caller: &mut Caller, reason: AbortReason) {
         // An acquisition leaves no doubt, whatever became of its requests.
         let unavailable = |error: BackendError| {
             BackendError::new(BackendErrorKind::Unavailable, error.to_string()).with_source(error)
         };
-        let refusal = caller.refusal.take().map(unavailable).map(Arc::new);
-        caller.answer(match stop {
-            Stop::Gone => return caller.answer_as(Outcome::Cancelled, Ok(None)),
-            Stop::Draining => Err(self.closed()),
-            Stop::OutOfTime if caller.stage == Stage::Waiting => Ok(None),
-            Stop::OutOfTime => Err(match refusal.or_else(|| self.engine.connection_error()) {
+        let last_error = caller.last_error.take().map(unavailable).map(Arc::new);
+        caller.respond(match reason {
+            AbortReason::Cancelled => {
+                return caller.respond_with_outcome(AcquireOutcome::Cancelled, Ok(None));
+            }
+            AbortReason::Draining => Err(self.closed_error()),
+            AbortReason::TimedOut if caller.phase == AcquirePhase::Waiting => Ok(None),
+            AbortReason::TimedOut => Err(match last_error.or_else(|| self.engine.connection_error()) {
                 Some(error) => self.backend_error(error),
                 None => self.error(ErrorKind::Unavailable, "the service did not answer in time"),
             }),
@@ -475,18 +479,18 @@ impl Acquisition {
     }
 
     fn error(&self, kind: ErrorKind, detail: &str) -> Error {
-        self.named(Error::new(kind, self.request.operation, detail))
+        self.add_context(Error::new(kind, self.request.operation, detail))
     }
 
     fn backend_error(&self, error: Arc<BackendError>) -> Error {
-        self.named(Error::from_backend(self.request.operation, error))
+        self.add_context(Error::from_backend(self.request.operation, error))
     }
 
-    fn closed(&self) -> Error {
+    fn closed_error(&self) -> Error {
         self.error(ErrorKind::Closed, "the coordinator is shut down")
     }
 
-    fn named(&self, error: Error) -> Error {
+    fn add_context(&self, error: Error) -> Error {
         error.with_name(self.request.name.clone()).with_backend(self.engine.backend_name)
     }
 }

@@ -10,11 +10,11 @@
 //! | mutex | [`Mode::Exclusive`]; granted when first; waits for the entry next ahead |
 //! | read/write lock | readers wait for the nearest exclusive entry ahead; downgrade = `publish` with another mode |
 //! | semaphore | prefix sum of the weights (`p<count>of<limit>`, so that disagreeing limits show); the first in line watches the queue, the others their neighbour, which publishes its grant in its mode |
-//! | election | the mutex, with values: `publish` proclaims, `Interest::Entry` with the version and `entries` observe |
+//! | election | the mutex, with values: `publish` proclaims, `WatchTarget::Entry` with the version and `entries` observe |
 //! | barrier, latch | a register, compare-and-set and `register_changed` |
 //! | once | the mutex's queue, and a register that is written on condition of the place in it (`if_held`) |
 //! | double barrier | a group and a register; `left` is published before the entry is withdrawn, so that leaving differs from dying |
-//! | group, partitioner | a queue that nobody waits in: `entries`, `Interest::Queue` |
+//! | group, partitioner | a queue that nobody waits in: `entries`, `WatchTarget::Queue` |
 //! | versioned register, counter | `read`, `write` with `if_version`; with `if_held` on condition of a lock |
 //! | multi-lock | several queues in one order; each member has its own token |
 //! | administration | `queues`, `entries`; breaking a lock = `withdraw` of another's attempt, asking = `publish` into its entry |
@@ -28,11 +28,11 @@ use bytes::Bytes;
 use crate::admin::Recipe;
 use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::{AttemptId, Contenders, Mode};
-use crate::environment::{Clock, Entropy};
+use crate::environment::{Clock, RandomSource};
 use crate::examination::ServerReport;
 use crate::liveness::LivenessCell;
 use crate::name::{KeyPath, Kind, Namespace};
-use crate::wire::WireProfile;
+use crate::wire::ClientLayout;
 
 /// A way to a coordination service.
 ///
@@ -43,7 +43,7 @@ use crate::wire::WireProfile;
 /// 2. `open_session` returns within the connect time-out, and leaves nothing behind when it fails or is dropped,
 ///    but for what the service removes by itself within a TTL.
 /// 3. Every operation ends within the request time-out as done, as certainly not applied, or as
-///    [`Indeterminate`](crate::BackendErrorKind::Indeterminate). Only `changed`, `near_changed` and `register_changed` wait longer.
+///    [`Indeterminate`](crate::BackendErrorKind::Indeterminate). Only `changed`, `predecessor_changed` and `register_changed` wait longer.
 /// 4. Neither `Debug` nor an error shows a secret.
 #[async_trait]
 pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
@@ -61,7 +61,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
         Clock::system()
     }
 
-    /// Asks the servers what they are, within `limit`, for people who look for what is wrong: see [`Coordinator::examine`](crate::Coordinator::examine).
+    /// Asks the servers what they are, within `limit`, for people who look for what is wrong: see [`Coordinator::server_reports`](crate::Coordinator::server_reports).
     /// A server that does not answer is reported with a finding. A backend that cannot ask answers nothing.
     ///
     /// # Errors
@@ -69,7 +69,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     ///
     /// # Cancel safety
     /// Dropping the future changes nothing.
-    async fn examine(&self, _limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+    async fn server_reports(&self, _limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         Ok(Vec::new())
     }
 
@@ -81,7 +81,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     ///
     /// # Cancel safety
     /// What is left behind, the service removes by itself within a TTL (clause 2).
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError>;
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError>;
 }
 
 /// Returns 32 random hexadecimal digits, for an id that must never occur twice.
@@ -89,8 +89,8 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
 /// # Errors
 /// [`Unavailable`](BackendErrorKind::Unavailable) if the operating system has no random numbers.
 pub fn random_id() -> Result<String, BackendError> {
-    let system = Entropy::system();
-    let drawn = system.draw().and_then(|high| Ok((high, system.draw()?)));
+    let system = RandomSource::system();
+    let drawn = system.next_u64().and_then(|high| Ok((high, system.next_u64()?)));
     let (high, low) = drawn.map_err(|error| {
         BackendError::new(BackendErrorKind::Unavailable, "the operating system has no random numbers")
             .with_source(error)
@@ -100,9 +100,9 @@ pub fn random_id() -> Result<String, BackendError> {
 
 /// What a session is opened with.
 #[derive(Debug, Clone)]
-pub struct OpenSession {
+pub struct SessionOptions {
     /// Where everything of the session goes. No key outside it is ever written, but for entries at a path in another client's
-    /// [layout](crate::WireLayout).
+    /// [layout](crate::ForeignQueueLayout).
     pub namespace: Namespace,
     /// The TTL to ask for. What was granted is [`Session::ttl`].
     pub ttl: Duration,
@@ -158,10 +158,14 @@ pub trait Session: Send + Sync + 'static {
 
     /// The value of a register, at least as new as all that any session was told before, of registers and of queues. Recipes decide by it
     /// that there is nothing to write.
-    async fn read(&self, register: &KeyPath) -> Result<Option<Versioned>, BackendError>;
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
 
     /// Writes a register, if the conditions are met.
-    async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWritten, BackendError>;
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError>;
 
     /// Resolves once the register's version differs from `seen` (0 = absent). It survives disconnections.
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError>;
@@ -172,7 +176,7 @@ pub trait Session: Send + Sync + 'static {
 
 /// The value of a register and its version.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Versioned {
+pub struct VersionedValue {
     /// The value.
     pub value: Bytes,
     /// The version; greater than 0.
@@ -193,7 +197,7 @@ pub struct RegisterWrite {
 
 /// What came of a conditional write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RegisterWritten {
+pub enum RegisterWriteOutcome {
     /// It was written and has this version now.
     Written {
         /// The new version.
@@ -212,22 +216,22 @@ pub enum RegisterWritten {
 /// 1. `enqueue` creates the entry at the queue's end, tied to the session, atomically and in one round trip
 ///    where the service can. It is idempotent by attempt id: repeated, it answers the same place. `order` is greater than 0 and grows with
 ///    every entry of the queue, whatever happened to earlier ones, also those of the same attempt.
-/// 2. `enqueue` with `only_if_free` answers [`Enqueued::Busy`] and leaves nothing unless the mode
+/// 2. `enqueue` with `only_if_free` answers [`EnqueueOutcome::Busy`] and leaves nothing unless the mode
 ///    [is admitted](Contenders::admits) behind everybody who is there. Where the service can decide it in a transaction, a busy queue is not written to.
 ///    To a mode of permits that answer comes with the contenders that were met: they show whether all agree on the limit.
 /// 3. `contenders` shows a state at least as new as every `enqueue`, `withdraw` and `publish` of this session that has
 ///    returned and every `changed` that has resolved. It costs no request where a [mirror](crate::mirror) of the queue is kept.
 /// 4. `changed` never misses a change (it registers, then checks), may resolve early, survives disconnections,
 ///    compaction and one-shot watches, and fails only when waiting on is in vain. A change wakes only those who are
-///    interested in it, and costs the service O(1) events a process. `near` and `near_changed` promise the same of what they show.
+///    interested in it, and costs the service O(1) events a process. `near` and `predecessor_changed` promise the same of what they show.
 /// 5. `withdraw` removes exactly that attempt's entry, of whatever session. Withdrawn is final: with
-///    [`Certainty::Ambiguous`], no enqueue of the attempt that is still on its way can create the entry afterwards.
+///    [`EnqueueStatus::Unknown`], no enqueue of the attempt that is still on its way can create the entry afterwards.
 /// 6. `publish` changes mode or value in place: neither the position nor the token's order changes. The version of an entry is
 ///    its order when it is created, and grows with every change. Into another session's entry the value is published, with the mode that it
 ///    has; a service may refuse to change the mode too (`Unsupported`).
 /// 7. Foreign data beside the entries (keys or nodes that are not of our form) is ignored. At a path in another client's
-///    [layout](crate::WireLayout) it is not: whatever that client counts as a contender is one, with an attempt that
-///    [stands for it](AttemptId::of_stranger) and the mode that it has by that client's rules, and what the client would not take for
+///    [layout](crate::ForeignQueueLayout) it is not: whatever that client counts as a contender is one, with an attempt that
+///    [stands for it](AttemptId::for_foreign_entry) and the mode that it has by that client's rules, and what the client would not take for
 ///    sound is refused. An entry's value there is that of [`NewEntry`] and nothing else.
 /// 8. Dropping the future of an operation never leaves more behind than an ambiguous request.
 ///
@@ -241,37 +245,41 @@ pub trait Queue: Send + Sync + 'static {
     /// Creates the entry of an attempt.
     ///
     /// # Errors
-    /// `Withdrawn` if the attempt was withdrawn, `SessionLost` if the session has ended, and the general ones.
-    async fn enqueue(&self, entry: NewEntry) -> Result<Enqueued, BackendError>;
+    /// `WithdrawOutcome` if the attempt was withdrawn, `SessionLost` if the session has ended, and the general ones.
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError>;
 
     /// Shows the contenders to `look`, exactly once if it answers `Ok`.
-    async fn contenders(&self, look: Look<'_>) -> Result<(), BackendError>;
+    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError>;
 
     /// Resolves once what the caller is interested in is no longer as it saw it.
-    async fn changed(&self, interest: Interest) -> Result<(), BackendError>;
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError>;
 
     /// As [`Queue::contenders`], for whoever minds of all that are ahead only the one next ahead: every entry that was made through
     /// this handle is shown, first if nobody is ahead of it, else right behind somebody who is or was ahead of it; of the others some may be missing, and some
     /// be shown that are gone. A service that tells each session only what concerns its own entries has less to say by it than by a copy of the
     /// whole queue in each.
-    async fn near(&self, look: Look<'_>) -> Result<(), BackendError> {
-        self.contenders(look).await
+    async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.contenders(visit).await
     }
 
-    /// As [`Queue::changed`], for an entry that [`Queue::near`] shows. Of one that is not this session's it tells only that it is worth
+    /// As [`Queue::changed`], for an entry that [`Queue::predecessor`] shows. Of one that is not this session's it tells only that it is worth
     /// looking again: at the latest when nobody is ahead any more.
-    async fn near_changed(&self, interest: Interest) -> Result<(), BackendError> {
-        self.changed(interest).await
+    async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        self.changed(target).await
     }
 
     /// Removes the entry of an attempt.
-    async fn withdraw(&self, attempt: AttemptId, certainty: Certainty) -> Result<Withdrawn, BackendError>;
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        enqueue_status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError>;
 
     /// Changes an entry that exists.
     ///
     /// # Errors
     /// `NoEntry` if it does not exist, and the general ones.
-    async fn publish(&self, change: Publish) -> Result<Published, BackendError>;
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError>;
 
     /// One entry with its value, at least as new as everything that this session was told of it; `None` if there is none.
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError>;
@@ -281,7 +289,7 @@ pub trait Queue: Send + Sync + 'static {
 }
 
 /// Looks at the contenders; called under a lock of the backend, so it neither waits nor computes at length.
-pub type Look<'a> = &'a mut (dyn FnMut(&Contenders) + Send);
+pub type VisitContenders<'a> = &'a mut (dyn FnMut(&Contenders) + Send);
 
 /// An entry to create.
 #[derive(Debug, Clone)]
@@ -298,7 +306,7 @@ pub struct NewEntry {
 
 /// What came of an enqueue.
 #[derive(Debug)]
-pub enum Enqueued {
+pub enum EnqueueOutcome {
     /// The entry exists.
     Placed {
         /// The order of the entry, for its fencing token.
@@ -315,7 +323,7 @@ pub enum Enqueued {
 
 /// What a waiter wants to hear of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Interest {
+pub enum WatchTarget {
     /// That the entry is gone, or has another mode than this, or (where a version is given) another version.
     Entry {
         /// Whose entry.
@@ -334,25 +342,25 @@ pub enum Interest {
 
 /// Whether anything of an attempt may still be on its way to the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Certainty {
+pub enum EnqueueStatus {
     /// Every enqueue of the attempt was answered.
-    Placed,
+    Confirmed,
     /// An enqueue of the attempt went unanswered and may be applied later.
-    Ambiguous,
+    Unknown,
 }
 
 /// What a withdrawal found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Withdrawn {
+pub enum WithdrawOutcome {
     /// The entry was there and is gone.
     Removed,
     /// There was no entry.
-    WasGone,
+    NotFound,
 }
 
 /// A change of an entry.
 #[derive(Debug, Clone)]
-pub struct Publish {
+pub struct UpdateEntry {
     /// Whose entry.
     pub attempt: AttemptId,
     /// The mode it shall have.
@@ -365,7 +373,7 @@ pub struct Publish {
 
 /// What came of a change of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Published {
+pub enum UpdateEntryOutcome {
     /// It was changed and has this version now.
     Done {
         /// The new version.
@@ -408,11 +416,11 @@ impl<B: LockBackend + ?Sized> LockBackend for Arc<B> {
         (**self).clock()
     }
 
-    async fn examine(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        (**self).examine(limit).await
+    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        (**self).server_reports(limit).await
     }
 
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         (**self).open_session(options).await
     }
 }
@@ -438,7 +446,7 @@ pub struct Capabilities {
     /// The largest value of an entry or a register, in bytes.
     pub max_value_bytes: usize,
     /// What can be shared with other programs' clients, in their layouts: see [`Coordinator::at`](crate::Coordinator::at).
-    pub wire: &'static [(WireProfile, Kind)],
+    pub client_layouts: &'static [(ClientLayout, Kind)],
 }
 
 impl Capabilities {
@@ -453,12 +461,12 @@ impl Capabilities {
             direct_requests: true,
             min_ttl,
             max_value_bytes,
-            wire: &[],
+            client_layouts: &[],
         }
     }
 
     /// Whether this recipe can be shared with that client.
-    pub fn speaks(&self, profile: WireProfile, recipe: Recipe) -> bool {
-        self.wire.contains(&(profile, recipe.kind()))
+    pub fn supports_layout(&self, layout: ClientLayout, recipe: Recipe) -> bool {
+        self.client_layouts.contains(&(layout, recipe.kind()))
     }
 }

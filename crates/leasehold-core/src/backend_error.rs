@@ -35,21 +35,21 @@ pub enum BackendErrorKind {
 
 /// What a request does at the service, and so what a lost reply means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub enum Idempotency {
     /// It changes nothing.
-    Read,
+    ReadOnly,
     /// It changes something, and its caller repeats it until there is an answer.
-    RepeatedWrite,
+    Idempotent,
     /// It changes something, and is not repeated unless it certainly was not applied.
-    Write,
+    AtMostOnce,
 }
 
-impl Effect {
+impl Idempotency {
     /// Returns the kind of error of a request without an answer.
-    pub fn unanswered(self) -> BackendErrorKind {
+    pub fn no_response_kind(self) -> BackendErrorKind {
         match self {
-            Effect::Read => BackendErrorKind::Unavailable,
-            Effect::RepeatedWrite | Effect::Write => BackendErrorKind::Indeterminate,
+            Idempotency::ReadOnly => BackendErrorKind::Unavailable,
+            Idempotency::Idempotent | Idempotency::AtMostOnce => BackendErrorKind::Indeterminate,
         }
     }
 }
@@ -66,17 +66,17 @@ pub struct BackendError {
 }
 
 /// What systems and client crates say of a service that is not reached, and what helps.
-const UNREACHED: [(&str, &str); 6] = [
+const CONNECT_REMEDIES: [(&str, &str); 6] = [
     ("failed to lookup address", "see how the host is spelt, and whether the DNS knows it"),
-    ("tls handshake eof", NO_TLS),
-    ("does not speak TLS", NO_TLS),
+    ("tls handshake eof", NO_TLS_REMEDY),
+    ("does not speak TLS", NO_TLS_REMEDY),
     // What answers does not speak HTTP/2.
-    ("frame with invalid size", ANOTHER),
-    ("broken pipe", ANOTHER),
-    ("Connection reset by peer", ANOTHER),
+    ("frame with invalid size", WRONG_PROTOCOL_REMEDY),
+    ("broken pipe", WRONG_PROTOCOL_REMEDY),
+    ("Connection reset by peer", WRONG_PROTOCOL_REMEDY),
 ];
-const NO_TLS: &str = "see whether this port uses TLS, and whether the server takes more connections; without TLS the scheme of the URL has no s at its end";
-const ANOTHER: &str =
+const NO_TLS_REMEDY: &str = "see whether this port uses TLS, and whether the server takes more connections; without TLS the scheme of the URL has no s at its end";
+const WRONG_PROTOCOL_REMEDY: &str =
     "see which program answers at this port; with TLS the scheme of the URL has an s at its end";
 
 impl BackendError {
@@ -86,19 +86,19 @@ impl BackendError {
     }
 
     /// The error of an operation on a session that has ended.
-    pub fn session_over(what: &str) -> Self {
-        Self::new(BackendErrorKind::SessionLost, format!("{what}: the session has ended"))
+    pub fn session_ended(operation: &str) -> Self {
+        Self::new(BackendErrorKind::SessionLost, format!("{operation}: the session has ended"))
     }
 
     /// Refuses a value that has more than `most` bytes.
     ///
     /// # Errors
     /// [`TooLarge`](BackendErrorKind::TooLarge).
-    pub fn check_size(what: &str, value: &[u8], most: usize) -> Result<(), Self> {
-        if value.len() <= most {
+    pub fn check_size(operation: &str, value: &[u8], max_bytes: usize) -> Result<(), Self> {
+        if value.len() <= max_bytes {
             return Ok(());
         }
-        let message = format!("{what}: a value of {} bytes; the service takes {most}", value.len());
+        let message = format!("{operation}: a value of {} bytes; the service takes {max_bytes}", value.len());
         Err(Self::new(BackendErrorKind::TooLarge, message))
     }
 
@@ -120,8 +120,8 @@ impl BackendError {
 
     /// Adds what helps against a service that is not reached, by the words of systems and client crates, if nothing is known that helps.
     #[must_use]
-    pub(crate) fn of_opening(mut self) -> Self {
-        let known = UNREACHED.iter().find(|(words, _)| self.message.contains(words));
+    pub(crate) fn with_connect_remedy(mut self) -> Self {
+        let known = CONNECT_REMEDIES.iter().find(|(words, _)| self.message.contains(words));
         self.remedy = self.remedy.or_else(|| known.map(|(_, remedy)| (*remedy).to_owned()));
         self
     }

@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::backend::Versioned;
-use crate::budget::Patience;
-use crate::commit::Amendment;
-use crate::coordinator::{Coordinator, Named};
+use crate::backend::VersionedValue;
+use crate::budget::AcquireTimeout;
+use crate::commit::Update;
+use crate::coordinator::{Coordinator, Resource};
 use crate::error::Error;
 use crate::name::Kind;
-use crate::record::Record;
+use crate::record::RegisterRecord;
 
 const SET: &[u8] = b"set";
 const LIFTED: &[u8] = b"lifted";
@@ -47,20 +47,20 @@ const LIFTED: &[u8] = b"lifted";
 /// those of a [`Register`](crate::Register).
 #[derive(Clone)]
 pub struct Barrier {
-    named: Named,
+    resource: Resource,
 }
 
 impl Coordinator {
     /// The barrier of that name. It costs nothing; a name that cannot be used is reported when it is used.
     pub fn barrier(&self, name: impl AsRef<str>) -> Barrier {
-        Barrier { named: Named::new(self.clone(), Kind::Barrier, name.as_ref()) }
+        Barrier { resource: Resource::new(self.clone(), Kind::Barrier, name.as_ref()) }
     }
 }
 
 impl Barrier {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// Sets it: whoever waits from now on waits until it is lifted. Nothing happens if it is set already.
@@ -71,7 +71,7 @@ impl Barrier {
     /// # Cancel safety
     /// Once polled, it may be done, whether or not the future is polled again.
     pub async fn set(&self) -> Result<(), Error> {
-        self.change("set", true).await
+        self.write_state("set", true).await
     }
 
     /// Lifts it: whoever waits goes on. Nothing happens if it is not set.
@@ -82,7 +82,7 @@ impl Barrier {
     /// # Cancel safety
     /// As [`Barrier::set`].
     pub async fn lift(&self) -> Result<(), Error> {
-        self.change("lift", false).await
+        self.write_state("lift", false).await
     }
 
     /// Whether it is set.
@@ -94,8 +94,8 @@ impl Barrier {
     /// Dropping the future changes nothing.
     pub async fn is_set(&self) -> Result<bool, Error> {
         const OPERATION: &str = "is_set";
-        let record = self.named.load(OPERATION).await?;
-        is_set(&record).ok_or_else(|| self.named.foreign(OPERATION))
+        let record = self.resource.read_record(OPERATION).await?;
+        parse_state(&record).ok_or_else(|| self.resource.corrupt_register(OPERATION))
     }
 
     /// Waits until it is not set; at once if it never was.
@@ -108,7 +108,7 @@ impl Barrier {
     /// # Cancel safety
     /// Dropping the future changes nothing.
     pub async fn wait(&self) -> Result<(), Error> {
-        self.until_lifted("wait", Patience::Forever).await.map(drop)
+        self.wait_until_lifted("wait", AcquireTimeout::Never).await.map(drop)
     }
 
     /// As [`Barrier::wait`], for at most `patience`; whether it was lifted. No patience at all is one look.
@@ -118,37 +118,44 @@ impl Barrier {
     ///
     /// # Cancel safety
     /// As [`Barrier::wait`].
-    pub async fn wait_for(&self, patience: Duration) -> Result<bool, Error> {
-        self.until_lifted("wait_for", patience.into()).await
+    pub async fn wait_for(&self, timeout: Duration) -> Result<bool, Error> {
+        self.wait_until_lifted("wait_for", timeout.into()).await
     }
 
-    async fn until_lifted(&self, operation: &'static str, patience: Patience) -> Result<bool, Error> {
-        let path = self.named.path(operation)?;
-        let look = |register: Option<&Versioned>| match Record::read(register).as_ref().and_then(is_set) {
+    async fn wait_until_lifted(
+        &self,
+        operation: &'static str,
+        timeout: AcquireTimeout,
+    ) -> Result<bool, Error> {
+        let path = self.resource.path(operation)?;
+        let check = |register: Option<&VersionedValue>| match RegisterRecord::decode(register)
+            .as_ref()
+            .and_then(parse_state)
+        {
             Some(true) => None,
             Some(false) => Some(true),
             None => Some(false),
         };
-        match self.named.until_register_within(operation, &path, None, patience, look).await? {
+        match self.resource.wait_for_register_within(operation, &path, None, timeout, check).await? {
             Some(true) => Ok(true),
-            Some(false) => Err(self.named.foreign(operation)),
+            Some(false) => Err(self.resource.corrupt_register(operation)),
             None => Ok(false),
         }
     }
 
-    async fn change(&self, operation: &'static str, set: bool) -> Result<(), Error> {
-        self.named
-            .amend_patiently(operation, None, |record| match is_set(record) {
-                Some(is_set) if is_set == set => Ok(Amendment::Keep(())),
-                Some(_) => Ok(Amendment::Write(Bytes::from_static(if set { SET } else { LIFTED }), ())),
-                None => Err(self.named.foreign(operation)),
+    async fn write_state(&self, operation: &'static str, set: bool) -> Result<(), Error> {
+        self.resource
+            .update(operation, None, |record| match parse_state(record) {
+                Some(is_set) if is_set == set => Ok(Update::Keep(())),
+                Some(_) => Ok(Update::Write(Bytes::from_static(if set { SET } else { LIFTED }), ())),
+                None => Err(self.resource.corrupt_register(operation)),
             })
             .await
     }
 }
 
 /// Whether the barrier is set; `None` if that is not what the register says.
-fn is_set(record: &Record) -> Option<bool> {
+fn parse_state(record: &RegisterRecord) -> Option<bool> {
     match record.value.as_deref() {
         None | Some(LIFTED) => Some(false),
         Some(SET) => Some(true),
@@ -158,6 +165,6 @@ fn is_set(record: &Record) -> Option<bool> {
 
 impl fmt::Debug for Barrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Barrier").field("name", &self.named).finish_non_exhaustive()
+        f.debug_struct("Barrier").field("name", &self.resource).finish_non_exhaustive()
     }
 }

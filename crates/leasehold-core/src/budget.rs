@@ -6,47 +6,47 @@ use tokio::time::Instant;
 
 /// How long to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Patience {
+pub(crate) enum AcquireTimeout {
     /// Not for anybody: granted at once or not at all.
-    Try,
+    Immediate,
     /// This long in all.
-    For(Duration),
+    After(Duration),
     /// As long as it takes.
-    Forever,
+    Never,
 }
 
-impl From<Duration> for Patience {
+impl From<Duration> for AcquireTimeout {
     /// No time at all is a try.
     fn from(time: Duration) -> Self {
-        if time.is_zero() { Patience::Try } else { Patience::For(time) }
+        if time.is_zero() { AcquireTimeout::Immediate } else { AcquireTimeout::After(time) }
     }
 }
 
 /// How long the rest of an acquisition may wait.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Budget {
-    patience: Patience,
-    deadline: Option<Instant>,
+pub(crate) struct Deadline {
+    timeout: AcquireTimeout,
+    instant: Option<Instant>,
 }
 
-impl Budget {
-    pub(crate) fn new(patience: Patience) -> Self {
-        let deadline = match patience {
-            Patience::For(time) => Instant::now().checked_add(time),
-            Patience::Try | Patience::Forever => None,
+impl Deadline {
+    pub(crate) fn new(timeout: AcquireTimeout) -> Self {
+        let instant = match timeout {
+            AcquireTimeout::After(time) => Instant::now().checked_add(time),
+            AcquireTimeout::Immediate | AcquireTimeout::Never => None,
         };
-        Self { patience, deadline }
+        Self { timeout, instant }
     }
 
     /// When the time is up, if ever.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.deadline
+    pub(crate) fn instant(&self) -> Option<Instant> {
+        self.instant
     }
 
     /// `None`: the time is up.
-    pub(crate) fn rest(&self) -> Option<Patience> {
-        let Some(deadline) = self.deadline else { return Some(self.patience) };
-        let rest = deadline.saturating_duration_since(Instant::now());
-        (!rest.is_zero()).then_some(Patience::For(rest))
+    pub(crate) fn remaining(&self) -> Option<AcquireTimeout> {
+        let Some(instant) = self.instant else { return Some(self.timeout) };
+        let remaining = instant.saturating_duration_since(Instant::now());
+        (!remaining.is_zero()).then_some(AcquireTimeout::After(remaining))
     }
 }

@@ -9,19 +9,19 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::backend::{LockBackend, OpenSession};
+use crate::backend::{LockBackend, SessionOptions};
 use crate::backend_error::BackendError;
 use crate::coordinator::Coordinator;
-use crate::engine::{Driver, Engine, Slot};
-use crate::environment::Entropy;
+use crate::engine::{CurrentSession, Driver, Engine};
+use crate::environment::RandomSource;
 use crate::error::{Error, ErrorKind};
-use crate::gate::Gate;
+use crate::gate::PollHook;
 use crate::holder::HolderInfo;
 use crate::name::Namespace;
 use crate::observe::Alerts;
 use crate::service_url::ServiceUrl;
-use crate::session_keeper::SessionKeeper;
-use crate::status::{State, Status};
+use crate::session_keeper::SessionManager;
+use crate::status::{SessionState, Status};
 
 /// The TTL where none was asked for.
 pub const DEFAULT_TTL: Duration = Duration::from_secs(15);
@@ -59,8 +59,8 @@ pub struct CoordinatorBuilder {
     holder: HolderInfo,
     epoch: u32,
     runtime: Option<Handle>,
-    gate: Option<Gate>,
-    entropy: Entropy,
+    poll_hook: Option<PollHook>,
+    random_source: RandomSource,
     alerts: Option<Alerts>,
 }
 
@@ -73,7 +73,7 @@ impl Coordinator {
     /// Another coordinator over the same backend, with the same options but for those set on the builder: its session, and so
     /// its TTL, is its own.
     pub fn session(&self) -> CoordinatorBuilder {
-        CoordinatorBuilder::like(self.engine())
+        CoordinatorBuilder::from_engine(self.engine())
     }
 }
 
@@ -88,13 +88,13 @@ impl CoordinatorBuilder {
             holder: HolderInfo::this_process(),
             epoch: 0,
             runtime: None,
-            gate: None,
-            entropy: Entropy::system(),
+            poll_hook: None,
+            random_source: RandomSource::system(),
             alerts: None,
         }
     }
 
-    fn like(engine: &Engine) -> Self {
+    fn from_engine(engine: &Engine) -> Self {
         Self {
             backend: engine.backend.clone(),
             namespace: engine.options.namespace.clone(),
@@ -104,8 +104,8 @@ impl CoordinatorBuilder {
             holder: HolderInfo::clone(&engine.holder),
             epoch: engine.epoch,
             runtime: Some(engine.driver.handle().clone()),
-            gate: engine.driver.gate().cloned(),
-            entropy: engine.entropy.clone(),
+            poll_hook: engine.driver.poll_hook().cloned(),
+            random_source: engine.random_source.clone(),
             alerts: engine.alerts.clone(),
         }
     }
@@ -173,15 +173,15 @@ impl CoordinatorBuilder {
 
     /// Lets the tasks of this coordinator pass a gate at each of their polls, which a test can shut: what a stopped process looks like
     /// to the others. Tasks of the backend's own are not concerned, nor are the application's.
-    pub fn gate(mut self, gate: Gate) -> Self {
-        self.gate = Some(gate);
+    pub fn poll_hook(mut self, poll_hook: PollHook) -> Self {
+        self.poll_hook = Some(poll_hook);
         self
     }
 
     /// Where random numbers come from; the operating system if not set. For tests that are to go the same way each time: see
-    /// [`Entropy::seeded`].
-    pub fn entropy(mut self, entropy: Entropy) -> Self {
-        self.entropy = entropy;
+    /// [`RandomSource::seeded`].
+    pub fn random_source(mut self, random_source: RandomSource) -> Self {
+        self.random_source = random_source;
         self
     }
 
@@ -237,16 +237,16 @@ impl CoordinatorBuilder {
             return invalid("a time-out of zero");
         }
         let mut driver = match self.runtime {
-            Some(handle) => Driver::on(handle),
-            None => Driver::own()?,
+            Some(handle) => Driver::on_runtime(handle),
+            None => Driver::global()?,
         };
-        if let Some(gate) = self.gate {
-            driver = driver.behind(gate);
+        if let Some(poll_hook) = self.poll_hook {
+            driver = driver.with_poll_hook(poll_hook);
         }
-        let (slot, slots) = watch::channel(Slot::default());
+        let (session_sender, current_session) = watch::channel(CurrentSession::default());
         let (commands, received) = mpsc::unbounded();
         let status = Status {
-            state: State::Connecting,
+            state: SessionState::Connecting,
             backend,
             endpoint: self.backend.endpoint(),
             session: None,
@@ -256,7 +256,7 @@ impl CoordinatorBuilder {
         let engine = Arc::new(Engine {
             direct_requests: self.backend.capabilities().direct_requests,
             backend_name: backend,
-            options: OpenSession {
+            options: SessionOptions {
                 namespace: self.namespace,
                 ttl: self.ttl,
                 connect_timeout: self.connect_timeout,
@@ -268,16 +268,16 @@ impl CoordinatorBuilder {
             epoch: self.epoch,
             request_timeout: self.request_timeout,
             driver: driver.clone(),
-            entropy: self.entropy,
+            random_source: self.random_source,
             alerts: self.alerts,
-            slot: slots,
+            current_session,
             status: watch::Sender::new(status),
             acquisitions: TaskTracker::new(),
             draining: CancellationToken::new(),
             abandon: CancellationToken::new(),
         });
-        let keeper = SessionKeeper::new(engine.clone(), slot, received);
-        driver.spawn(keeper.run(first));
+        let manager = SessionManager::new(engine.clone(), session_sender, received);
+        driver.spawn(manager.run(first));
         Ok(Coordinator::new(engine, commands))
     }
 }

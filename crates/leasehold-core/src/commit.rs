@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! **One write** ([`Named::commit`]) is sent, and decided by the service, if its reply comes. If it does not, it is sent again and the register is
+//! **One write** ([`Resource::write_record`]) is sent, and decided by the service, if its reply comes. If it does not, it is sent again and the register is
 //! read, and the marks in it ([`crate::record`]) decide:
 //!
 //! ```text
@@ -21,12 +21,12 @@
 //! All this is tried for one request time-out from the first lost reply on, then the write is [`ErrorKind::Indeterminate`]. A write on condition
 //! of a hold whose entry is gone cannot be applied any more, and is `Indeterminate` as soon as a read does not find it.
 //!
-//! **A change** ([`Named::amend`]) reads, computes, and commits on the version that it read; who loses a race computes again from what the winner
+//! **A change** ([`Resource::update_within`]) reads, computes, and commits on the version that it read; who loses a race computes again from what the winner
 //! wrote. One that writes nothing ends at the read, which is as new as all that anybody was told before it (contract, `read`). The delay between tries doubles and is jittered, so that many writers get apart. Somebody always wins: a
 //! write is refused only because another one was applied.
 //!
 //! **A write on condition of a hold** is noted there from before it is sent until it is known what came of it
-//! ([`HeldState::begin_write`](crate::held::HeldState::begin_write)): the service compares the entry, which may have more than one holder, one
+//! ([`HoldState::begin_write`](crate::held::HoldState::begin_write)): the service compares the entry, which may have more than one holder, one
 //! after the other.
 //!
 //! **At each await.** These run in the caller's future. Dropped, they send nothing more; a write that was sent is decided by the service, and whoever
@@ -37,32 +37,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::backend::{RegisterWrite, RegisterWritten};
-use crate::budget::Patience;
+use crate::backend::{RegisterWrite, RegisterWriteOutcome};
+use crate::budget::AcquireTimeout;
 use crate::contenders::AttemptId;
-use crate::coordinator::Named;
+use crate::coordinator::Resource;
 use crate::environment::Backoff;
 use crate::error::{Error, ErrorKind};
 use crate::held::Held;
 use crate::liveness::LossReason;
 use crate::name::KeyPath;
 use crate::own_entry::transient_backoff;
-use crate::record::{Fate, Mark, Record, alone};
+use crate::record::{RegisterRecord, WriteId, WriteStatus, encode_first};
 
 /// What a write is made on.
 #[derive(Clone, Copy)]
-pub(crate) enum Base<'a> {
+pub(crate) enum Precondition<'a> {
     /// Whatever is there.
     Any,
     /// This version; 0 means nothing.
     Version(u64),
     /// What was read.
-    Seen(&'a Record),
+    Unchanged(&'a RegisterRecord),
 }
 
 /// What came of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Committed {
+pub(crate) enum WriteOutcome {
     /// It was applied, and made this version.
     Written { version: u64 },
     /// It was not: the version is another.
@@ -70,7 +70,7 @@ pub(crate) enum Committed {
 }
 
 /// What to make of a register that was read.
-pub(crate) enum Amendment<T> {
+pub(crate) enum Update<T> {
     /// It is well as it is.
     Keep(T),
     /// It shall have this value.
@@ -78,32 +78,32 @@ pub(crate) enum Amendment<T> {
 }
 
 /// What came of a change.
-pub(crate) enum Amended<T> {
+pub(crate) enum UpdateOutcome<T> {
     /// Nothing was to be written.
     Kept(T),
     /// It was written, and has this version.
     Written(u64, T),
     /// Others were faster each time.
-    OutOfTime,
+    TimedOut,
 }
 
 /// Whether a write that failed like that may have been applied, or may still be.
-fn may_come(error: &Error) -> bool {
+fn is_indeterminate(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Indeterminate | ErrorKind::DriverGone)
 }
 
-impl Named {
+impl Resource {
     /// Reads the register of this name.
     ///
     /// # Errors
-    /// As [`Named::read_register`], and [`ErrorKind::Corrupt`] if the value is not of our making.
-    pub(crate) async fn load(&self, operation: &'static str) -> Result<Record, Error> {
+    /// As [`Resource::read_register`], and [`ErrorKind::Corrupt`] if the value is not of our making.
+    pub(crate) async fn read_record(&self, operation: &'static str) -> Result<RegisterRecord, Error> {
         let register = self.read_register(operation, &self.path(operation)?).await?;
-        Record::read(register.as_ref()).ok_or_else(|| self.foreign(operation))
+        RegisterRecord::decode(register.as_ref()).ok_or_else(|| self.corrupt_register(operation))
     }
 
     /// The error for a value that is not of our making.
-    pub(crate) fn foreign(&self, operation: &'static str) -> Error {
+    pub(crate) fn corrupt_register(&self, operation: &'static str) -> Error {
         self.error(
             ErrorKind::Corrupt,
             operation,
@@ -114,52 +114,52 @@ impl Named {
     /// Writes the register of this name on condition of `base`, and of `held` if given, and finds out what came of it.
     ///
     /// # Errors
-    /// As [`Named::write_register`]; [`ErrorKind::Lost`] if the hold is over, nothing written; for what `held` must be,
-    /// as [`Named::condition`].
-    pub(crate) async fn commit(
+    /// As [`Resource::write_register`]; [`ErrorKind::Lost`] if the hold is over, nothing written; for what `held` must be,
+    /// as [`Resource::held_condition`].
+    pub(crate) async fn write_record(
         &self,
         operation: &'static str,
-        base: Base<'_>,
+        precondition: Precondition<'_>,
         value: &[u8],
         held: Option<&Held>,
-    ) -> Result<Committed, Error> {
+    ) -> Result<WriteOutcome, Error> {
         let register = self.path(operation)?;
-        let if_held = held.map(|held| self.condition(operation, held)).transpose()?;
-        let if_version = match base {
-            Base::Any => None,
-            Base::Version(version) => Some(version),
-            Base::Seen(record) => Some(record.version),
+        let if_held = held.map(|held| self.held_condition(operation, held)).transpose()?;
+        let if_version = match precondition {
+            Precondition::Any => None,
+            Precondition::Version(version) => Some(version),
+            Precondition::Unchanged(record) => Some(record.version),
         };
-        let mark = Mark { base: if_version, number: self.random(operation)? };
-        let value = match base {
-            Base::Seen(record) => record.followed_by(mark, value),
-            Base::Any | Base::Version(_) => alone(mark, value),
+        let write_id = WriteId { base_version: if_version, nonce: self.random_nonce(operation)? };
+        let value = match precondition {
+            Precondition::Unchanged(record) => record.encode_next(write_id, value),
+            Precondition::Any | Precondition::Version(_) => encode_first(write_id, value),
         };
         let write = RegisterWrite { value, if_version, if_held };
         // From here on the service may carry it out at any time, for as long as the entry is there.
-        let writing = match held {
-            Some(held) => Some(held.state().begin_write().ok_or_else(|| self.lost(operation, held))?),
+        let pending_write = match held {
+            Some(held) => Some(held.state().begin_write().ok_or_else(|| self.lost_error(operation, held))?),
             None => None,
         };
-        let outcome = self.commit_write(operation, &register, write, mark, held).await;
-        if let Some(writing) = writing
-            && !outcome.as_ref().is_err_and(may_come)
+        let outcome = self.write_and_resolve(operation, &register, write, write_id, held).await;
+        if let Some(pending_write) = pending_write
+            && !outcome.as_ref().is_err_and(is_indeterminate)
         {
-            writing.settled();
+            pending_write.resolve();
         }
         outcome
     }
 
-    async fn commit_write(
+    async fn write_and_resolve(
         &self,
         operation: &'static str,
         register: &KeyPath,
         write: RegisterWrite,
-        mark: Mark,
+        write_id: WriteId,
         held: Option<&Held>,
-    ) -> Result<Committed, Error> {
+    ) -> Result<WriteOutcome, Error> {
         let lost = || match held {
-            Some(held) => Err(self.lost(operation, held)),
+            Some(held) => Err(self.lost_error(operation, held)),
             None => Err(self.error(
                 ErrorKind::Lost,
                 operation,
@@ -167,14 +167,14 @@ impl Named {
             )),
         };
         match self.write_register(operation, register, write.clone()).await {
-            Ok(RegisterWritten::Written { version }) => Ok(Committed::Written { version }),
-            Ok(RegisterWritten::VersionDiffers) => Ok(Committed::VersionDiffers),
-            Ok(RegisterWritten::NotHeld) => lost(),
+            Ok(RegisterWriteOutcome::Written { version }) => Ok(WriteOutcome::Written { version }),
+            Ok(RegisterWriteOutcome::VersionDiffers) => Ok(WriteOutcome::VersionDiffers),
+            Ok(RegisterWriteOutcome::NotHeld) => lost(),
             Err(error) if error.kind() == ErrorKind::Indeterminate => {
-                match self.resolve(operation, register, write, mark, held, error).await? {
-                    RegisterWritten::Written { version } => Ok(Committed::Written { version }),
-                    RegisterWritten::VersionDiffers => Ok(Committed::VersionDiffers),
-                    RegisterWritten::NotHeld => lost(),
+                match self.resolve_indeterminate(operation, register, write, write_id, held, error).await? {
+                    RegisterWriteOutcome::Written { version } => Ok(WriteOutcome::Written { version }),
+                    RegisterWriteOutcome::VersionDiffers => Ok(WriteOutcome::VersionDiffers),
+                    RegisterWriteOutcome::NotHeld => lost(),
                 }
             }
             Err(error) => Err(error),
@@ -182,41 +182,47 @@ impl Named {
     }
 
     /// Finds out what became of a write whose reply was lost.
-    async fn resolve(
+    async fn resolve_indeterminate(
         &self,
         operation: &'static str,
         register: &KeyPath,
         write: RegisterWrite,
-        mark: Mark,
+        write_id: WriteId,
         held: Option<&Held>,
         unanswered: Error,
-    ) -> Result<RegisterWritten, Error> {
+    ) -> Result<RegisterWriteOutcome, Error> {
         let deadline = Instant::now().checked_add(self.coordinator().engine().request_timeout);
-        let mut backoff = transient_backoff(&self.coordinator().engine().entropy);
+        let mut backoff = transient_backoff(&self.coordinator().engine().random_source);
         loop {
             // The service refuses the write from then on, so the next read decides.
-            let entry_is_gone = held.and_then(|held| held.state().ended()).is_some_and(|reason| {
+            let entry_is_gone = held.and_then(|held| held.state().end_reason()).is_some_and(|reason| {
                 use LossReason::{EntryRemoved, ForceReleased, SessionEnded};
                 matches!(reason, SessionEnded | EntryRemoved | ForceReleased)
             });
-            let looked = match mark.base {
+            let response = match write_id.base_version {
                 Some(_) => self.repeat_write(operation, register, write.clone()).await,
                 None => self.read_register(operation, register).await.map(|value| (None, value)),
             };
-            match looked {
-                Ok((Some(written @ RegisterWritten::Written { .. }), _)) => return Ok(written),
+            match response {
+                Ok((Some(written @ RegisterWriteOutcome::Written { .. }), _)) => return Ok(written),
                 Ok((refused, value)) => {
                     // Another one's value says nothing of the writes before it.
-                    let fate = Record::read(value.as_ref()).map_or(Fate::Unknown, |record| record.fate(mark));
-                    match (fate, refused) {
-                        (Fate::Applied { version }, _) => return Ok(RegisterWritten::Written { version }),
-                        (Fate::Void | Fate::Open, Some(RegisterWritten::NotHeld)) => {
-                            return Ok(RegisterWritten::NotHeld);
+                    let status = RegisterRecord::decode(value.as_ref())
+                        .map_or(WriteStatus::Unknown, |record| record.write_status(write_id));
+                    match (status, refused) {
+                        (WriteStatus::Applied { version }, _) => {
+                            return Ok(RegisterWriteOutcome::Written { version });
                         }
-                        (Fate::Void, _) => return Ok(RegisterWritten::VersionDiffers),
-                        (Fate::Unknown, _) => return Err(unanswered),
-                        (Fate::Open, _) if entry_is_gone => return Err(unanswered),
-                        (Fate::Open, _) => {}
+                        (
+                            WriteStatus::NotApplied | WriteStatus::Pending,
+                            Some(RegisterWriteOutcome::NotHeld),
+                        ) => {
+                            return Ok(RegisterWriteOutcome::NotHeld);
+                        }
+                        (WriteStatus::NotApplied, _) => return Ok(RegisterWriteOutcome::VersionDiffers),
+                        (WriteStatus::Unknown, _) => return Err(unanswered),
+                        (WriteStatus::Pending, _) if entry_is_gone => return Err(unanswered),
+                        (WriteStatus::Pending, _) => {}
                     }
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate) => {}
@@ -225,7 +231,7 @@ impl Named {
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Err(unanswered);
             }
-            self.pause(backoff.next_delay()).await;
+            self.sleep(backoff.next_delay()).await;
         }
     }
 
@@ -233,51 +239,51 @@ impl Named {
     /// anew after each lost race.
     ///
     /// # Errors
-    /// As [`Named::commit`] and [`Named::load`], and those of `amend`.
-    pub(crate) async fn amend<T>(
+    /// As [`Resource::write_record`] and [`Resource::read_record`], and those of `amend`.
+    pub(crate) async fn update_within<T>(
         &self,
         operation: &'static str,
-        patience: Patience,
+        timeout: AcquireTimeout,
         held: Option<&Held>,
-        mut amend: impl FnMut(&Record) -> Result<Amendment<T>, Error>,
-    ) -> Result<Amended<T>, Error> {
-        let deadline = match patience {
-            Patience::Try => Some(Instant::now()),
-            Patience::For(patience) => Instant::now().checked_add(patience),
-            Patience::Forever => None,
+        mut compute: impl FnMut(&RegisterRecord) -> Result<Update<T>, Error>,
+    ) -> Result<UpdateOutcome<T>, Error> {
+        let deadline = match timeout {
+            AcquireTimeout::Immediate => Some(Instant::now()),
+            AcquireTimeout::After(timeout) => Instant::now().checked_add(timeout),
+            AcquireTimeout::Never => None,
         };
         let mut backoff = {
-            let entropy = self.coordinator().engine().entropy.clone();
-            Backoff::with_entropy(Duration::from_millis(2), Duration::from_millis(200), entropy)
+            let random_source = self.coordinator().engine().random_source.clone();
+            Backoff::with_random_source(Duration::from_millis(2), Duration::from_millis(200), random_source)
         };
         loop {
-            let seen = self.load(operation).await?;
-            let (value, output) = match amend(&seen)? {
-                Amendment::Keep(output) => return Ok(Amended::Kept(output)),
-                Amendment::Write(value, output) => (value, output),
+            let seen = self.read_record(operation).await?;
+            let (value, output) = match compute(&seen)? {
+                Update::Keep(output) => return Ok(UpdateOutcome::Kept(output)),
+                Update::Write(value, output) => (value, output),
             };
-            match self.commit(operation, Base::Seen(&seen), &value, held).await? {
-                Committed::Written { version } => return Ok(Amended::Written(version, output)),
-                Committed::VersionDiffers => {}
+            match self.write_record(operation, Precondition::Unchanged(&seen), &value, held).await? {
+                WriteOutcome::Written { version } => return Ok(UpdateOutcome::Written(version, output)),
+                WriteOutcome::VersionDiffers => {}
             }
             let delay = backoff.next_delay();
             if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
-                return Ok(Amended::OutOfTime);
+                return Ok(UpdateOutcome::TimedOut);
             }
-            self.pause(delay).await;
+            self.sleep(delay).await;
         }
     }
 
     /// The same without an end of the patience.
-    pub(crate) async fn amend_patiently<T>(
+    pub(crate) async fn update<T>(
         &self,
         operation: &'static str,
         held: Option<&Held>,
-        amend: impl FnMut(&Record) -> Result<Amendment<T>, Error>,
+        compute: impl FnMut(&RegisterRecord) -> Result<Update<T>, Error>,
     ) -> Result<T, Error> {
-        match self.amend(operation, Patience::Forever, held, amend).await? {
-            Amended::Kept(output) | Amended::Written(_, output) => Ok(output),
-            Amended::OutOfTime => {
+        match self.update_within(operation, AcquireTimeout::Never, held, compute).await? {
+            UpdateOutcome::Kept(output) | UpdateOutcome::Written(_, output) => Ok(output),
+            UpdateOutcome::TimedOut => {
                 Err(self.error(ErrorKind::Unavailable, operation, "others were faster each time"))
             }
         }
@@ -288,15 +294,15 @@ impl Named {
     /// # Errors
     /// [`ErrorKind::Unsupported`] if the service has no such writes, [`ErrorKind::InvalidArgument`] if it is held over another
     /// coordinator, [`ErrorKind::Lost`] if it is known to be over.
-    fn condition(&self, operation: &'static str, held: &Held) -> Result<(KeyPath, AttemptId), Error> {
+    fn held_condition(&self, operation: &'static str, held: &Held) -> Result<(KeyPath, AttemptId), Error> {
         self.check_conditional_writes(operation)?;
         let state = held.state();
-        if !state.is_of(self.coordinator().engine()) {
+        if !state.belongs_to(self.coordinator().engine()) {
             let detail = format!("{:?} is held over another coordinator", held.name());
             return Err(self.error(ErrorKind::InvalidArgument, operation, &detail));
         }
-        if state.ended().is_some() {
-            return Err(self.lost(operation, held));
+        if state.end_reason().is_some() {
+            return Err(self.lost_error(operation, held));
         }
         let (path, attempt) = state.entry();
         Ok((path.clone(), attempt))
@@ -313,19 +319,19 @@ impl Named {
     }
 
     /// The error of a write on condition of something that is held no longer.
-    pub(crate) fn lost(&self, operation: &'static str, held: &Held) -> Error {
+    pub(crate) fn lost_error(&self, operation: &'static str, held: &Held) -> Error {
         // The service may know it first.
-        let reason = held.state().ended().unwrap_or(LossReason::EntryRemoved);
-        self.with_name(Error::lost(operation, reason))
+        let reason = held.state().end_reason().unwrap_or(LossReason::EntryRemoved);
+        self.add_context(Error::lost(operation, reason))
     }
 
     /// The content of a register that is created with this value, if it is absent.
-    pub(crate) fn created_as(&self, operation: &'static str, value: &[u8]) -> Result<Bytes, Error> {
-        Ok(alone(Mark { base: Some(0), number: self.random(operation)? }, value))
+    pub(crate) fn encode_initial(&self, operation: &'static str, value: &[u8]) -> Result<Bytes, Error> {
+        Ok(encode_first(WriteId { base_version: Some(0), nonce: self.random_nonce(operation)? }, value))
     }
 
-    fn random(&self, operation: &'static str) -> Result<u64, Error> {
-        self.coordinator().engine().entropy.draw().map_err(|error| {
+    fn random_nonce(&self, operation: &'static str) -> Result<u64, Error> {
+        self.coordinator().engine().random_source.next_u64().map_err(|error| {
             self.error(ErrorKind::Unavailable, operation, "the system gives no randomness").with_source(error)
         })
     }

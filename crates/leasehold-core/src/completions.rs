@@ -15,43 +15,43 @@ use crate::contenders::AttemptId;
 
 /// So many of the newest completed occurrences are kept whatever the retention: a clock that is far ahead must not make a job
 /// forget what it has just done.
-pub(crate) const KEPT: usize = 10;
+pub(crate) const MIN_KEPT_RUNS: usize = 10;
 
 /// One thing that was done.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Done {
+pub(crate) struct CompletedRun {
     /// Which occurrence; empty for the thing itself.
     pub(crate) occurrence: String,
     /// When, by the wall clock of the one who did it.
-    pub(crate) at: SystemTime,
+    pub(crate) completed_at: SystemTime,
     /// Whose place in line it was done in.
-    pub(crate) by: AttemptId,
+    pub(crate) attempt: AttemptId,
     /// What came of it.
     pub(crate) result: Bytes,
 }
 
 /// What was done, in no order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Completions(Vec<Done>);
+pub(crate) struct Completions(Vec<CompletedRun>);
 
 impl Completions {
     /// Reads a register's value; `None` if it is not of our making.
     pub(crate) fn decode(value: Option<&Bytes>) -> Option<Self> {
         let Some(value) = value else { return Some(Self::default()) };
         let text = std::str::from_utf8(value).ok()?;
-        text.lines().map(Done::decode).collect::<Option<_>>().map(Self)
+        text.lines().map(CompletedRun::decode).collect::<Option<_>>().map(Self)
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        self.0.iter().map(Done::encode).collect::<String>().into()
+        self.0.iter().map(CompletedRun::encode).collect::<String>().into()
     }
 
     /// What was done of this occurrence.
-    pub(crate) fn of(&self, occurrence: &str) -> Option<&Done> {
+    pub(crate) fn find(&self, occurrence: &str) -> Option<&CompletedRun> {
         self.0.iter().find(|done| done.occurrence == occurrence)
     }
 
-    pub(crate) fn add(&mut self, done: Done) {
+    pub(crate) fn add(&mut self, done: CompletedRun) {
         self.0.push(done);
     }
 
@@ -60,28 +60,28 @@ impl Completions {
     pub(crate) fn prune(&mut self, now: SystemTime, retention: Duration) {
         // A time before all times forgets nothing.
         let Some(horizon) = now.checked_sub(retention) else { return };
-        self.0.sort_by_key(|done| std::cmp::Reverse(done.at));
+        self.0.sort_by_key(|done| std::cmp::Reverse(done.completed_at));
         let mut occurrences = 0;
         self.0.retain(|done| {
             occurrences += usize::from(!done.occurrence.is_empty());
-            done.occurrence.is_empty() || occurrences <= KEPT || done.at >= horizon
+            done.occurrence.is_empty() || occurrences <= MIN_KEPT_RUNS || done.completed_at >= horizon
         });
     }
 }
 
-impl Done {
+impl CompletedRun {
     fn encode(&self) -> String {
-        let millis = self.at.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let millis = self.completed_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let (occurrence, result) = (encoded(self.occurrence.as_bytes()), encoded(&self.result));
-        format!("occurrence={occurrence}&at={millis}&by={}&result={result}\n", self.by)
+        format!("occurrence={occurrence}&at={millis}&by={}&result={result}\n", self.attempt)
     }
 
     fn decode(line: &str) -> Option<Self> {
         let field = |name: &str| line.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
         Some(Self {
             occurrence: percent_decode_str(field("occurrence")?).decode_utf8().ok()?.into_owned(),
-            at: UNIX_EPOCH.checked_add(Duration::from_millis(field("at")?.parse().ok()?))?,
-            by: field("by")?.parse().ok()?,
+            completed_at: UNIX_EPOCH.checked_add(Duration::from_millis(field("at")?.parse().ok()?))?,
+            attempt: field("by")?.parse().ok()?,
             result: percent_decode_str(field("result")?).collect::<Vec<u8>>().into(),
         })
     }
@@ -110,9 +110,9 @@ mod tests {
         UNIX_EPOCH + DAY * number
     }
 
-    fn done(occurrence: impl ToString, at: SystemTime) -> Done {
+    fn done(occurrence: impl ToString, at: SystemTime) -> CompletedRun {
         let (by, result) = (BY.parse().unwrap(), Bytes::from_static(b"\xff\n&=done"));
-        Done { occurrence: occurrence.to_string(), at, by, result }
+        CompletedRun { occurrence: occurrence.to_string(), completed_at: at, attempt: by, result }
     }
 
     fn days(completions: &Completions) -> Vec<String> {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back_and_foreign_values_do_not() {
+    fn completions_round_trip_and_foreign_values_are_rejected() {
         let completions = Completions(vec![
             done("", day(1)),
             done("2026-11-23", day(2)),
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_old_is_forgotten_but_for_the_newest() {
+    fn prune_removes_old_runs_except_the_newest() {
         let all = |days: std::ops::Range<u32>| {
             Completions(days.map(|number| done(format!("{number:03}"), day(number))).collect())
         };
@@ -164,7 +164,7 @@ mod tests {
         completions.prune(day(9999), DAY);
         let expected: Vec<_> =
             std::iter::once(String::new()).chain((120..130).map(|n| format!("{n:03}"))).collect();
-        assert_eq!(days(&completions), expected, "the newest {KEPT} stay");
+        assert_eq!(days(&completions), expected, "the newest {MIN_KEPT_RUNS} stay");
         // One that is years behind, and a retention beyond all times.
         for (now, retention) in [(day(2), DAY), (day(9999), Duration::MAX)] {
             let mut completions = all(100..130);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use siphasher::sip::SipHasher24;
 
-use crate::environment::Entropy;
+use crate::environment::RandomSource;
 
 /// One entry of a queue, as far as it decides who is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +149,7 @@ pub enum Mode {
 impl Mode {
     /// Whether an entry of this mode claims the same as one of the other: both are, but for what a semaphore's contender
     /// says of being granted, equal.
-    pub(crate) fn claims_what(self, other: Mode) -> bool {
+    pub(crate) fn requests_same_as(self, other: Mode) -> bool {
         let claim = |mode| match mode {
             Mode::Permits { count, limit, .. } => Mode::Permits { count, limit, granted: false },
             other => other,
@@ -225,9 +225,9 @@ impl AttemptId {
         self.session_nonce
     }
 
-    /// What stands for the attempt behind another program's entry, in a queue in that program's [layout](crate::WireLayout): always
+    /// What stands for the attempt behind another program's entry, in a queue in that program's [layout](crate::ForeignQueueLayout): always
     /// the same for the entry that `key` was when it was created with this `order`, and never that of another one.
-    pub fn of_stranger(key: &[u8], order: u64) -> Self {
+    pub fn for_foreign_entry(key: &[u8], order: u64) -> Self {
         Self { session_nonce: SipHasher24::new_with_keys(0, 0).hash(key), number: order }
     }
 }
@@ -277,15 +277,15 @@ impl AttemptIds {
     /// # Errors
     /// When the operating system has no randomness to give.
     pub fn new() -> std::io::Result<Self> {
-        Self::with_entropy(&Entropy::system())
+        Self::with_random_source(&RandomSource::system())
     }
 
     /// The same, with a nonce of that source.
     ///
     /// # Errors
     /// As [`AttemptIds::new`].
-    pub fn with_entropy(entropy: &Entropy) -> std::io::Result<Self> {
-        Ok(Self { session_nonce: entropy.draw()?, next: AtomicU64::new(1) })
+    pub fn with_random_source(random_source: &RandomSource) -> std::io::Result<Self> {
+        Ok(Self { session_nonce: random_source.next_u64()?, next: AtomicU64::new(1) })
     }
 
     /// An id that was never given before.
@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_membership_and_the_way_ahead() {
+    fn contenders_keep_order_membership_and_predecessors() {
         let ids = AttemptIds::new().unwrap();
         let [a, b, c] = [ids.next(), ids.next(), ids.next()];
         let entry = |attempt, position| Contender { attempt, position, mode: Mode::Exclusive };
@@ -368,8 +368,8 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_is_known_by_its_key_and_its_order() {
-        let stranger = AttemptId::of_stranger;
+    fn foreign_entry_id_depends_on_key_and_order() {
+        let stranger = AttemptId::for_foreign_entry;
         assert_eq!(stranger(b"/a/1", 7), stranger(b"/a/1", 7));
         assert_ne!(stranger(b"/a/1", 7), stranger(b"/a/1", 8), "the key was created again");
         assert_ne!(stranger(b"/a/1", 7), stranger(b"/a/2", 7), "by one transaction");

@@ -9,18 +9,18 @@ use bytes::Bytes;
 use futures_channel::mpsc;
 use tokio::sync::{oneshot, watch};
 
-use crate::acquisition::{self, Request};
+use crate::acquisition::{self, AcquireRequest};
 use crate::backend::Capabilities;
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::contenders::Mode;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, ReleaseError};
 use crate::held::Held;
-use crate::hold::{Change, Grant, HoldLimits};
+use crate::hold::{EntryPatch, Grant, HoldLimits};
 use crate::name::{KeyPath, Kind, NameError, Namespace};
-use crate::rule::Rule;
+use crate::rule::GrantRule;
 use crate::session_keeper::Shutdown;
-use crate::stats::{Recorder, Stats};
+use crate::stats::{Stats, StatsRecorder};
 use crate::status::Status;
 
 /// A way to coordinate over one service: it keeps a session there, and makes the locks.
@@ -34,10 +34,10 @@ use crate::status::Status;
 /// others wait for the TTL.
 #[derive(Clone)]
 pub struct Coordinator {
-    shared: Arc<Shared>,
+    shared: Arc<CoordinatorShared>,
 }
 
-struct Shared {
+struct CoordinatorShared {
     engine: Arc<Engine>,
     /// Closing it tells the keeper that nobody is left.
     commands: mpsc::UnboundedSender<Shutdown>,
@@ -45,7 +45,7 @@ struct Shared {
 
 impl Coordinator {
     pub(crate) fn new(engine: Arc<Engine>, commands: mpsc::UnboundedSender<Shutdown>) -> Self {
-        Self { shared: Arc::new(Shared { engine, commands }) }
+        Self { shared: Arc::new(CoordinatorShared { engine, commands }) }
     }
 
     /// What the backend promises.
@@ -99,7 +99,7 @@ impl Coordinator {
         &self.shared.engine
     }
 
-    pub(crate) async fn acquire(&self, request: Request) -> Result<Option<Grant>, Error> {
+    pub(crate) async fn acquire(&self, request: AcquireRequest) -> Result<Option<Grant>, Error> {
         acquisition::acquire(&self.shared.engine, request).await
     }
 }
@@ -131,59 +131,59 @@ impl From<ShutdownError> for Error {
 /// A name of one kind over a coordinator. Making one touches no service; a name that cannot be used is reported by the first
 /// operation. Clones count together what is acquired through them.
 #[derive(Clone)]
-pub(crate) struct Named {
+pub(crate) struct Resource {
     coordinator: Coordinator,
     name: Arc<str>,
     path: Result<KeyPath, NameError>,
-    stats: Arc<Recorder>,
+    stats: Arc<StatsRecorder>,
 }
 
 /// What to acquire under a name.
-pub(crate) struct Acquire {
+pub(crate) struct AcquireOptions {
     pub(crate) operation: &'static str,
-    pub(crate) rule: &'static dyn Rule,
+    pub(crate) rule: &'static dyn GrantRule,
     pub(crate) mode: Mode,
     pub(crate) payload: Bytes,
-    pub(crate) patience: Patience,
-    /// Without waiting for anybody, as is every [`Patience::Try`].
+    pub(crate) timeout: AcquireTimeout,
+    /// Without waiting for anybody, as is every [`AcquireTimeout::Immediate`].
     pub(crate) only_if_free: bool,
     pub(crate) limits: HoldLimits,
-    /// See [`Request::waits`].
-    pub(crate) waits: Option<Arc<AtomicBool>>,
+    /// See [`AcquireRequest::waiting_flag`].
+    pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
     /// Where its outcome is counted, if that is not with the name's own.
-    pub(crate) outcomes: Option<Arc<Recorder>>,
+    pub(crate) outcome_stats: Option<Arc<StatsRecorder>>,
 }
 
-impl Acquire {
+impl AcquireOptions {
     /// With no payload and no limits.
     pub(crate) fn new(
         operation: &'static str,
-        rule: &'static dyn Rule,
+        rule: &'static dyn GrantRule,
         mode: Mode,
-        patience: Patience,
+        timeout: AcquireTimeout,
     ) -> Self {
         Self {
             operation,
             rule,
             mode,
             payload: Bytes::new(),
-            patience,
-            only_if_free: patience == Patience::Try,
+            timeout,
+            only_if_free: timeout == AcquireTimeout::Immediate,
             limits: HoldLimits::default(),
-            waits: None,
-            outcomes: None,
+            waiting_flag: None,
+            outcome_stats: None,
         }
     }
 }
 
-impl Named {
+impl Resource {
     pub(crate) fn new(coordinator: Coordinator, kind: Kind, name: &str) -> Self {
         let path = KeyPath::new(coordinator.namespace(), kind, name);
         Self { coordinator, name: name.into(), path, stats: Arc::default() }
     }
 
     /// At a path that was found good.
-    pub(crate) fn at(coordinator: Coordinator, name: Arc<str>, path: KeyPath) -> Self {
+    pub(crate) fn at_path(coordinator: Coordinator, name: Arc<str>, path: KeyPath) -> Self {
         Self { coordinator, name, path: Ok(path), stats: Arc::default() }
     }
 
@@ -212,7 +212,7 @@ impl Named {
     }
 
     /// Where that is counted.
-    pub(crate) fn recorder(&self) -> &Arc<Recorder> {
+    pub(crate) fn recorder(&self) -> &Arc<StatsRecorder> {
         &self.stats
     }
 
@@ -220,50 +220,59 @@ impl Named {
     ///
     /// # Errors
     /// [`ErrorKind::InvalidName`], and [`ErrorKind::InvalidArgument`] if the limits contradict each other.
-    pub(crate) fn request(&self, acquire: Acquire) -> Result<Request, Error> {
-        let path = self.path(acquire.operation)?;
-        let Acquire { operation, rule, mode, payload, patience, only_if_free, limits, waits, outcomes } =
-            acquire;
-        if let Some(objection) = limits.objection() {
-            return Err(self.error(ErrorKind::InvalidArgument, operation, objection));
+    pub(crate) fn request(&self, options: AcquireOptions) -> Result<AcquireRequest, Error> {
+        let path = self.path(options.operation)?;
+        let AcquireOptions {
+            operation,
+            rule,
+            mode,
+            payload,
+            timeout,
+            only_if_free,
+            limits,
+            waiting_flag,
+            outcome_stats,
+        } = options;
+        if let Some(reason) = limits.invalid_reason() {
+            return Err(self.error(ErrorKind::InvalidArgument, operation, reason));
         }
         // Only with a minimum hold can the entry outlive its guard.
-        let _keeps = (!limits.min.is_zero()).then(|| self.coordinator.shared.clone() as _);
+        let _keep_alive = (!limits.min.is_zero()).then(|| self.coordinator.shared.clone() as _);
         let (name, stats) = (self.name.clone(), self.stats.clone());
-        Ok(Request {
+        Ok(AcquireRequest {
             operation,
             name,
             path,
             rule,
             mode,
             payload,
-            patience,
+            timeout,
             only_if_free,
             limits,
-            waits,
-            outcomes: outcomes.unwrap_or_else(|| stats.clone()),
+            waiting_flag,
+            outcome_stats: outcome_stats.unwrap_or_else(|| stats.clone()),
             stats,
-            _keeps,
+            _keep_alive,
         })
     }
 
     /// Acquires for the application; `None` when somebody else was there, as far as the patience went.
-    pub(crate) async fn acquire(&self, acquire: Acquire) -> Result<Option<HeldGuard>, Error> {
-        let guard = self.acquire_part(acquire).await?;
-        Ok(guard.inspect(HeldGuard::hand_over))
+    pub(crate) async fn acquire_within(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
+        let guard = self.acquire_internal(options).await?;
+        Ok(guard.inspect(HeldGuard::mark_delivered))
     }
 
-    /// Acquires a part of what is then [handed over](HeldGuard::hand_over) as a whole.
-    pub(crate) async fn acquire_part(&self, acquire: Acquire) -> Result<Option<HeldGuard>, Error> {
-        let grant = self.coordinator.acquire(self.request(acquire)?).await?;
+    /// Acquires a part of what is then [handed over](HeldGuard::mark_delivered) as a whole.
+    pub(crate) async fn acquire_internal(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
+        let grant = self.coordinator.acquire(self.request(options)?).await?;
         Ok(grant.map(|grant| HeldGuard::new(grant, self.coordinator.clone())))
     }
 
     /// Acquires with no end to the patience.
-    pub(crate) async fn acquire_patiently(&self, acquire: Acquire) -> Result<HeldGuard, Error> {
-        let operation = acquire.operation;
-        debug_assert_eq!(acquire.patience, Patience::Forever);
-        match self.acquire(acquire).await? {
+    pub(crate) async fn acquire_without_timeout(&self, options: AcquireOptions) -> Result<HeldGuard, Error> {
+        let operation = options.operation;
+        debug_assert_eq!(options.timeout, AcquireTimeout::Never);
+        match self.acquire_within(options).await? {
             Some(guard) => Ok(guard),
             // Only a try, a time-out or a caller that is gone ends without a guard.
             None => Err(self.error(ErrorKind::Closed, operation, "the acquisition was given up")),
@@ -271,16 +280,16 @@ impl Named {
     }
 
     pub(crate) fn error(&self, kind: ErrorKind, operation: &'static str, detail: &str) -> Error {
-        self.with_name(Error::new(kind, operation, detail))
+        self.add_context(Error::new(kind, operation, detail))
     }
 
     /// The error, with the name and the backend.
-    pub(crate) fn with_name(&self, error: Error) -> Error {
+    pub(crate) fn add_context(&self, error: Error) -> Error {
         error.with_name(self.name.clone()).with_backend(self.coordinator.backend_name())
     }
 }
 
-impl fmt::Debug for Named {
+impl fmt::Debug for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.name)
     }
@@ -302,9 +311,9 @@ impl HeldGuard {
         self.grant.held()
     }
 
-    /// See [`Grant::hand_over`].
-    pub(crate) fn hand_over(&self) {
-        self.grant.hand_over();
+    /// See [`Grant::mark_delivered`].
+    pub(crate) fn mark_delivered(&self) {
+        self.grant.mark_delivered();
     }
 
     pub(crate) fn coordinator(&self) -> &Coordinator {
@@ -321,7 +330,7 @@ impl HeldGuard {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        let output = self.held().work(work).await?;
+        let output = self.held().run_work(work).await?;
         match self.release().await {
             Ok(()) | Err(ReleaseError::Unknown(_)) => Ok(output),
             Err(ReleaseError::Lost(error)) => Err(error),
@@ -329,7 +338,7 @@ impl HeldGuard {
     }
 
     /// Changes the entry; the hold and its token stay.
-    pub(crate) async fn change(&self, operation: &'static str, change: Change) -> Result<(), Error> {
+    pub(crate) async fn change(&self, operation: &'static str, change: EntryPatch) -> Result<(), Error> {
         self.grant.change(operation, change).await
     }
 }

@@ -7,11 +7,11 @@
 
 use std::fmt;
 
-use crate::commit::Amendment;
-use crate::coordinator::{Coordinator, Named};
+use crate::commit::Update;
+use crate::coordinator::{Coordinator, Resource};
 use crate::error::{Error, ErrorKind};
 use crate::name::Kind;
-use crate::record::Record;
+use crate::record::RegisterRecord;
 
 /// A whole number that all nodes share, and add to.
 ///
@@ -33,21 +33,21 @@ use crate::record::Record;
 /// ```
 #[derive(Clone)]
 pub struct Counter {
-    named: Named,
+    resource: Resource,
 }
 
 impl Coordinator {
     /// The counter of that name: the number in the [register](Coordinator::register) of the same name. It costs nothing; a name that
     /// cannot be used is reported when it is used.
     pub fn counter(&self, name: impl AsRef<str>) -> Counter {
-        Counter { named: Named::new(self.clone(), Kind::Register, name.as_ref()) }
+        Counter { resource: Resource::new(self.clone(), Kind::Register, name.as_ref()) }
     }
 }
 
 impl Counter {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// The number.
@@ -58,7 +58,7 @@ impl Counter {
     /// # Cancel safety
     /// Dropping the future changes nothing.
     pub async fn get(&self) -> Result<i64, Error> {
-        let record = self.named.load("get").await?;
+        let record = self.resource.read_record("get").await?;
         self.number("get", &record)
     }
 
@@ -72,18 +72,14 @@ impl Counter {
     /// Once polled, it may be added, whether or not the future is polled again; at most once.
     pub async fn add(&self, amount: i64) -> Result<i64, Error> {
         const OPERATION: &str = "add";
-        self.named
-            .amend_patiently(OPERATION, None, |record| {
+        self.resource
+            .update(OPERATION, None, |record| {
                 let number = self.number(OPERATION, record)?;
                 let sum = number.checked_add(amount).ok_or_else(|| {
                     let detail = format!("{number} + {amount} is no 64-bit number");
-                    self.named.error(ErrorKind::InvalidArgument, OPERATION, &detail)
+                    self.resource.error(ErrorKind::InvalidArgument, OPERATION, &detail)
                 })?;
-                Ok(if sum == number {
-                    Amendment::Keep(sum)
-                } else {
-                    Amendment::Write(sum.to_string().into(), sum)
-                })
+                Ok(if sum == number { Update::Keep(sum) } else { Update::Write(sum.to_string().into(), sum) })
             })
             .await
     }
@@ -97,27 +93,28 @@ impl Counter {
     /// As [`Counter::add`].
     pub async fn compare_and_set(&self, expected: i64, new: i64) -> Result<bool, Error> {
         const OPERATION: &str = "compare_and_set";
-        self.named
-            .amend_patiently(OPERATION, None, |record| {
+        self.resource
+            .update(OPERATION, None, |record| {
                 let number = self.number(OPERATION, record)?;
                 Ok(match number == expected {
-                    false => Amendment::Keep(false),
-                    true if new == number => Amendment::Keep(true),
-                    true => Amendment::Write(new.to_string().into(), true),
+                    false => Update::Keep(false),
+                    true if new == number => Update::Keep(true),
+                    true => Update::Write(new.to_string().into(), true),
                 })
             })
             .await
     }
 
-    fn number(&self, operation: &'static str, record: &Record) -> Result<i64, Error> {
+    fn number(&self, operation: &'static str, record: &RegisterRecord) -> Result<i64, Error> {
         let Some(value) = &record.value else { return Ok(0) };
         let number = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-        number.ok_or_else(|| self.named.error(ErrorKind::Corrupt, operation, "the register holds no number"))
+        number
+            .ok_or_else(|| self.resource.error(ErrorKind::Corrupt, operation, "the register holds no number"))
     }
 }
 
 impl fmt::Debug for Counter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Counter").field("name", &self.named).finish_non_exhaustive()
+        f.debug_struct("Counter").field("name", &self.resource).finish_non_exhaustive()
     }
 }

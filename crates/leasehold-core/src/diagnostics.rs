@@ -18,7 +18,7 @@ impl Coordinator {
     ///
     /// # Cancel safety
     /// Dropping it changes nothing.
-    pub async fn examine(&self) -> Result<Vec<ServerReport>, Error> {
+    pub async fn server_reports(&self) -> Result<Vec<ServerReport>, Error> {
         const OPERATION: &str = "examine";
         let engine = self.engine();
         let error =
@@ -27,7 +27,7 @@ impl Coordinator {
             return error(ErrorKind::Closed, "the coordinator is shut down");
         }
         let (backend, limit) = (engine.backend.clone(), engine.request_timeout);
-        let asking = engine.driver.spawn(async move { backend.examine(limit).await });
+        let asking = engine.driver.spawn(async move { backend.server_reports(limit).await });
         match AbortOnDrop(asking).await {
             Some(Ok(reports)) => Ok(reports),
             Some(Err(failed)) => {

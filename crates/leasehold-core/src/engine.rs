@@ -12,17 +12,17 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::backend::{LockBackend, OpenSession, Session};
+use crate::backend::{LockBackend, Session, SessionOptions};
 use crate::backend_error::BackendError;
 use crate::contenders::AttemptIds;
-use crate::environment::Entropy;
-use crate::errand::{Errand, Fresh};
+use crate::environment::RandomSource;
+use crate::errand::{InlineTask, RecentTasks};
 use crate::error::{Error, ErrorKind};
-use crate::gate::Gate;
+use crate::gate::PollHook;
 use crate::holder::HolderInfo;
 use crate::liveness::{Liveness, LivenessCell, LossReason};
 use crate::observe::{AlertSink, Alerts};
-use crate::status::{State, Status};
+use crate::status::{SessionState, Status};
 use crate::sync::Mutex;
 
 /// What the tasks of one coordinator share. It holds no handle of the coordinator, so that it does not keep it alive.
@@ -31,14 +31,14 @@ pub(crate) struct Engine {
     pub(crate) backend_name: &'static str,
     /// See [`Capabilities::direct_requests`](crate::Capabilities::direct_requests).
     pub(crate) direct_requests: bool,
-    pub(crate) options: OpenSession,
+    pub(crate) options: SessionOptions,
     pub(crate) holder: Arc<HolderInfo>,
     pub(crate) epoch: u32,
     pub(crate) request_timeout: Duration,
     pub(crate) driver: Driver,
-    pub(crate) entropy: Entropy,
+    pub(crate) random_source: RandomSource,
     pub(crate) alerts: Option<Alerts>,
-    pub(crate) slot: watch::Receiver<Slot>,
+    pub(crate) current_session: watch::Receiver<CurrentSession>,
     pub(crate) status: watch::Sender<Status>,
     /// Every acquisition from its enqueue to the confirmed end of its entry, and every request beside them.
     pub(crate) acquisitions: TaskTracker,
@@ -52,7 +52,7 @@ pub(crate) struct Engine {
 pub(crate) struct LiveSession {
     pub(crate) session: Arc<dyn Session>,
     pub(crate) attempts: AttemptIds,
-    pub(crate) entropy: Entropy,
+    pub(crate) random_source: RandomSource,
 }
 
 impl LiveSession {
@@ -61,7 +61,7 @@ impl LiveSession {
     }
 
     /// Notes that the service says that the session is over, and answers why: the backend may have told more of it before.
-    pub(crate) fn ended(&self) -> LossReason {
+    pub(crate) fn mark_ended(&self) -> LossReason {
         self.liveness().end(LossReason::SessionEnded);
         match self.liveness().current() {
             Liveness::Lost(reason) => reason,
@@ -72,7 +72,7 @@ impl LiveSession {
 
 /// What acquisitions see of the keeper.
 #[derive(Clone, Default)]
-pub(crate) struct Slot {
+pub(crate) struct CurrentSession {
     pub(crate) live: Option<Arc<LiveSession>>,
     /// Why there is none, if the last try to open one failed.
     pub(crate) error: Option<Arc<BackendError>>,
@@ -99,21 +99,21 @@ impl Engine {
     }
 
     /// Begins a task that a shutdown waits for, for somebody who attends to it.
-    pub(crate) fn begin(&self, task: impl Future<Output = ()> + Send + 'static) -> Arc<Errand> {
+    pub(crate) fn start_inline(&self, task: impl Future<Output = ()> + Send + 'static) -> Arc<InlineTask> {
         let task = self.acquisitions.track_future(task);
         match self.direct_requests {
-            true => Errand::begin(&self.driver, task),
-            false => Errand::of_driver(&self.driver, task),
+            true => InlineTask::start(&self.driver, task),
+            false => InlineTask::spawn_on_driver(&self.driver, task),
         }
     }
 
     /// The session, once there is one that lives.
     pub(crate) async fn live_session(&self) -> Result<Arc<LiveSession>, NoSession> {
-        let mut slots = self.slot.clone();
+        let mut sessions = self.current_session.clone();
         loop {
             {
-                let slot = slots.borrow_and_update();
-                match (&slot.live, &slot.error) {
+                let current = sessions.borrow_and_update();
+                match (&current.live, &current.error) {
                     (Some(live), _) if live.liveness().is_alive() => return Ok(live.clone()),
                     (None, Some(error)) if !error.is_transient() => {
                         return Err(NoSession::Refused(error.clone()));
@@ -121,7 +121,7 @@ impl Engine {
                     _ => {}
                 }
             }
-            if slots.changed().await.is_err() {
+            if sessions.changed().await.is_err() {
                 // A keeper that ends by itself has drained before.
                 let is_closed = self.draining.is_cancelled();
                 return Err(if is_closed { NoSession::Closed } else { NoSession::DriverGone });
@@ -131,14 +131,14 @@ impl Engine {
 
     /// Why there is no session at the moment, where that is known.
     pub(crate) fn connection_error(&self) -> Option<Arc<BackendError>> {
-        self.slot.borrow().error.clone()
+        self.current_session.borrow().error.clone()
     }
 
     pub(crate) fn alert_sink(&self) -> AlertSink {
         AlertSink { alerts: self.alerts.clone(), runtime: self.driver.handle.clone() }
     }
 
-    pub(crate) fn set_state(&self, state: State) {
+    pub(crate) fn set_state(&self, state: SessionState) {
         self.status.send_if_modified(|status| std::mem::replace(&mut status.state, state) != state);
     }
 }
@@ -158,36 +158,36 @@ impl fmt::Debug for Engine {
 /// # Errors
 /// [`ErrorKind::DriverGone`] if the thread cannot be started.
 pub fn driver_runtime() -> Result<Handle, Error> {
-    Ok(Driver::own()?.handle)
+    Ok(Driver::global()?.handle)
 }
 
 /// The runtime that a coordinator's sessions are driven on.
 #[derive(Debug, Clone)]
 pub(crate) struct Driver {
     handle: Handle,
-    gate: Option<Gate>,
-    fresh: Arc<Fresh>,
+    poll_hook: Option<PollHook>,
+    recent_tasks: Arc<RecentTasks>,
 }
 
 impl Driver {
     /// The library's own thread.
-    pub(crate) fn own() -> Result<Self, Error> {
+    pub(crate) fn global() -> Result<Self, Error> {
         static OWN: Mutex<Option<Driver>> = Mutex::new(None);
         let mut own = OWN.lock();
         Ok(match &*own {
             Some(driver) => driver.clone(),
-            None => own.insert(Self::on(start_thread().map_err(no_thread)?)).clone(),
+            None => own.insert(Self::on_runtime(start_thread().map_err(thread_start_error)?)).clone(),
         })
     }
 
     /// A runtime of the application's.
-    pub(crate) fn on(handle: Handle) -> Self {
-        Self { handle, gate: None, fresh: Arc::default() }
+    pub(crate) fn on_runtime(handle: Handle) -> Self {
+        Self { handle, poll_hook: None, recent_tasks: Arc::default() }
     }
 
     /// The same, whose tasks pass that gate.
-    pub(crate) fn behind(self, gate: Gate) -> Self {
-        Self { gate: Some(gate), ..self }
+    pub(crate) fn with_poll_hook(self, poll_hook: PollHook) -> Self {
+        Self { poll_hook: Some(poll_hook), ..self }
     }
 
     /// Starts a task.
@@ -199,14 +199,14 @@ impl Driver {
         F::Output: Send + 'static,
     {
         let task = task.boxed();
-        match &self.gate {
-            Some(gate) => self.handle.spawn(gate.clone().pass(task)),
+        match &self.poll_hook {
+            Some(poll_hook) => self.handle.spawn(poll_hook.clone().wrap(task)),
             None => self.handle.spawn(task),
         }
     }
 
-    pub(crate) fn gate(&self) -> Option<&Gate> {
-        self.gate.as_ref()
+    pub(crate) fn poll_hook(&self) -> Option<&PollHook> {
+        self.poll_hook.as_ref()
     }
 
     pub(crate) fn handle(&self) -> &Handle {
@@ -214,12 +214,12 @@ impl Driver {
     }
 
     /// The errands that began lately.
-    pub(crate) fn fresh(&self) -> &Arc<Fresh> {
-        &self.fresh
+    pub(crate) fn recent_tasks(&self) -> &Arc<RecentTasks> {
+        &self.recent_tasks
     }
 }
 
-fn no_thread(error: io::Error) -> Error {
+fn thread_start_error(error: io::Error) -> Error {
     Error::new(ErrorKind::DriverGone, "connect", format!("the driver's thread could not be started: {error}"))
         .with_source(error)
 }

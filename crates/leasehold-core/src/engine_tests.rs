@@ -9,25 +9,25 @@ use futures_util::future::FutureExt;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, HeldGuard, Named};
-use crate::fake::Fake;
-use crate::hold::Change;
+use crate::coordinator::{AcquireOptions, HeldGuard, Resource};
+use crate::fake::FakeBackend;
+use crate::hold::EntryPatch;
 use crate::name::Kind;
-use crate::rule::Everybody;
+use crate::rule::AlwaysGranted;
 
 /// How many ask in a round, since each of them may meet the drop of the task that is to answer.
-const ASKING: usize = 4;
+const CALLERS: usize = 4;
 
 /// Lets all ask while the runtime is dropped that their tasks are on.
-fn all_are_answered<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl Fn(T) -> F) {
+fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl Fn(T) -> F) {
     let is_unanswered = |asked: &mut Pin<Box<F>>| asked.now_or_never().is_none();
     for round in 0..500 {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let mut asked: Vec<_> = runtime.block_on(async {
             let mut asked = Vec::new();
-            for _ in 0..ASKING {
+            for _ in 0..CALLERS {
                 asked.push(Box::pin(ask(prepare().await)));
             }
             // The driver has the tasks then.
@@ -49,25 +49,28 @@ fn all_are_answered<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl Fn(T) 
 }
 
 async fn held() -> HeldGuard {
-    let named = Named::new(Fake::new().coordinator().await, Kind::Group, "one");
-    let join = Acquire::new("join", &Everybody, Mode::Shared, Patience::Forever);
-    named.acquire_patiently(join).await.unwrap()
+    let resource = Resource::new(FakeBackend::new().coordinator().await, Kind::Group, "one");
+    let join = AcquireOptions::new("join", &AlwaysGranted, Mode::Shared, AcquireTimeout::Never);
+    resource.acquire_without_timeout(join).await.unwrap()
 }
 
 #[test]
-fn a_release_that_meets_the_end_of_the_driver_is_answered() {
-    all_are_answered(held, HeldGuard::release);
+fn release_returns_when_the_driver_is_dropped() {
+    assert_all_calls_return(held, HeldGuard::release);
 }
 
 #[test]
-fn a_change_that_meets_the_end_of_the_driver_is_answered() {
-    all_are_answered(held, |guard| async move {
-        guard.change("proclaim", Change { payload: Some("a".into()), ..Change::default() }).await
+fn entry_change_returns_when_the_driver_is_dropped() {
+    assert_all_calls_return(held, |guard| async move {
+        guard.change("proclaim", EntryPatch { payload: Some("a".into()), ..EntryPatch::default() }).await
     });
 }
 
 #[test]
-fn a_shutdown_that_meets_the_end_of_the_driver_is_answered() {
-    let connected = async || Fake::new().coordinator().await;
-    all_are_answered(connected, |coordinator| async move { coordinator.shutdown(Duration::ZERO).await });
+fn shutdown_returns_when_the_driver_is_dropped() {
+    let connected = async || FakeBackend::new().coordinator().await;
+    assert_all_calls_return(
+        connected,
+        |coordinator| async move { coordinator.shutdown(Duration::ZERO).await },
+    );
 }

@@ -37,71 +37,83 @@
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use crate::backend::Interest;
+use crate::backend::WatchTarget;
 use crate::backend_error::BackendError;
-use crate::budget::{Budget, Patience};
+use crate::budget::{AcquireTimeout, Deadline};
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, HeldGuard, Named};
+use crate::coordinator::{AcquireOptions, HeldGuard, Resource};
 use crate::engine::LiveSession;
-use crate::environment::until;
+use crate::environment::sleep_until_deadline;
 use crate::error::{Error, ErrorKind};
 use crate::liveness::LossReason;
 use crate::name::KeyPath;
-use crate::observe::Subject;
-use crate::requests::{AbortOnDrop, Step};
-use crate::rule::{FirstInLine, Rule};
-use crate::stats::Outcome;
+use crate::observe::Reporter;
+use crate::requests::{AbortOnDrop, Condition};
+use crate::rule::{FifoRule, GrantRule};
+use crate::stats::AcquireOutcome;
 
-type Acquired = Result<Option<HeldGuard>, Error>;
+type PermitResult = Result<Option<HeldGuard>, Error>;
 
 /// Acquires one of the permits through the entrance, for the application; `None` when others were there, as far as the patience went.
 ///
 /// # Cancel safety
 /// Dropping the future gives up the place in the line and the permit.
-pub(crate) async fn acquire(entrance: &Named, permits: &Named, acquire: Acquire) -> Acquired {
-    let Acquire { operation, rule, mode, patience, .. } = acquire;
-    let (entrance, budget) = (entrance.clone(), Budget::new(patience));
+pub(crate) async fn acquire(
+    gate_lock: &Resource,
+    permits: &Resource,
+    options: AcquireOptions,
+) -> PermitResult {
+    let AcquireOptions { operation, rule, mode, timeout, .. } = options;
+    let (gate_lock, deadline) = (gate_lock.clone(), Deadline::new(timeout));
     // Made here, so that one who goes before the task has begun is counted, too.
-    let counted = Counted::new(permits, &permits.path(operation)?);
-    let steps =
-        Steps { entrance, permits: permits.clone(), operation, rule, mode, patience, budget, counted };
-    match AbortOnDrop(permits.coordinator().engine().spawn(steps.run())).await {
-        Some(acquired) => acquired.map(|permit| permit.inspect(HeldGuard::hand_over)),
+    let recorder = OutcomeRecorder::new(permits, &permits.path(operation)?);
+    let gated = GatedAcquire {
+        gate_lock,
+        permits: permits.clone(),
+        operation,
+        rule,
+        mode,
+        timeout,
+        deadline,
+        recorder,
+    };
+    match AbortOnDrop(permits.coordinator().engine().spawn(gated.run())).await {
+        Some(acquired) => acquired.map(|permit| permit.inspect(HeldGuard::mark_delivered)),
         None => Err(permits.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())),
     }
 }
 
-struct Steps {
-    entrance: Named,
-    permits: Named,
+struct GatedAcquire {
+    gate_lock: Resource,
+    permits: Resource,
     operation: &'static str,
-    rule: &'static dyn Rule,
+    rule: &'static dyn GrantRule,
     mode: Mode,
-    patience: Patience,
-    budget: Budget,
-    counted: Counted,
+    timeout: AcquireTimeout,
+    deadline: Deadline,
+    recorder: OutcomeRecorder,
 }
 
-impl Steps {
-    async fn run(mut self) -> Acquired {
-        let acquired = self.enter().await;
-        self.counted.outcome = match &acquired {
-            Ok(Some(_)) => Outcome::Acquired(self.counted.since.elapsed()),
-            Ok(None) if self.patience == Patience::Try => Outcome::Contended,
-            Ok(None) => Outcome::TimedOut,
-            Err(_) => Outcome::Failed,
+impl GatedAcquire {
+    async fn run(mut self) -> PermitResult {
+        let acquired = self.acquire_through_gate().await;
+        self.recorder.outcome = match &acquired {
+            Ok(Some(_)) => AcquireOutcome::Acquired(self.recorder.since.elapsed()),
+            Ok(None) if self.timeout == AcquireTimeout::Immediate => AcquireOutcome::Contended,
+            Ok(None) => AcquireOutcome::TimedOut,
+            Err(_) => AcquireOutcome::Failed,
         };
         acquired
     }
 
-    async fn enter(&self) -> Acquired {
+    async fn acquire_through_gate(&self) -> PermitResult {
         loop {
-            let Some(rest) = self.budget.rest() else { return Ok(None) };
-            let first = Acquire::new(self.operation, &FirstInLine, Mode::Exclusive, rest);
-            let Some(entrance) = self.entrance.acquire_part(first).await? else { return Ok(None) };
+            let Some(remaining) = self.deadline.remaining() else { return Ok(None) };
+            let first = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, remaining);
+            let Some(gate_lock) = self.gate_lock.acquire_internal(first).await? else { return Ok(None) };
             // An entrance that is lost meanwhile leads back to the line's end.
-            let Ok(permit) = entrance.held().while_held(self.permit()).await else { continue };
-            self.leave(entrance).await;
+            let Ok(permit) = gate_lock.held().while_held(self.acquire_permit()).await else { continue };
+            self.release_gate(gate_lock).await;
             match permit? {
                 Some(permit) if !permit.held().is_held() => {}
                 permit => return Ok(permit),
@@ -110,23 +122,26 @@ impl Steps {
     }
 
     /// To be called by the first in line.
-    async fn permit(&self) -> Acquired {
+    async fn acquire_permit(&self) -> PermitResult {
         loop {
-            let Some(patience) = self.budget.rest() else { return Ok(None) };
-            let acquire = Acquire {
+            let Some(timeout) = self.deadline.remaining() else { return Ok(None) };
+            let options = AcquireOptions {
                 only_if_free: true,
                 // The whole is counted, and not each of its steps.
-                outcomes: Some(self.entrance.recorder().clone()),
-                ..Acquire::new(self.operation, self.rule, self.mode, patience)
+                outcome_stats: Some(self.gate_lock.recorder().clone()),
+                ..AcquireOptions::new(self.operation, self.rule, self.mode, timeout)
             };
-            if let Some(permit) = self.permits.acquire_part(acquire).await? {
+            if let Some(permit) = self.permits.acquire_internal(options).await? {
                 return Ok(Some(permit));
             }
-            if self.patience == Patience::Try {
+            if self.timeout == AcquireTimeout::Immediate {
                 return Ok(None);
             }
-            let room = Room { permits: self.permits.path(self.operation)?, mode: self.mode };
-            let waited = self.permits.until_at_most(self.operation, self.budget.deadline(), room).await?;
+            let condition = WaitForPermit { permits: self.permits.path(self.operation)?, mode: self.mode };
+            let waited = self
+                .permits
+                .wait_for_with_deadline(self.operation, self.deadline.instant(), condition)
+                .await?;
             if waited.is_none() {
                 return Ok(None);
             }
@@ -135,26 +150,26 @@ impl Steps {
 
     /// Waits for the service's word, so that who tries next does not meet what this one left; what is not confirmed in time goes on in
     /// the background.
-    async fn leave(&self, entrance: HeldGuard) {
+    async fn release_gate(&self, gate_lock: HeldGuard) {
         tokio::select! {
             biased;
-            _ = entrance.release() => {}
-            () = until(self.budget.deadline()) => {}
+            _ = gate_lock.release() => {}
+            () = sleep_until_deadline(self.deadline.instant()) => {}
         }
     }
 }
 
 /// Waits until an entry of the mode would be granted at once.
-struct Room {
+struct WaitForPermit {
     permits: KeyPath,
     mode: Mode,
 }
 
 #[async_trait]
-impl Step for Room {
+impl Condition for WaitForPermit {
     type Output = ();
 
-    async fn step(&mut self, live: &LiveSession) -> Result<Option<()>, BackendError> {
+    async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<()>, BackendError> {
         let queue = live.session.queue(&self.permits);
         let (mut admitted, mut revision) = (false, 0);
         queue
@@ -166,27 +181,27 @@ impl Step for Room {
         if admitted {
             return Ok(Some(()));
         }
-        queue.changed(Interest::Queue { revision }).await.map(|()| None)
+        queue.changed(WatchTarget::Queue { revision }).await.map(|()| None)
     }
 }
 
 /// Counts an acquisition when it ends: as cancelled, unless somebody says otherwise.
-struct Counted {
-    subject: Subject,
+struct OutcomeRecorder {
+    reporter: Reporter,
     since: Instant,
-    outcome: Outcome,
+    outcome: AcquireOutcome,
 }
 
-impl Counted {
-    fn new(named: &Named, path: &KeyPath) -> Self {
-        let backend = named.coordinator().backend_name();
-        let subject = Subject::new(named.name().clone(), path, backend, named.recorder().clone());
-        Self { subject, since: Instant::now(), outcome: Outcome::Cancelled }
+impl OutcomeRecorder {
+    fn new(resource: &Resource, path: &KeyPath) -> Self {
+        let backend = resource.coordinator().backend_name();
+        let reporter = Reporter::new(resource.name().clone(), path, backend, resource.recorder().clone());
+        Self { reporter, since: Instant::now(), outcome: AcquireOutcome::Cancelled }
     }
 }
 
-impl Drop for Counted {
+impl Drop for OutcomeRecorder {
     fn drop(&mut self) {
-        self.subject.acquisition_counted(self.outcome);
+        self.reporter.count_acquisition(self.outcome);
     }
 }

@@ -45,10 +45,10 @@ impl std::ops::Sub<Duration> for Timestamp {
 /// `std::time::Instant` on Linux it goes on while the machine is suspended, as the service's clock does. Elsewhere than on Linux and Android it
 /// is `Instant`, which does not promise that on macOS and Windows: there a holder that was suspended may believe in its hold for as much longer.
 #[derive(Debug, Clone)]
-pub struct Clock(Source);
+pub struct Clock(ClockSource);
 
 #[derive(Debug, Clone)]
-enum Source {
+enum ClockSource {
     System,
     Tokio(tokio::time::Instant),
     Manual(Arc<AtomicU64>),
@@ -57,37 +57,37 @@ enum Source {
 impl Clock {
     /// The system's clock.
     pub fn system() -> Self {
-        Self(Source::System)
+        Self(ClockSource::System)
     }
 
     /// The time of the tokio runtime, which a test can pause. Call it inside a runtime.
     ///
     /// Its wall time begins with the Unix epoch, the same each time.
     pub fn tokio() -> Self {
-        Self(Source::Tokio(tokio::time::Instant::now()))
+        Self(ClockSource::Tokio(tokio::time::Instant::now()))
     }
 
     /// A clock that a test moves by hand, and that timers know nothing of: what a suspended machine sees.
     /// Its wall time begins with the Unix epoch.
     pub fn manual() -> (Self, ManualClock) {
         let nanos = Arc::new(AtomicU64::new(0));
-        (Self(Source::Manual(nanos.clone())), ManualClock(nanos))
+        (Self(ClockSource::Manual(nanos.clone())), ManualClock(nanos))
     }
 
     /// The time.
     pub fn now(&self) -> Timestamp {
         Timestamp(match &self.0 {
-            Source::System => boottime(),
-            Source::Tokio(origin) => origin.elapsed(),
-            Source::Manual(nanos) => Duration::from_nanos(nanos.load(Ordering::SeqCst)),
+            ClockSource::System => boottime(),
+            ClockSource::Tokio(origin) => origin.elapsed(),
+            ClockSource::Manual(nanos) => Duration::from_nanos(nanos.load(Ordering::SeqCst)),
         })
     }
 
     /// The time of day, for people: what it says is told to others, and no deadline is counted by it.
     pub(crate) fn wall_time(&self) -> SystemTime {
         match &self.0 {
-            Source::System => SystemTime::now(),
-            Source::Tokio(_) | Source::Manual(_) => SystemTime::UNIX_EPOCH + self.now().0,
+            ClockSource::System => SystemTime::now(),
+            ClockSource::Tokio(_) | ClockSource::Manual(_) => SystemTime::UNIX_EPOCH + self.now().0,
         }
     }
 }
@@ -117,7 +117,7 @@ fn boottime() -> Duration {
 }
 
 /// Resolves at the deadline, if there is one.
-pub(crate) async fn until(deadline: Option<tokio::time::Instant>) {
+pub(crate) async fn sleep_until_deadline(deadline: Option<tokio::time::Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
@@ -128,14 +128,14 @@ pub(crate) async fn until(deadline: Option<tokio::time::Instant>) {
 #[derive(Debug)]
 pub struct Backoff {
     next: Duration,
-    longest: Duration,
-    entropy: Entropy,
+    max_delay: Duration,
+    random_source: RandomSource,
 }
 
 impl Backoff {
     /// Delays from `first` up to `longest`.
-    pub fn new(first: Duration, longest: Duration) -> Self {
-        Self::with_entropy(first, longest, Entropy::system())
+    pub fn new(first: Duration, max_delay: Duration) -> Self {
+        Self::with_random_source(first, max_delay, RandomSource::system())
     }
 
     /// The delays between renewals of a session that fail. They stay short, because a service that comes back may be gone again soon.
@@ -145,26 +145,26 @@ impl Backoff {
     }
 
     /// The same, with the jitter of that source.
-    pub fn with_entropy(first: Duration, longest: Duration, entropy: Entropy) -> Self {
-        Self { next: first.min(longest), longest, entropy }
+    pub fn with_random_source(first: Duration, max_delay: Duration, random_source: RandomSource) -> Self {
+        Self { next: first.min(max_delay), max_delay, random_source }
     }
 
     /// The next delay: between half of the current step and the whole of it.
     pub fn next_delay(&mut self) -> Duration {
         let step = self.next;
-        self.next = (step * 2).min(self.longest);
+        self.next = (step * 2).min(self.max_delay);
         // Without randomness the delays are merely not jittered.
-        step / 2 + (step / 2).mul_f64(self.entropy.fraction())
+        step / 2 + (step / 2).mul_f64(self.random_source.next_fraction())
     }
 }
 
 /// The source of the random numbers that a coordinator draws: the nonces of its sessions and writes, and the jitter of its
 /// delays.
 ///
-/// [`Entropy::system`] asks the operating system, and is what applications use. A coordinator of a [seed](Entropy::seeded), on paused tokio
+/// [`RandomSource::system`] asks the operating system, and is what applications use. A coordinator of a [seed](RandomSource::seeded), on paused tokio
 /// time, goes the same way each time.
 #[derive(Debug, Clone)]
-pub struct Entropy(Generator);
+pub struct RandomSource(Generator);
 
 #[derive(Debug, Clone)]
 enum Generator {
@@ -174,9 +174,9 @@ enum Generator {
 
 /// What the state of a seeded source is raised by: that of SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
 /// generators", 2014).
-const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+const SPLITMIX_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 
-impl Entropy {
+impl RandomSource {
     /// The operating system's.
     pub fn system() -> Self {
         Self(Generator::System)
@@ -193,24 +193,24 @@ impl Entropy {
     ///
     /// # Errors
     /// When the operating system has no randomness to give.
-    pub fn draw(&self) -> io::Result<u64> {
+    pub fn next_u64(&self) -> io::Result<u64> {
         match &self.0 {
             Generator::System => getrandom::u64().map_err(io::Error::from),
-            Generator::Seeded(state) => {
-                Ok(scrambled(state.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP)))
-            }
+            Generator::Seeded(state) => Ok(splitmix64(
+                state.fetch_add(SPLITMIX_INCREMENT, Ordering::Relaxed).wrapping_add(SPLITMIX_INCREMENT),
+            )),
         }
     }
 
     /// A number from 0 to 1; 1 if there is no randomness.
-    pub(crate) fn fraction(&self) -> f64 {
+    pub(crate) fn next_fraction(&self) -> f64 {
         const BITS: u32 = 53;
         let most = (1_u64 << BITS) - 1;
-        self.draw().map_or(1.0, |number| (number >> (u64::BITS - BITS)) as f64 / most as f64)
+        self.next_u64().map_or(1.0, |number| (number >> (u64::BITS - BITS)) as f64 / most as f64)
     }
 }
 
-fn scrambled(mut state: u64) -> u64 {
+fn splitmix64(mut state: u64) -> u64 {
     state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     state ^ (state >> 31)
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_comes_back_for_a_second_renews_a_session() {
+    fn renewal_backoff_never_exceeds_half_a_second() {
         for ttl in [1, 15, 3_600].map(Duration::from_secs) {
             let mut backoff = Backoff::between_renewals(ttl);
             assert!((0..20).all(|_| backoff.next_delay() <= Duration::from_millis(500)));
@@ -254,8 +254,8 @@ mod tests {
 
     #[test]
     fn delays_grow_to_the_longest() {
-        let (first, longest) = (Duration::from_millis(10), Duration::from_millis(50));
-        let mut backoff = Backoff::new(first, longest);
+        let (first, max_delay) = (Duration::from_millis(10), Duration::from_millis(50));
+        let mut backoff = Backoff::new(first, max_delay);
         for step in [10, 20, 40, 50, 50].map(Duration::from_millis) {
             let delay = backoff.next_delay();
             assert!(delay >= step / 2 && delay <= step, "{delay:?} of {step:?}");
@@ -263,19 +263,19 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_gives_the_published_sequence_and_the_system_another_one() {
+    fn seeded_source_matches_splitmix64_and_system_source_varies() {
         // The first numbers of SplitMix64 from the seed 1234567, as in the reference implementation.
-        let seeded = Entropy::seeded(1_234_567);
-        let drawn: Vec<_> = std::iter::repeat_with(|| seeded.draw().unwrap()).take(3).collect();
+        let seeded = RandomSource::seeded(1_234_567);
+        let drawn: Vec<_> = std::iter::repeat_with(|| seeded.next_u64().unwrap()).take(3).collect();
         assert_eq!(drawn, [6_457_827_717_110_365_317, 3_203_168_211_198_807_973, 9_817_491_932_198_370_423]);
-        let system = Entropy::system();
-        assert_ne!(system.draw().unwrap(), system.draw().unwrap());
+        let system = RandomSource::system();
+        assert_ne!(system.next_u64().unwrap(), system.next_u64().unwrap());
     }
 
     #[test]
     fn fractions_are_spread_from_0_to_1() {
-        let seeded = Entropy::seeded(1);
-        let drawn: Vec<_> = std::iter::repeat_with(|| seeded.fraction()).take(1000).collect();
+        let seeded = RandomSource::seeded(1);
+        let drawn: Vec<_> = std::iter::repeat_with(|| seeded.next_fraction()).take(1000).collect();
         assert!(drawn.iter().all(|fraction| (0.0..=1.0).contains(fraction)));
         let mean = drawn.iter().sum::<f64>() / 1000.0;
         assert!((0.45..0.55).contains(&mean), "{mean}");

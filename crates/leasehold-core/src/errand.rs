@@ -3,13 +3,13 @@
 //! # Implementation
 //!
 //! The way to the driver's thread and back costs more than most of what an acquisition does. So its task is not spawned at once: it begins
-//! as an [`Errand`], polled by the future that waits for its answer, on that one's thread, within the driver's runtime (timers and sockets
+//! as an [`InlineTask`], polled by the future that waits for its answer, on that one's thread, within the driver's runtime (timers and sockets
 //! are the driver's). The task is the same wherever it is polled, and nothing is concluded from where that is. Where each request
 //! goes to a task of the client's on the driver's thread and comes back from there, that would be two ways instead of one, and it is
 //! spawned at once ([`Capabilities::direct_requests`](crate::Capabilities::direct_requests)).
 //!
 //! **States.** *Here*: `work` holds the future. *Gone*: it runs on the driver, or has ended; it never comes back. Somebody may *attend* to
-//! an errand that is here ([`attend`]), which is one future at a time: where there is one, whoever comes second hands the errand over, and
+//! an errand that is here ([`poll_until_done`]), which is one future at a time: where there is one, whoever comes second hands the errand over, and
 //! both wait as one waits for any task.
 //!
 //! **Who wakes whom.** The errand is the waker of its future as long as it is here. A wake-up goes to whoever attends; if nobody does, the
@@ -17,12 +17,12 @@
 //! has left counts as one that nobody attends to (`woken`). So no wake-up is lost, and none waits for the application.
 //!
 //! **When it is handed over**, at the latest: when the future that attends is dropped before the answer; when something wakes it that
-//! nobody attends to; when the guard of its hold is dropped; and in any case [`LONGEST`] after its beginning, by the sweep, because the
+//! nobody attends to; when the guard of its hold is dropped; and in any case [`MAX_INLINE_TIME`] after its beginning, by the sweep, because the
 //! application may hold a future that it does not poll, or block its runtime. Then whoever attends is woken, to wait for the answer as one
 //! waits for that of any task.
 //!
 //! **Handing over while it is polled** (by another thread, or from within its own poll) sets `hand_over`, and whoever has the lock of
-//! `work` sees to it after he has let go of it ([`Errand::settle`]). Both have a fence between their two steps (to ask and to try the lock;
+//! `work` sees to it after he has let go of it ([`InlineTask::finish_move`]). Both have a fence between their two steps (to ask and to try the lock;
 //! to let go of it and to look), so one of the two sees the other. The lock is held for one poll, never across an await; nobody else waits
 //! for it but the end of the runtime.
 //!
@@ -50,21 +50,21 @@ use crate::engine::Driver;
 use crate::sync::Mutex;
 
 /// How long an errand stays with whoever attends to it.
-const LONGEST: Duration = Duration::from_millis(40);
+const MAX_INLINE_TIME: Duration = Duration::from_millis(40);
 
-type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
+type TaskFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-pub(crate) struct Errand {
+pub(crate) struct InlineTask {
     driver: Driver,
-    work: Mutex<Option<Work>>,
-    hand_over: AtomicBool,
-    attention: Mutex<Attention>,
+    work: Mutex<Option<TaskFuture>>,
+    move_requested: AtomicBool,
+    poller: Mutex<PollerState>,
 }
 
 #[derive(Default)]
-struct Attention {
+struct PollerState {
     /// Somebody attends.
-    attended: bool,
+    attached: bool,
     /// Of whoever attends, since its first poll.
     waker: Option<Waker>,
     /// Whether there was a wake-up since the last poll began.
@@ -73,113 +73,116 @@ struct Attention {
 
 /// The errands of one driver that began lately.
 #[derive(Default)]
-pub(crate) struct Fresh(Mutex<FreshState>);
+pub(crate) struct RecentTasks(Mutex<RecentTasksState>);
 
 #[derive(Default)]
-struct FreshState {
-    errands: Vec<Arc<Errand>>,
-    sweep: Sweeping,
+struct RecentTasksState {
+    tasks: Vec<Arc<InlineTask>>,
+    timer: MoveTimerState,
 }
 
 /// What is known of the sweep.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Sweeping {
+enum MoveTimerState {
     #[default]
-    No,
+    Idle,
     /// It was spawned, or is about to be, and has not run yet.
-    Begins,
-    Goes,
+    Starting,
+    Running,
     /// It was dropped: the runtime is gone.
-    Over,
+    Dropped,
 }
 
-impl Errand {
+impl InlineTask {
     /// Begins an errand. Nothing of it runs before somebody attends to it, or the driver has it.
-    pub(crate) fn begin(driver: &Driver, work: impl Future<Output = ()> + Send + 'static) -> Arc<Self> {
-        let work: Work = match driver.gate() {
-            Some(gate) => Box::pin(gate.clone().pass(work)),
+    pub(crate) fn start(driver: &Driver, work: impl Future<Output = ()> + Send + 'static) -> Arc<Self> {
+        let work: TaskFuture = match driver.poll_hook() {
+            Some(poll_hook) => Box::pin(poll_hook.clone().wrap(work)),
             None => Box::pin(work),
         };
-        let errand = Arc::new(Self {
+        let task = Arc::new(Self {
             driver: driver.clone(),
             work: Mutex::new(Some(work)),
-            hand_over: AtomicBool::new(false),
-            attention: Mutex::default(),
+            move_requested: AtomicBool::new(false),
+            poller: Mutex::default(),
         });
-        let fresh = driver.fresh();
+        let recent_tasks = driver.recent_tasks();
         let found = {
-            let mut state = fresh.0.lock();
-            let found = state.sweep;
-            if matches!(found, Sweeping::No | Sweeping::Goes) {
-                state.errands.push(errand.clone());
+            let mut state = recent_tasks.0.lock();
+            let found = state.timer;
+            if matches!(found, MoveTimerState::Idle | MoveTimerState::Running) {
+                state.tasks.push(task.clone());
             }
-            if found == Sweeping::No {
-                state.sweep = Sweeping::Begins;
+            if found == MoveTimerState::Idle {
+                state.timer = MoveTimerState::Starting;
             }
             found
         };
         match found {
-            Sweeping::Goes => {}
-            Sweeping::No => {
-                let sweep = Sweep { fresh: fresh.clone(), older: Vec::new(), ended: false };
+            MoveTimerState::Running => {}
+            MoveTimerState::Idle => {
+                let timer = MoveTimer { recent_tasks: recent_tasks.clone(), older: Vec::new(), ended: false };
                 // On a runtime that is gone it is dropped at once, which ends the errand.
-                driver.spawn(sweep.run());
+                driver.spawn(timer.run());
             }
-            Sweeping::Begins | Sweeping::Over => errand.hand_over(),
+            MoveTimerState::Starting | MoveTimerState::Dropped => task.move_to_driver(),
         }
-        errand
+        task
     }
 
     /// One that the driver has from the beginning.
-    pub(crate) fn of_driver(driver: &Driver, work: impl Future<Output = ()> + Send + 'static) -> Arc<Self> {
+    pub(crate) fn spawn_on_driver(
+        driver: &Driver,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> Arc<Self> {
         driver.spawn(work);
         Arc::new(Self {
             driver: driver.clone(),
             work: Mutex::new(None),
-            hand_over: AtomicBool::new(false),
-            attention: Mutex::default(),
+            move_requested: AtomicBool::new(false),
+            poller: Mutex::default(),
         })
     }
 
     /// The driver has it from now on.
-    pub(crate) fn hand_over(&self) {
-        self.hand_over.store(true, Ordering::SeqCst);
-        self.settle();
+    pub(crate) fn move_to_driver(&self) {
+        self.move_requested.store(true, Ordering::SeqCst);
+        self.finish_move();
     }
 
     /// Does what was asked for while somebody else had the lock. Whoever lets go of the lock calls it afterwards: what was asked for
     /// before is seen by one of the two.
-    fn settle(&self) {
+    fn finish_move(&self) {
         loop {
             fence(Ordering::SeqCst);
-            if !self.hand_over.load(Ordering::SeqCst) {
+            if !self.move_requested.load(Ordering::SeqCst) {
                 return;
             }
             let Some(mut work) = self.work.try_lock() else { return };
-            if self.hand_over.swap(false, Ordering::SeqCst) {
+            if self.move_requested.swap(false, Ordering::SeqCst) {
                 let taken = work.take();
                 drop(work);
                 if let Some(taken) = taken {
                     self.driver.handle().spawn(taken);
-                    self.tell();
+                    self.wake_poller();
                 }
             }
         }
     }
 
     /// Whoever attends is to look again.
-    fn tell(&self) {
-        let waker = self.attention.lock().waker.clone();
+    fn wake_poller(&self) {
+        let waker = self.poller.lock().waker.clone();
         if let Some(waker) = waker {
             waker.wake();
         }
     }
 
     /// Somebody is there for it; false if somebody else is already, and then it goes to the driver.
-    fn arrive(&self) -> bool {
-        let is_first = !std::mem::replace(&mut self.attention.lock().attended, true);
+    fn attach_poller(&self) -> bool {
+        let is_first = !std::mem::replace(&mut self.poller.lock().attached, true);
         if !is_first {
-            self.hand_over();
+            self.move_to_driver();
         }
         is_first
     }
@@ -187,30 +190,30 @@ impl Errand {
     /// Polls it for the one who attends; whether it is still here.
     fn poll(self: &Arc<Self>, context: &Context<'_>) -> bool {
         {
-            let mut attention = self.attention.lock();
-            attention.woken = false;
-            if !attention.waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
-                attention.waker = Some(context.waker().clone());
+            let mut poller = self.poller.lock();
+            poller.woken = false;
+            if !poller.waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
+                poller.waker = Some(context.waker().clone());
             }
         }
-        let is_here = {
+        let is_inline = {
             let mut work = self.work.lock();
             match work.take() {
                 Some(taken) => {
-                    *work = self.advance(taken);
+                    *work = self.poll_once(taken);
                     work.is_some()
                 }
                 None => false,
             }
         };
-        self.settle();
-        is_here
+        self.finish_move();
+        is_inline
     }
 
     /// Polls it once, and gives it back unless it has ended. It is polled, and dropped, as one of the driver's tasks is: within the driver's runtime.
-    fn advance(self: &Arc<Self>, mut work: Work) -> Option<Work> {
+    fn poll_once(self: &Arc<Self>, mut work: TaskFuture) -> Option<TaskFuture> {
         let _runtime = self.driver.handle().enter();
-        let _attended = Attended::begin();
+        let _scope = InlinePollScope::enter();
         let waker = Waker::from(self.clone());
         // A panic ends it.
         let ended = catch_unwind(AssertUnwindSafe(move || {
@@ -221,46 +224,46 @@ impl Errand {
     }
 
     /// Nobody attends any more.
-    fn leave(&self, answered: bool) {
+    fn detach_poller(&self, answered: bool) {
         let woken = {
-            let mut attention = self.attention.lock();
-            (attention.attended, attention.waker) = (false, None);
-            attention.woken
+            let mut poller = self.poller.lock();
+            (poller.attached, poller.waker) = (false, None);
+            poller.woken
         };
         if woken || !answered {
-            self.hand_over();
+            self.move_to_driver();
         }
     }
 
-    fn is_here(&self) -> bool {
+    fn check_inline(&self) -> bool {
         // It is locked while somebody polls it.
-        let is_here = self.work.try_lock().is_none_or(|work| work.is_some());
-        self.settle();
-        is_here
+        let is_inline = self.work.try_lock().is_none_or(|work| work.is_some());
+        self.finish_move();
+        is_inline
     }
 
     /// The runtime is gone.
-    fn end(&self) {
+    fn abort(&self) {
         let ended = self.work.lock().take();
         drop(ended);
-        self.tell();
+        self.wake_poller();
     }
 }
 
-impl Wake for Errand {
+impl Wake for InlineTask {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
         let waker = {
-            let mut attention = self.attention.lock();
-            attention.woken = true;
-            attention.waker.clone()
+            let mut poller = self.poller.lock();
+            poller.woken = true;
+            poller.waker.clone()
         };
         match waker {
             Some(waker) => waker.wake(),
-            None => self.hand_over(),
+            None => self.move_to_driver(),
         }
     }
 }
@@ -268,22 +271,25 @@ impl Wake for Errand {
 /// Waits for what the errand answers, and carries it out as long as it is here. `None` if it will not answer.
 ///
 /// Dropped before that, it hands the errand over.
-pub(crate) async fn attend<T>(errand: &Arc<Errand>, mut answer: oneshot::Receiver<T>) -> Option<T> {
-    struct Attending<'a> {
-        errand: &'a Errand,
+pub(crate) async fn poll_until_done<T>(
+    task: &Arc<InlineTask>,
+    mut answer: oneshot::Receiver<T>,
+) -> Option<T> {
+    struct PollerGuard<'a> {
+        task: &'a InlineTask,
         answered: bool,
     }
-    impl Drop for Attending<'_> {
+    impl Drop for PollerGuard<'_> {
         fn drop(&mut self) {
-            self.errand.leave(self.answered);
+            self.task.detach_poller(self.answered);
         }
     }
-    if !errand.arrive() {
+    if !task.attach_poller() {
         return answer.await.ok();
     }
-    let mut attending = Attending { errand, answered: false };
+    let mut guard = PollerGuard { task, answered: false };
     poll_fn(|context| {
-        let answered = if errand.poll(context) {
+        let answered = if task.poll(context) {
             // As long as it is here, only the poll above answers, and nobody has to be woken.
             match answer.try_recv() {
                 Ok(answer) => Poll::Ready(Some(answer)),
@@ -293,69 +299,69 @@ pub(crate) async fn attend<T>(errand: &Arc<Errand>, mut answer: oneshot::Receive
         } else {
             Pin::new(&mut answer).poll(context).map(Result::ok)
         };
-        attending.answered = matches!(answered, Poll::Ready(Some(_)));
+        guard.answered = matches!(answered, Poll::Ready(Some(_)));
         answered
     })
     .await
 }
 
 thread_local! {
-    static ATTENDED: Cell<bool> = const { Cell::new(false) };
+    static POLLED_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether what is polled at the moment is an errand that somebody attends to, rather than a task of the driver's.
-pub(crate) fn is_attended() -> bool {
-    ATTENDED.get()
+pub(crate) fn is_polled_inline() -> bool {
+    POLLED_INLINE.get()
 }
 
 /// Stays until something wakes the errand, somebody attends to it again, or the driver takes it. A task of the driver's goes on at once: nothing
 /// would wake it.
-pub(crate) async fn pause() {
-    let mut paused = !is_attended();
+pub(crate) async fn park_if_inline() {
+    let mut paused = !is_polled_inline();
     poll_fn(|_| if std::mem::replace(&mut paused, true) { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
-impl fmt::Debug for Fresh {
+impl fmt::Debug for RecentTasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Fresh").finish_non_exhaustive()
+        f.debug_struct("RecentTasks").finish_non_exhaustive()
     }
 }
 
-struct Attended(bool);
+struct InlinePollScope(bool);
 
-impl Attended {
-    fn begin() -> Self {
-        Self(ATTENDED.replace(true))
+impl InlinePollScope {
+    fn enter() -> Self {
+        Self(POLLED_INLINE.replace(true))
     }
 }
 
-impl Drop for Attended {
+impl Drop for InlinePollScope {
     fn drop(&mut self) {
-        ATTENDED.set(self.0);
+        POLLED_INLINE.set(self.0);
     }
 }
 
 /// Hands over what has been here for long.
-struct Sweep {
-    fresh: Arc<Fresh>,
+struct MoveTimer {
+    recent_tasks: Arc<RecentTasks>,
     /// What was here at the last look.
-    older: Vec<Arc<Errand>>,
+    older: Vec<Arc<InlineTask>>,
     ended: bool,
 }
 
-impl Sweep {
+impl MoveTimer {
     async fn run(mut self) {
-        self.fresh.0.lock().sweep = Sweeping::Goes;
+        self.recent_tasks.0.lock().timer = MoveTimerState::Running;
         loop {
-            sleep(LONGEST / 2).await;
-            self.older.drain(..).for_each(|errand| errand.hand_over());
-            self.older = std::mem::take(&mut self.fresh.0.lock().errands);
+            sleep(MAX_INLINE_TIME / 2).await;
+            self.older.drain(..).for_each(|task| task.move_to_driver());
+            self.older = std::mem::take(&mut self.recent_tasks.0.lock().tasks);
             // Not under that lock: this may wake somebody.
-            self.older.retain(|errand| errand.is_here());
-            let mut state = self.fresh.0.lock();
-            if self.older.is_empty() && state.errands.is_empty() {
+            self.older.retain(|task| task.check_inline());
+            let mut state = self.recent_tasks.0.lock();
+            if self.older.is_empty() && state.tasks.is_empty() {
                 // What begins from now on has a sweep of its own.
-                state.sweep = Sweeping::No;
+                state.timer = MoveTimerState::Idle;
                 self.ended = true;
                 return;
             }
@@ -363,17 +369,17 @@ impl Sweep {
     }
 }
 
-impl Drop for Sweep {
+impl Drop for MoveTimer {
     fn drop(&mut self) {
         if self.ended {
             return;
         }
         let here = {
-            let mut state = self.fresh.0.lock();
-            state.sweep = Sweeping::Over;
-            std::mem::take(&mut state.errands)
+            let mut state = self.recent_tasks.0.lock();
+            state.timer = MoveTimerState::Dropped;
+            std::mem::take(&mut state.tasks)
         };
-        self.older.drain(..).chain(here).for_each(|errand| errand.end());
+        self.older.drain(..).chain(here).for_each(|task| task.abort());
     }
 }
 

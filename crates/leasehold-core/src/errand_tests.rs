@@ -15,9 +15,9 @@ fn runtime() -> Runtime {
 }
 
 /// A driver on a thread of its own.
-fn elsewhere() -> (Runtime, Driver) {
+fn driver_on_own_thread() -> (Runtime, Driver) {
     let runtime = runtime();
-    let driver = Driver::on(runtime.handle().clone());
+    let driver = Driver::on_runtime(runtime.handle().clone());
     (runtime, driver)
 }
 
@@ -32,21 +32,21 @@ async fn traced<F: Future>(seen: Arc<Mutex<Vec<ThreadId>>>, future: F) -> F::Out
 }
 
 #[test]
-fn one_of_the_driver_s_runs_there_whoever_waits() {
-    let (runtime, driver) = elsewhere();
+fn task_spawned_on_the_driver_never_runs_inline() {
+    let (runtime, driver) = driver_on_own_thread();
     let seen = Arc::default();
     let (reply, answer) = oneshot::channel();
     let work = async move {
         yield_now().await;
-        let _ = reply.send(is_attended());
+        let _ = reply.send(is_polled_inline());
     };
-    let errand = Errand::of_driver(&driver, traced(Arc::clone(&seen), work));
-    assert_eq!(block_on(attend(&errand, answer)), Some(false));
+    let task = InlineTask::spawn_on_driver(&driver, traced(Arc::clone(&seen), work));
+    assert_eq!(block_on(poll_until_done(&task, answer)), Some(false));
     let here = thread::current().id();
     assert!(seen.lock().iter().all(|thread| *thread != here));
     // Nor does it need anybody.
     let (reply, answer) = oneshot::channel();
-    drop(Errand::of_driver(&driver, async move {
+    drop(InlineTask::spawn_on_driver(&driver, async move {
         let _ = reply.send(());
     }));
     assert_eq!(block_on(answer), Ok(()));
@@ -54,10 +54,10 @@ fn one_of_the_driver_s_runs_there_whoever_waits() {
 }
 
 #[test]
-fn who_attends_carries_it_out_on_his_own_thread() {
+fn inline_task_runs_on_the_thread_of_its_poller() {
     // One that does not run, so that it takes nothing over.
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-    let driver = Driver::on(runtime.handle().clone());
+    let driver = Driver::on_runtime(runtime.handle().clone());
     let seen = Arc::default();
     let (reply, answer) = oneshot::channel();
     let (wakers, mut to_wake) = mpsc::unbounded_channel::<Waker>();
@@ -68,14 +68,14 @@ fn who_attends_carries_it_out_on_his_own_thread() {
     });
     let work = async move {
         // A timer needs the driver's runtime; the caller has none.
-        let mut timer = Box::pin(sleep(LONGEST));
+        let mut timer = Box::pin(sleep(MAX_INLINE_TIME));
         assert!(poll_fn(|context| Poll::Ready(timer.as_mut().poll(context).is_pending())).await);
-        Woken { left: 3, wakers }.await;
-        let _ = reply.send(is_attended());
+        WakeCountdown { left: 3, wakers }.await;
+        let _ = reply.send(is_polled_inline());
     };
-    let errand = Errand::begin(&driver, traced(Arc::clone(&seen), work));
-    assert_eq!(block_on(attend(&errand, answer)), Some(true));
-    assert!(!is_attended());
+    let task = InlineTask::start(&driver, traced(Arc::clone(&seen), work));
+    assert_eq!(block_on(poll_until_done(&task, answer)), Some(true));
+    assert!(!is_polled_inline());
     let here = thread::current().id();
     assert!(seen.lock().len() >= 4 && seen.lock().iter().all(|thread| *thread == here));
     waking.join().unwrap();
@@ -100,20 +100,20 @@ fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_goes_on_when_who_attended_is_gone() {
-    let driver = Driver::on(Handle::current());
+async fn task_continues_after_its_poller_is_dropped() {
+    let driver = Driver::on_runtime(Handle::current());
     let (started, go_on, ended) = (Arc::new(Notify::new()), Arc::new(Notify::new()), Arc::new(Notify::new()));
     let (reply, answer) = oneshot::channel::<()>();
-    let errand = Errand::begin(&driver, {
+    let task = InlineTask::start(&driver, {
         let (started, go_on, ended) = (started.clone(), go_on.clone(), ended.clone());
         async move {
             started.notify_one();
             go_on.notified().await;
-            assert!(!is_attended() && reply.is_closed());
+            assert!(!is_polled_inline() && reply.is_closed());
             ended.notify_one();
         }
     });
-    assert!(timeout(Duration::ZERO, attend(&errand, answer)).await.is_err());
+    assert!(timeout(Duration::ZERO, poll_until_done(&task, answer)).await.is_err());
     started.notified().await;
     let began = Instant::now();
     go_on.notify_one();
@@ -122,36 +122,36 @@ async fn it_goes_on_when_who_attended_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_attends_to_is_the_drivers_once_something_wakes_it() {
-    let driver = Driver::on(Handle::current());
+async fn task_without_poller_moves_to_the_driver_when_woken() {
+    let driver = Driver::on_runtime(Handle::current());
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let (reply, answer) = oneshot::channel();
     let ended = Arc::new(Notify::new());
-    let errand = Errand::begin(&driver, {
+    let task = InlineTask::start(&driver, {
         let ended = ended.clone();
         async move {
             let _ = reply.send(());
             while let Some(()) = receiver.recv().await {
-                assert!(!is_attended());
+                assert!(!is_polled_inline());
                 ended.notify_one();
             }
         }
     });
-    attend(&errand, answer).await.unwrap();
-    assert!(errand.is_here(), "nothing has woken it");
+    poll_until_done(&task, answer).await.unwrap();
+    assert!(task.check_inline(), "nothing has woken it");
     let began = Instant::now();
     sender.send(()).unwrap();
     ended.notified().await;
     assert_eq!(began.elapsed(), Duration::ZERO);
-    assert!(!errand.is_here());
+    assert!(!task.check_inline());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wake_up_that_comes_as_who_attended_leaves_is_not_lost() {
-    let driver = Driver::on(Handle::current());
+async fn wake_up_while_the_poller_detaches_is_not_lost() {
+    let driver = Driver::on_runtime(Handle::current());
     let (reply, answer) = oneshot::channel();
     let ended = Arc::new(Notify::new());
-    let errand = Errand::begin(&driver, {
+    let task = InlineTask::start(&driver, {
         let ended = ended.clone();
         async move {
             let mut reply = Some(reply);
@@ -169,17 +169,17 @@ async fn a_wake_up_that_comes_as_who_attended_leaves_is_not_lost() {
         }
     });
     let began = Instant::now();
-    attend(&errand, answer).await.unwrap();
+    poll_until_done(&task, answer).await.unwrap();
     ended.notified().await;
     assert_eq!(began.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_poll_has_it_done_by_the_driver() {
-    let driver = Driver::on(Handle::current());
+async fn driver_finishes_the_task_of_a_stalled_poller() {
+    let driver = Driver::on_runtime(Handle::current());
     let (reply, answer) = oneshot::channel();
     let (go_on, ended) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let errand = Errand::begin(&driver, {
+    let task = InlineTask::start(&driver, {
         let (go_on, ended) = (go_on.clone(), ended.clone());
         async move {
             go_on.notified().await;
@@ -187,66 +187,66 @@ async fn who_does_not_poll_has_it_done_by_the_driver() {
             let _ = reply.send("done");
         }
     });
-    let mut attending = Box::pin(attend(&errand, answer));
-    let polled = poll_fn(|context| Poll::Ready(attending.as_mut().poll(context).is_pending()));
+    let mut polling = Box::pin(poll_until_done(&task, answer));
+    let polled = poll_fn(|context| Poll::Ready(polling.as_mut().poll(context).is_pending()));
     assert!(polled.await);
     go_on.notify_one();
     let began = Instant::now();
     ended.notified().await;
-    assert!(began.elapsed() <= LONGEST, "{:?}", began.elapsed());
-    assert_eq!(attending.await, Some("done"));
+    assert!(began.elapsed() <= MAX_INLINE_TIME, "{:?}", began.elapsed());
+    assert_eq!(polling.await, Some("done"));
 }
 
 #[test]
-fn without_the_runtime_nothing_is_answered_and_nothing_hangs() {
-    let (runtime, driver) = elsewhere();
+fn pollers_get_none_after_the_runtime_is_dropped() {
+    let (runtime, driver) = driver_on_own_thread();
     let (reply, answer) = oneshot::channel::<()>();
-    let errand = Errand::begin(&driver, async move {
+    let task = InlineTask::start(&driver, async move {
         std::future::pending::<()>().await;
         drop(reply);
     });
-    let waiting = thread::spawn(move || block_on(attend(&errand, answer)));
-    while driver.fresh().0.lock().errands.iter().all(|errand| errand.attention.lock().waker.is_none()) {
+    let waiting = thread::spawn(move || block_on(poll_until_done(&task, answer)));
+    while driver.recent_tasks().0.lock().tasks.iter().all(|task| task.poller.lock().waker.is_none()) {
         thread::yield_now();
     }
     drop(runtime);
     assert!(waiting.join().unwrap().is_none());
     for _ in 0..2 {
         let (reply, answer) = oneshot::channel::<()>();
-        let errand = Errand::begin(&driver, async move {
+        let task = InlineTask::start(&driver, async move {
             sleep(Duration::ZERO).await;
             let _ = reply.send(());
         });
-        assert!(block_on(attend(&errand, answer)).is_none());
+        assert!(block_on(poll_until_done(&task, answer)).is_none());
     }
 }
 
 #[test]
-fn a_runtime_that_ended_between_two_errands_is_noticed() {
-    let (runtime, driver) = elsewhere();
+fn runtime_dropped_between_two_tasks_is_noticed() {
+    let (runtime, driver) = driver_on_own_thread();
     let (reply, answer) = oneshot::channel();
-    let errand = Errand::begin(&driver, async move {
+    let task = InlineTask::start(&driver, async move {
         let _ = reply.send(());
     });
-    block_on(attend(&errand, answer)).unwrap();
-    while driver.fresh().0.lock().sweep != Sweeping::No {
+    block_on(poll_until_done(&task, answer)).unwrap();
+    while driver.recent_tasks().0.lock().timer != MoveTimerState::Idle {
         thread::yield_now();
     }
     drop(runtime);
     let (reply, answer) = oneshot::channel::<()>();
-    let errand = Errand::begin(&driver, async move {
+    let task = InlineTask::start(&driver, async move {
         sleep(Duration::ZERO).await;
         let _ = reply.send(());
     });
-    assert!(block_on(attend(&errand, answer)).is_none());
+    assert!(block_on(poll_until_done(&task, answer)).is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_who_wait_at_once_are_both_answered() {
-    let driver = Driver::on(Handle::current());
+async fn two_concurrent_pollers_both_get_their_replies() {
+    let driver = Driver::on_runtime(Handle::current());
     let ((reply, answer), (other_reply, other_answer)) = (oneshot::channel(), oneshot::channel());
     let go_on = Arc::new(Notify::new());
-    let errand = Errand::begin(&driver, {
+    let task = InlineTask::start(&driver, {
         let go_on = go_on.clone();
         async move {
             go_on.notified().await;
@@ -256,14 +256,14 @@ async fn two_who_wait_at_once_are_both_answered() {
         }
     });
     let one = tokio::spawn({
-        let errand = errand.clone();
-        async move { attend(&errand, answer).await }
+        let task = task.clone();
+        async move { poll_until_done(&task, answer).await }
     });
     yield_now().await;
     let began = Instant::now();
     let other = tokio::spawn({
-        let errand = errand.clone();
-        async move { attend(&errand, other_answer).await }
+        let task = task.clone();
+        async move { poll_until_done(&task, other_answer).await }
     });
     yield_now().await;
     go_on.notify_one();
@@ -272,11 +272,11 @@ async fn two_who_wait_at_once_are_both_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_will_not_be_answered_is_told_at_once_and_the_rest_goes_on() {
-    let driver = Driver::on(Handle::current());
+async fn dropped_reply_returns_none_at_once_and_the_task_continues() {
+    let driver = Driver::on_runtime(Handle::current());
     let (reply, answer) = oneshot::channel::<()>();
     let (go_on, ended) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let errand = Errand::begin(&driver, {
+    let task = InlineTask::start(&driver, {
         let (go_on, ended) = (go_on.clone(), ended.clone());
         async move {
             drop(reply);
@@ -285,32 +285,32 @@ async fn who_will_not_be_answered_is_told_at_once_and_the_rest_goes_on() {
         }
     });
     let began = Instant::now();
-    assert_eq!(attend(&errand, answer).await, None);
+    assert_eq!(poll_until_done(&task, answer).await, None);
     go_on.notify_one();
     ended.notified().await;
     assert_eq!(began.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test]
-async fn a_panic_ends_it_as_it_ends_a_task() {
-    let driver = Driver::on(Handle::current());
+async fn panic_ends_the_inline_task_but_not_its_poller() {
+    let driver = Driver::on_runtime(Handle::current());
     let (reply, answer) = oneshot::channel();
-    let errand = Errand::begin(&driver, async move {
+    let task = InlineTask::start(&driver, async move {
         let _reply: oneshot::Sender<()> = reply;
         yield_now().await;
         panic!("meant to happen");
     });
-    assert_eq!(attend(&errand, answer).await, None);
-    assert!(!errand.is_here() && !is_attended());
+    assert_eq!(poll_until_done(&task, answer).await, None);
+    assert!(!task.check_inline() && !is_polled_inline());
 }
 
 /// Ends after so many wake-ups, each of which comes from another thread.
-struct Woken {
+struct WakeCountdown {
     left: usize,
     wakers: mpsc::UnboundedSender<Waker>,
 }
 
-impl Future for Woken {
+impl Future for WakeCountdown {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -325,9 +325,9 @@ impl Future for Woken {
 
 /// Everybody at once: wakers, those who attend and leave, those who hand over, and the sweep.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn every_errand_ends_once_whoever_does_what() {
-    const ERRANDS: usize = 4000;
-    let (runtime, driver) = elsewhere();
+async fn every_task_ends_once_under_concurrent_polls_and_moves() {
+    const TASKS: usize = 4000;
+    let (runtime, driver) = driver_on_own_thread();
     let (wakers, mut to_wake) = mpsc::unbounded_channel::<Waker>();
     let waking = thread::spawn(move || {
         while let Some(waker) = to_wake.blocking_recv() {
@@ -336,38 +336,38 @@ async fn every_errand_ends_once_whoever_does_what() {
     });
     let ended = Arc::new(AtomicUsize::new(0));
     let mut callers = tokio::task::JoinSet::new();
-    for number in 0..ERRANDS {
+    for number in 0..TASKS {
         let (driver, ended, wakers) = (driver.clone(), ended.clone(), wakers.clone());
         callers.spawn(async move {
             let (reply, answer) = oneshot::channel();
             let (reply_again, again) = oneshot::channel();
-            let errand = Errand::begin(&driver, async move {
-                Woken { left: number % 4, wakers: wakers.clone() }.await;
+            let task = InlineTask::start(&driver, async move {
+                WakeCountdown { left: number % 4, wakers: wakers.clone() }.await;
                 let _ = reply.send(number);
-                pause().await;
-                Woken { left: number % 3, wakers }.await;
+                park_if_inline().await;
+                WakeCountdown { left: number % 3, wakers }.await;
                 ended.fetch_add(1, Ordering::SeqCst);
                 let _ = reply_again.send(number);
             });
             match number % 5 {
                 0 => drop(answer),
                 1 => {
-                    let mut attending = Box::pin(attend(&errand, answer));
-                    poll_fn(|context| Poll::Ready(attending.as_mut().poll(context).is_ready())).await;
+                    let mut polling = Box::pin(poll_until_done(&task, answer));
+                    poll_fn(|context| Poll::Ready(polling.as_mut().poll(context).is_ready())).await;
                 }
                 2 => {
-                    let handing = errand.clone();
-                    let handed = tokio::spawn(async move { handing.hand_over() });
-                    assert_eq!(attend(&errand, answer).await, Some(number));
+                    let handing = task.clone();
+                    let handed = tokio::spawn(async move { handing.move_to_driver() });
+                    assert_eq!(poll_until_done(&task, answer).await, Some(number));
                     handed.await.unwrap();
                 }
                 _ => {
-                    assert_eq!(attend(&errand, answer).await, Some(number));
+                    assert_eq!(poll_until_done(&task, answer).await, Some(number));
                     yield_now().await;
                 }
             }
             if number % 2 == 0 {
-                assert_eq!(attend(&errand, again).await, Some(number));
+                assert_eq!(poll_until_done(&task, again).await, Some(number));
             } else {
                 // The sweep sees to it.
                 assert_eq!(again.await, Ok(number));
@@ -381,7 +381,7 @@ async fn every_errand_ends_once_whoever_does_what() {
         }
     };
     timeout(Duration::from_secs(60), all).await.expect("one was forgotten");
-    assert_eq!(ended.load(Ordering::SeqCst), ERRANDS);
+    assert_eq!(ended.load(Ordering::SeqCst), TASKS);
     waking.join().unwrap();
     runtime.shutdown_background();
 }

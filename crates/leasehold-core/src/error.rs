@@ -108,14 +108,14 @@ impl Error {
     }
 
     /// The same of another operation, which failed with it.
-    pub(crate) fn of_operation(mut self, operation: &'static str) -> Self {
+    pub(crate) fn with_operation(mut self, operation: &'static str) -> Self {
         self.operation = operation;
         self
     }
 
     /// The same of a member of something.
-    pub(crate) fn of_member(mut self, label: &str) -> Self {
-        self.detail = format!("member {:?}: {}", Shortened(label), self.detail);
+    pub(crate) fn with_member(mut self, label: &str) -> Self {
+        self.detail = format!("member {:?}: {}", TruncatedName(label), self.detail);
         self
     }
 
@@ -180,7 +180,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.operation)?;
         if let Some(name) = &self.name {
-            write!(f, " {:?}", Shortened(name))?;
+            write!(f, " {:?}", TruncatedName(name))?;
         }
         if let Some(backend) = self.backend {
             write!(f, " on {backend}")?;
@@ -213,9 +213,9 @@ impl StdError for Error {
 }
 
 /// A name as errors show it: one that is far too long is cut.
-struct Shortened<'a>(&'a str);
+struct TruncatedName<'a>(&'a str);
 
-impl fmt::Debug for Shortened<'_> {
+impl fmt::Debug for TruncatedName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.char_indices().nth(80) {
             Some((end, _)) => write!(f, "{:?}…", &self.0[..end]),
@@ -243,10 +243,10 @@ impl ReleaseError {
         }
     }
 
-    pub(crate) fn of_member(self, label: &str) -> Self {
+    pub(crate) fn with_member(self, label: &str) -> Self {
         match self {
-            ReleaseError::Lost(error) => ReleaseError::Lost(error.of_member(label)),
-            ReleaseError::Unknown(error) => ReleaseError::Unknown(error.of_member(label)),
+            ReleaseError::Lost(error) => ReleaseError::Lost(error.with_member(label)),
+            ReleaseError::Unknown(error) => ReleaseError::Unknown(error.with_member(label)),
         }
     }
 

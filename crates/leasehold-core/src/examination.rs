@@ -16,7 +16,7 @@ pub struct ServerReport {
     /// What it is among its kind, such as `leader`, where it told.
     pub role: Option<String>,
     /// How its wall clock stands to this machine's, where it told.
-    pub wall_clock: Option<WallClock>,
+    pub clock_skew: Option<ClockSkew>,
     /// What deserves attention, the worst first as a rule.
     pub findings: Vec<Finding>,
 }
@@ -24,15 +24,15 @@ pub struct ServerReport {
 impl ServerReport {
     /// Of a server that has told nothing yet.
     pub fn new(endpoint: impl Into<String>) -> Self {
-        Self { endpoint: endpoint.into(), version: None, role: None, wall_clock: None, findings: Vec::new() }
+        Self { endpoint: endpoint.into(), version: None, role: None, clock_skew: None, findings: Vec::new() }
     }
 }
 
 /// How a server's wall clock stands to this machine's, as far as a request can tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WallClock {
+pub enum ClockSkew {
     /// They agree within the time that the request took.
-    Agrees,
+    InSync,
     /// The server's is ahead by this at least.
     Ahead(Duration),
     /// The server's is behind by this at least.
@@ -46,20 +46,20 @@ pub struct Finding {
     /// How bad it is.
     pub severity: Severity,
     /// What was found.
-    pub what: String,
+    pub description: String,
     /// What helps.
     pub remedy: String,
 }
 
 impl Finding {
     /// From its parts.
-    pub fn new(severity: Severity, what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { severity, what: what.into(), remedy: remedy.into() }
+    pub fn new(severity: Severity, description: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { severity, description: description.into(), remedy: remedy.into() }
     }
 
     /// That one server of several did not say what it is, and what helps against such an error.
-    pub fn unanswered(error: BackendError) -> Self {
-        let error = error.of_opening();
+    pub fn from_error(error: BackendError) -> Self {
+        let error = error.with_connect_remedy();
         if let Some(remedy) = error.remedy() {
             return Self::new(Severity::Problem, error.message(), remedy);
         }

@@ -10,8 +10,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::backend::{
-    Capabilities, Certainty, Enqueued, Entry, Interest, LockBackend, Look, NewEntry, OpenSession, Publish,
-    Published, Queue, RegisterWrite, RegisterWritten, Session, Versioned, Withdrawn,
+    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, Queue, RegisterWrite,
+    RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome, VersionedValue,
+    VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::{AttemptId, Contender, Contenders};
@@ -20,47 +21,47 @@ use crate::environment::Clock;
 use crate::liveness::LivenessCell;
 use crate::name::{KeyPath, Kind};
 use crate::sync::Mutex;
-use crate::wire::WireProfile;
+use crate::wire::ClientLayout;
 
 /// Longer than any test, so that there are no renewals.
 const TTL: Duration = Duration::from_secs(1 << 20);
 
 /// What somebody else writes.
-type Write = Box<dyn FnOnce(&mut Entry) + Send>;
+type ForeignWrite = Box<dyn FnOnce(&mut Entry) + Send>;
 
 /// What happens to a publication.
-pub(crate) enum Script {
+pub(crate) enum UpdateFault {
     /// It fails like that and is not applied.
     Fail(BackendErrorKind),
     /// It is applied, and its answer is lost.
     LoseReply,
     /// It is applied and its answer lost, and then somebody else writes.
-    LoseReplyThen(Write),
+    LoseReplyThen(ForeignWrite),
     /// Somebody else writes before it arrives.
-    First(Write),
+    ForeignWriteFirst(ForeignWrite),
     /// It is never answered.
     Stall,
 }
 
 #[derive(Clone)]
-pub(crate) struct Fake(Arc<Inner>);
+pub(crate) struct FakeBackend(Arc<Inner>);
 
 struct Inner {
-    state: Mutex<State>,
+    state: Mutex<FakeState>,
     /// Sent to after each change.
     changed: watch::Sender<()>,
 }
 
 #[derive(Default)]
-struct State {
+struct FakeState {
     order: u64,
     /// Of the queue's membership.
     revision: u64,
     entries: Vec<Entry>,
-    script: VecDeque<Script>,
+    script: VecDeque<UpdateFault>,
 }
 
-impl Fake {
+impl FakeBackend {
     pub(crate) fn new() -> Self {
         Self(Arc::new(Inner { state: Mutex::default(), changed: watch::Sender::new(()) }))
     }
@@ -71,11 +72,11 @@ impl Fake {
     }
 
     /// What happens to the next publications, one after the other.
-    pub(crate) fn script(&self, script: impl IntoIterator<Item = Script>) {
+    pub(crate) fn script(&self, script: impl IntoIterator<Item = UpdateFault>) {
         self.0.state.lock().script.extend(script);
     }
 
-    pub(crate) fn first(&self) -> Option<Entry> {
+    pub(crate) fn first_entry(&self) -> Option<Entry> {
         self.0.state.lock().entries.first().cloned()
     }
 
@@ -86,7 +87,7 @@ impl Fake {
     }
 }
 
-impl State {
+impl FakeState {
     /// Changes the entry of an attempt, or the first one.
     fn write(&mut self, attempt: Option<AttemptId>, write: impl FnOnce(&mut Entry)) {
         self.order += 1;
@@ -98,15 +99,15 @@ impl State {
         }
     }
 
-    fn publish(&mut self, change: Publish) -> Result<Published, BackendError> {
+    fn update_entry(&mut self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
         let Some(entry) = self.entries.iter().find(|entry| entry.attempt == change.attempt) else {
             return Err(BackendError::new(BackendErrorKind::NoEntry, "there is no entry"));
         };
         if change.if_version.is_some_and(|version| version != entry.version) {
-            return Ok(Published::VersionDiffers);
+            return Ok(UpdateEntryOutcome::VersionDiffers);
         }
         self.write(Some(change.attempt), |entry| (entry.mode, entry.value) = (change.mode, change.value));
-        Ok(Published::Done { version: self.order })
+        Ok(UpdateEntryOutcome::Done { version: self.order })
     }
 
     fn contenders(&self) -> Contenders {
@@ -118,7 +119,7 @@ impl State {
     }
 }
 
-impl std::fmt::Debug for Fake {
+impl std::fmt::Debug for FakeBackend {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Fake")
     }
@@ -129,7 +130,7 @@ fn unsupported<T>() -> Result<T, BackendError> {
 }
 
 #[async_trait]
-impl LockBackend for Fake {
+impl LockBackend for FakeBackend {
     fn name(&self) -> &'static str {
         "fake"
     }
@@ -140,7 +141,8 @@ impl LockBackend for Fake {
 
     fn capabilities(&self) -> Capabilities {
         let mut promised = Capabilities::full(TTL, usize::MAX);
-        promised.wire = &[(WireProfile::EtcdV3, Kind::Lock), (WireProfile::EtcdV3, Kind::Election)];
+        promised.client_layouts =
+            &[(ClientLayout::EtcdV3, Kind::Lock), (ClientLayout::EtcdV3, Kind::Election)];
         promised
     }
 
@@ -148,7 +150,7 @@ impl LockBackend for Fake {
         Clock::tokio()
     }
 
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let (clock, now) = (options.clock.clone(), options.clock.now());
         let liveness = Arc::new(LivenessCell::new(clock, now, TTL));
         Ok(Arc::new(FakeSession { fake: self.clone(), liveness }))
@@ -156,7 +158,7 @@ impl LockBackend for Fake {
 }
 
 struct FakeSession {
-    fake: Fake,
+    fake: FakeBackend,
     liveness: Arc<LivenessCell>,
 }
 
@@ -182,7 +184,7 @@ impl Session for FakeSession {
         unsupported()
     }
 
-    async fn read(&self, _register: &KeyPath) -> Result<Option<Versioned>, BackendError> {
+    async fn read(&self, _register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         unsupported()
     }
 
@@ -190,7 +192,7 @@ impl Session for FakeSession {
         &self,
         _register: &KeyPath,
         _write: RegisterWrite,
-    ) -> Result<RegisterWritten, BackendError> {
+    ) -> Result<RegisterWriteOutcome, BackendError> {
         unsupported()
     }
 
@@ -202,33 +204,33 @@ impl Session for FakeSession {
 }
 
 #[async_trait]
-impl Queue for Fake {
-    async fn enqueue(&self, entry: NewEntry) -> Result<Enqueued, BackendError> {
+impl Queue for FakeBackend {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         let mut state = self.0.state.lock();
         state.order += 1;
         state.revision += 1;
         let (order, NewEntry { attempt, mode, value, .. }) = (state.order, entry);
         state.entries.push(Entry { attempt, order, mode, value, version: order });
         self.0.changed.send_replace(());
-        Ok(Enqueued::Placed { order, contenders: Some(state.contenders()) })
+        Ok(EnqueueOutcome::Placed { order, contenders: Some(state.contenders()) })
     }
 
-    async fn contenders(&self, look: Look<'_>) -> Result<(), BackendError> {
-        look(&self.0.state.lock().contenders());
+    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        visit(&self.0.state.lock().contenders());
         Ok(())
     }
 
-    async fn changed(&self, interest: Interest) -> Result<(), BackendError> {
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         let mut changes = self.0.changed.subscribe();
         loop {
             changes.borrow_and_update();
-            let same = match interest {
-                Interest::Entry { attempt, mode, version } => {
+            let same = match target {
+                WatchTarget::Entry { attempt, mode, version } => {
                     self.entry(attempt).await?.is_some_and(|entry| {
                         entry.mode == mode && version.is_none_or(|version| version == entry.version)
                     })
                 }
-                Interest::Queue { revision } => self.0.state.lock().revision == revision,
+                WatchTarget::Queue { revision } => self.0.state.lock().revision == revision,
             };
             if !same {
                 return Ok(());
@@ -238,36 +240,40 @@ impl Queue for Fake {
         }
     }
 
-    async fn withdraw(&self, attempt: AttemptId, _certainty: Certainty) -> Result<Withdrawn, BackendError> {
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        _enqueue_status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
         let mut state = self.0.state.lock();
         state.revision += 1;
         let before = state.entries.len();
         state.entries.retain(|entry| entry.attempt != attempt);
         let removed = state.entries.len() < before;
         self.0.changed.send_replace(());
-        Ok(if removed { Withdrawn::Removed } else { Withdrawn::WasGone })
+        Ok(if removed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
     }
 
-    async fn publish(&self, change: Publish) -> Result<Published, BackendError> {
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
         let attempt = Some(change.attempt);
         let next = self.0.state.lock().script.pop_front();
         let lost = || Err(BackendError::new(BackendErrorKind::Indeterminate, "the reply was lost"));
         let published = match next {
-            None => self.0.state.lock().publish(change),
-            Some(Script::Fail(kind)) => return Err(BackendError::new(kind, "as the script says")),
-            Some(Script::LoseReply) => self.0.state.lock().publish(change).and_then(|_| lost()),
-            Some(Script::LoseReplyThen(write)) => {
+            None => self.0.state.lock().update_entry(change),
+            Some(UpdateFault::Fail(kind)) => return Err(BackendError::new(kind, "as the script says")),
+            Some(UpdateFault::LoseReply) => self.0.state.lock().update_entry(change).and_then(|_| lost()),
+            Some(UpdateFault::LoseReplyThen(write)) => {
                 let mut state = self.0.state.lock();
-                let published = state.publish(change);
+                let published = state.update_entry(change);
                 state.write(attempt, write);
                 published.and_then(|_| lost())
             }
-            Some(Script::First(write)) => {
+            Some(UpdateFault::ForeignWriteFirst(write)) => {
                 let mut state = self.0.state.lock();
                 state.write(attempt, write);
-                state.publish(change)
+                state.update_entry(change)
             }
-            Some(Script::Stall) => std::future::pending().await,
+            Some(UpdateFault::Stall) => std::future::pending().await,
         };
         self.0.changed.send_replace(());
         published
@@ -283,6 +289,6 @@ impl Queue for Fake {
 }
 
 /// Writes a value as it is.
-pub(crate) fn raw(value: &'static [u8]) -> impl FnOnce(&mut Entry) + Send {
+pub(crate) fn set_raw_value(value: &'static [u8]) -> impl FnOnce(&mut Entry) + Send {
     move |entry| entry.value = Bytes::from_static(value)
 }

@@ -47,5 +47,5 @@
 mod fence;
 mod register;
 
-pub use fence::{Fence, ParseFenceError, Stale};
+pub use fence::{Fence, ParseFenceError, StaleToken};
 pub use register::FencedRegister;

@@ -9,16 +9,16 @@ use std::task::{Context, Poll, ready};
 /// Decides before each poll of a task whether it comes to the poll.
 ///
 /// Tasks that find the gate shut stay where they are, as those of a process that is stopped; time goes on meanwhile. It is made
-/// for tests that stop a coordinator ([`CoordinatorBuilder::gate`](crate::CoordinatorBuilder::gate)) and start it again, and for whoever
+/// for tests that stop a coordinator ([`CoordinatorBuilder::poll_hook`](crate::CoordinatorBuilder::poll_hook)) and start it again, and for whoever
 /// counts or traces what the library's tasks do.
 #[derive(Clone)]
-pub struct Gate(Arc<Ready>);
+pub struct PollHook(Arc<HookFn>);
 
 /// Whether whoever comes may pass, and if not, wakes it when it may.
-type Ready = dyn Fn(&mut Context<'_>) -> Poll<()> + Send + Sync;
+type HookFn = dyn Fn(&mut Context<'_>) -> Poll<()> + Send + Sync;
 
-impl Gate {
-    /// A gate that is open whenever `open` answers `Ready`. If it answers `Pending` it must see to it that the task is woken when it is to
+impl PollHook {
+    /// A gate that is open whenever `open` answers `HookFn`. If it answers `Pending` it must see to it that the task is woken when it is to
     /// be asked again.
     pub fn new(open: impl Fn(&mut Context<'_>) -> Poll<()> + Send + Sync + 'static) -> Self {
         Self(Arc::new(open))
@@ -28,7 +28,7 @@ impl Gate {
     ///
     /// # Cancel safety
     /// Dropping it drops the future, open or not.
-    pub async fn pass<F: Future>(self, future: F) -> F::Output {
+    pub async fn wrap<F: Future>(self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|context| {
             ready!((self.0)(context));
@@ -38,9 +38,9 @@ impl Gate {
     }
 }
 
-impl fmt::Debug for Gate {
+impl fmt::Debug for PollHook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Gate").finish_non_exhaustive()
+        f.debug_struct("PollHook").finish_non_exhaustive()
     }
 }
 
@@ -54,14 +54,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_became_ready_behind_a_shut_gate_is_seen_when_it_opens() {
+    async fn ready_future_completes_only_when_the_hook_allows_polls() {
         let (open, opened) = watch::channel(true);
-        let gate = Gate::new(move |context| {
+        let poll_hook = PollHook::new(move |context| {
             let mut opened = opened.clone();
             pin!(opened.wait_for(|open| *open)).poll(context).map(|_| ())
         });
         // A gate of this kind does not keep its waker, so the test polls anew.
-        let (start, mut slept) = (Instant::now(), Box::pin(gate.pass(sleep(Duration::from_secs(2)))));
+        let (start, mut slept) = (Instant::now(), Box::pin(poll_hook.wrap(sleep(Duration::from_secs(2)))));
         assert!(timeout(Duration::from_secs(1), &mut slept).await.is_err(), "it sleeps");
         open.send_replace(false);
         assert!(timeout(Duration::from_secs(9), &mut slept).await.is_err(), "the gate is shut");

@@ -2,15 +2,15 @@
 //!
 //! # Implementation
 //!
-//! `HeldState` is shared by the guard, the clones of [`Held`] and the acquisition's task. It ends once: whoever calls
-//! [`HeldState::end`] first gives the reason, and everybody sees the same. [`Held::is_held`] does not wait to be told: it looks
+//! `HoldState` is shared by the guard, the clones of [`Held`] and the acquisition's task. It ends once: whoever calls
+//! [`HoldState::end`] first gives the reason, and everybody sees the same. [`Held::is_held`] does not wait to be told: it looks
 //! at the session's local deadline itself, so a holder whose driver is starved does not believe longer than it may.
 //!
 //! *The token for the work* (`stop`) is made when somebody asks for it, since few do. Whoever ends the hold writes the reason and then looks
 //! whether there is a token; whoever makes the token puts it there and then looks for a reason. Both have a fence between their two
 //! steps, so one of them cancels it.
 //!
-//! A hold can be one of several turns on one entry ([`turn`]). It ends with the entry's hold, if not before.
+//! A hold can be one of several turns on one entry ([`parent`]). It ends with the entry's hold, if not before.
 
 mod turn;
 
@@ -32,13 +32,13 @@ use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
 use crate::liveness::{Liveness, LivenessCell, LossReason};
 use crate::name::KeyPath;
-use crate::observe::Subject;
-use crate::own_entry::OwnEntry;
+use crate::observe::Reporter;
+use crate::own_entry::QueueEntry;
 use crate::token::FencingToken;
-use turn::TurnOf;
+use turn::ParentHold;
 
-pub(crate) struct HeldState {
-    subject: Subject,
+pub(crate) struct HoldState {
+    reporter: Reporter,
     /// The entry that is held, for writes on condition of it.
     path: KeyPath,
     attempt: AttemptId,
@@ -52,25 +52,25 @@ pub(crate) struct HeldState {
     /// Cancelled before `ended` tells, and when the coordinator drains.
     stop: OnceLock<CancellationToken>,
     /// The words of the caller that asks the holder to release, if there is one.
-    asker: SetOnce<Arc<str>>,
+    release_requested_by: SetOnce<Arc<str>>,
     /// Whether the application has got it.
-    handed_over: AtomicBool,
+    delivered: AtomicBool,
     since: Instant,
     /// What it shares its entry with, if it does.
-    turn: Option<TurnOf>,
+    parent: Option<ParentHold>,
 }
 
-impl HeldState {
+impl HoldState {
     pub(crate) fn new(
         engine: &Arc<Engine>,
-        subject: Subject,
+        reporter: Reporter,
         path: KeyPath,
-        own: &OwnEntry,
+        own: &QueueEntry,
         token: FencingToken,
     ) -> Self {
-        subject.hold_began();
+        reporter.hold_began();
         Self {
-            subject,
+            reporter,
             path,
             attempt: own.attempt,
             engine: Arc::downgrade(engine),
@@ -79,31 +79,31 @@ impl HeldState {
             reason: OnceLock::new(),
             ended: SetOnce::new(),
             stop: OnceLock::new(),
-            asker: SetOnce::new(),
-            handed_over: AtomicBool::new(false),
+            release_requested_by: SetOnce::new(),
+            delivered: AtomicBool::new(false),
             since: Instant::now(),
-            turn: None,
+            parent: None,
         }
     }
 
     /// Notes that the application has it.
-    pub(crate) fn hand_over(&self) {
+    pub(crate) fn mark_delivered(&self) {
         // Whoever gives it up closes a channel or sends through it afterwards, which orders this before what is done about it.
-        self.handed_over.store(true, Ordering::Relaxed);
+        self.delivered.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn was_handed_over(&self) -> bool {
-        self.handed_over.load(Ordering::Relaxed)
+    pub(crate) fn is_delivered(&self) -> bool {
+        self.delivered.load(Ordering::Relaxed)
     }
 
     /// Notes that somebody asks the holder to give up; the first one stays.
-    pub(crate) fn ask(&self, who: &str) {
-        let _ = self.asker.set(who.into());
+    pub(crate) fn request_release(&self, requester: &str) {
+        let _ = self.release_requested_by.set(requester.into());
     }
 
     /// What is held.
-    pub(crate) fn subject(&self) -> &Subject {
-        &self.subject
+    pub(crate) fn reporter(&self) -> &Reporter {
+        &self.reporter
     }
 
     pub(crate) fn token(&self) -> FencingToken {
@@ -116,7 +116,7 @@ impl HeldState {
     }
 
     /// Whether it is held over this coordinator.
-    pub(crate) fn is_of(&self, engine: &Arc<Engine>) -> bool {
+    pub(crate) fn belongs_to(&self, engine: &Arc<Engine>) -> bool {
         std::ptr::eq(self.engine.as_ptr(), Arc::as_ptr(engine))
     }
 
@@ -129,7 +129,7 @@ impl HeldState {
         });
         // Not within: whoever records it may ask this hold something.
         if let Some(held) = held {
-            self.subject.hold_ended(self.attempt, self.token, held, reason);
+            self.reporter.hold_ended(self.attempt, self.token, held, reason);
         }
         // In this order: who is woken by the end sees everything ended.
         fence(Ordering::SeqCst);
@@ -141,9 +141,9 @@ impl HeldState {
     }
 
     /// See [`Held::cancellation_token`].
-    pub(crate) fn stop(&self) -> &CancellationToken {
-        let stop = self.stop.get_or_init(|| match (&self.turn, self.engine.upgrade()) {
-            (Some(turn), _) => turn.entry().stop().child_token(),
+    pub(crate) fn stop_token(&self) -> &CancellationToken {
+        let stop = self.stop.get_or_init(|| match (&self.parent, self.engine.upgrade()) {
+            (Some(parent), _) => parent.entry().stop_token().child_token(),
             (None, Some(engine)) => engine.draining.child_token(),
             // The hold went with it.
             (None, None) => CancellationToken::new(),
@@ -156,26 +156,26 @@ impl HeldState {
     }
 
     /// Why the hold is over, if it is.
-    pub(crate) fn ended(&self) -> Option<LossReason> {
+    pub(crate) fn end_reason(&self) -> Option<LossReason> {
         if let Some(reason) = self.reason.get() {
             return Some(*reason);
         }
-        let over = match (&self.turn, self.liveness.current()) {
-            (Some(turn), _) => turn.entry().ended(),
+        let over = match (&self.parent, self.liveness.current()) {
+            (Some(parent), _) => parent.entry().end_reason(),
             (None, Liveness::Lost(reason)) => Some(reason),
             (None, _) => None,
         };
         over.map(|reason| self.end(reason))
     }
 
-    /// Whether the hold goes on, by the clock. Unlike [`HeldState::ended`], it wakes no task.
-    pub(crate) fn seems_held(&self) -> bool {
-        self.reason.get().is_none() && self.liveness.seems_alive()
+    /// Whether the hold goes on, by the clock. Unlike [`HoldState::ended`], it wakes no task.
+    pub(crate) fn is_held_unchecked(&self) -> bool {
+        self.reason.get().is_none() && self.liveness.is_alive_unchecked()
     }
 
     /// How long it is held, if nothing is heard of the service any more.
-    pub(crate) fn rest(&self) -> Duration {
-        match (self.ended(), self.liveness.current()) {
+    pub(crate) fn remaining(&self) -> Duration {
+        match (self.end_reason(), self.liveness.current()) {
             (None, Liveness::Live { until } | Liveness::Suspect { until }) => {
                 until.saturating_since(self.liveness.clock().now())
             }
@@ -184,39 +184,43 @@ impl HeldState {
     }
 
     /// Resolves when the hold has been ended, with the reason.
-    pub(crate) async fn over(&self) -> LossReason {
+    pub(crate) async fn wait_ended(&self) -> LossReason {
         let ended = self.ended.wait();
-        match &self.turn {
+        match &self.parent {
             None => *ended.await,
-            Some(turn) => tokio::select! {
+            Some(parent) => tokio::select! {
                 biased;
                 reason = ended => *reason,
-                reason = turn.entry().ended.wait() => self.end(*reason),
+                reason = parent.entry().ended.wait() => self.end(*reason),
             },
         }
     }
 
     /// Asks the work to come to its end; the hold goes on.
-    pub(crate) fn ask_to_stop(&self) {
-        self.stop().cancel();
+    pub(crate) fn request_stop(&self) {
+        self.stop_token().cancel();
     }
 
     /// Whether it is held in that session.
-    pub(crate) fn is_in(&self, live: &LiveSession) -> bool {
+    pub(crate) fn is_in_session(&self, live: &LiveSession) -> bool {
         Arc::ptr_eq(&self.liveness, live.liveness())
     }
 
     /// The error of a release that nobody confirmed.
-    pub(crate) fn unconfirmed(&self) -> Error {
-        self.named(Error::new(ErrorKind::Unavailable, "release", "the service did not confirm it in time"))
+    pub(crate) fn unconfirmed_release_error(&self) -> Error {
+        self.add_context(Error::new(
+            ErrorKind::Unavailable,
+            "release",
+            "the service did not confirm it in time",
+        ))
     }
 
     pub(crate) fn error(&self, operation: &'static str, reason: LossReason) -> Error {
-        self.named(Error::lost(operation, reason))
+        self.add_context(Error::lost(operation, reason))
     }
 
-    pub(crate) fn named(&self, error: Error) -> Error {
-        error.with_name(self.subject.name().clone()).with_backend(self.subject.backend())
+    pub(crate) fn add_context(&self, error: Error) -> Error {
+        error.with_name(self.reporter.name().clone()).with_backend(self.reporter.backend())
     }
 }
 
@@ -226,21 +230,21 @@ impl HeldState {
 /// `Held` says so. Once it is not held any more it never is again.
 #[derive(Clone)]
 pub struct Held {
-    state: Arc<HeldState>,
+    state: Arc<HoldState>,
 }
 
 impl Held {
-    pub(crate) fn new(state: Arc<HeldState>) -> Self {
+    pub(crate) fn new(state: Arc<HoldState>) -> Self {
         Self { state }
     }
 
-    pub(crate) fn state(&self) -> &HeldState {
+    pub(crate) fn state(&self) -> &HoldState {
         &self.state
     }
 
     /// The name of what is held.
     pub fn name(&self) -> &str {
-        self.state.subject.name()
+        self.state.reporter.name()
     }
 
     /// The token to hand to the resource with every read and write; see [`FencingToken`].
@@ -257,7 +261,7 @@ impl Held {
     /// What it cannot promise: that it is still held when the caller *acts* on the answer. The
     /// process may be paused in between; only the fencing token, checked by the resource, closes that gap.
     pub fn is_held(&self) -> bool {
-        self.state.ended().is_none()
+        self.state.end_reason().is_none()
     }
 
     /// Resolves when the hold is over, with the reason; [`LossReason::Released`] if its guard gave it up.
@@ -270,12 +274,12 @@ impl Held {
     /// Dropping it changes nothing.
     pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
         let state = self.state.clone();
-        async move { state.over().await }
+        async move { state.wait_ended().await }
     }
 
     /// Whether somebody has asked the holder to give up; see [`Held::asked_to_release`].
     pub fn is_asked_to_release(&self) -> bool {
-        self.state.of_entry().asker.initialized()
+        self.state.entry_hold().release_requested_by.initialized()
     }
 
     /// Resolves when somebody asks the holder to give up, with who asks in that one's own words. It is a request and no more: the
@@ -287,18 +291,18 @@ impl Held {
     /// Dropping it changes nothing.
     pub fn asked_to_release(&self) -> impl Future<Output = String> + Send + 'static {
         let state = self.state.clone();
-        async move { state.of_entry().asker.wait().await.to_string() }
+        async move { state.entry_hold().release_requested_by.wait().await.to_string() }
     }
 
     /// Cancelled when the work should stop: the hold is over, or the coordinator is shutting down (or
     /// [`Election::lead`](crate::Election::lead) is asked to) and waits for the work to end. In the second case
     /// [`Held::is_held`] still holds, so that work can be brought to a proper end.
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.state.stop().clone()
+        self.state.stop_token().clone()
     }
 
     /// Makes the work and runs it for as long as the hold lasts. It is not even made if the hold is over.
-    pub(crate) async fn work<F, W>(&self, work: F) -> Result<W::Output, Error>
+    pub(crate) async fn run_work<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
         W: Future,
@@ -316,7 +320,7 @@ impl Held {
     /// # Cancel safety
     /// Dropping the future drops `work`.
     pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Error> {
-        let worked = work_while_held(|| self.state.ended(), self.state.over(), work).await;
+        let worked = work_while_held(|| self.state.end_reason(), self.state.wait_ended(), work).await;
         worked.map_err(|reason| self.state.error("hold", reason))
     }
 }
@@ -325,15 +329,15 @@ impl Held {
 /// each poll of the work: after a pause, the runtime may poll the work before the task that reports the loss.
 pub(crate) async fn work_while_held<L, F: Future>(
     loss: impl Fn() -> Option<L>,
-    told: impl Future<Output = L>,
+    ended: impl Future<Output = L>,
     work: F,
 ) -> Result<F::Output, L> {
-    let (mut told, mut work) = (pin!(told), pin!(work));
+    let (mut ended, mut work) = (pin!(ended), pin!(work));
     poll_fn(|cx| {
         if let Some(loss) = loss() {
             return Poll::Ready(Err(loss));
         }
-        if let Poll::Ready(loss) = told.as_mut().poll(cx) {
+        if let Poll::Ready(loss) = ended.as_mut().poll(cx) {
             return Poll::Ready(Err(loss));
         }
         // The hold may have ended while the work ran.
@@ -356,7 +360,7 @@ impl fmt::Debug for Held {
         f.debug_struct("Held")
             .field("name", &self.name())
             .field("token", &self.state.token)
-            .field("ended", &self.state.ended())
+            .field("ended", &self.state.end_reason())
             .finish()
     }
 }

@@ -14,13 +14,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::backend::Versioned;
-use crate::budget::Patience;
-use crate::commit::Amendment;
-use crate::coordinator::{Coordinator, Named};
+use crate::backend::VersionedValue;
+use crate::budget::AcquireTimeout;
+use crate::commit::Update;
+use crate::coordinator::{Coordinator, Resource};
 use crate::error::{Error, ErrorKind};
 use crate::name::Kind;
-use crate::record::Record;
+use crate::record::RegisterRecord;
 
 /// Lets everybody who waits go on when a given number of things are done.
 ///
@@ -45,26 +45,26 @@ use crate::record::Record;
 /// what it has answered.
 #[derive(Clone)]
 pub struct CountDownLatch {
-    named: Named,
+    resource: Resource,
     count: u32,
 }
 
 /// What the register says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Round {
+struct LatchRound {
     number: u64,
     count: u32,
-    left: u32,
+    remaining: u32,
 }
 
 /// What a wait has found.
-enum Found {
-    Over,
-    Objection(Objection),
+enum LatchWaitOutcome {
+    Opened,
+    Conflict(LatchConflict),
 }
 
 /// Why a register is not this latch's.
-enum Objection {
+enum LatchConflict {
     Foreign,
     OtherCount(u32),
 }
@@ -73,14 +73,14 @@ impl Coordinator {
     /// The latch of that name, which counts down from `count`. It costs nothing; a name or a count that cannot be used is reported when
     /// it is used.
     pub fn latch(&self, name: impl AsRef<str>, count: u32) -> CountDownLatch {
-        CountDownLatch { named: Named::new(self.clone(), Kind::Latch, name.as_ref()), count }
+        CountDownLatch { resource: Resource::new(self.clone(), Kind::Latch, name.as_ref()), count }
     }
 }
 
 impl CountDownLatch {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// How much is left to count down. One that nobody has used yet has everything left, and is not created by this.
@@ -93,9 +93,9 @@ impl CountDownLatch {
     /// Dropping the future changes nothing.
     pub async fn count(&self) -> Result<u32, Error> {
         const OPERATION: &str = "count";
-        self.check(OPERATION)?;
-        let record = self.named.load(OPERATION).await?;
-        Ok(self.round(OPERATION, &record)?.left)
+        self.check_count(OPERATION)?;
+        let record = self.resource.read_record(OPERATION).await?;
+        Ok(self.round(OPERATION, &record)?.remaining)
     }
 
     /// Counts one down, and answers what is left. At zero it stays at zero.
@@ -108,12 +108,12 @@ impl CountDownLatch {
     /// Once polled, it may be counted, whether or not the future is polled again; at most once.
     pub async fn count_down(&self) -> Result<u32, Error> {
         const OPERATION: &str = "count_down";
-        self.check(OPERATION)?;
-        self.named
-            .amend_patiently(OPERATION, None, |record| {
+        self.check_count(OPERATION)?;
+        self.resource
+            .update(OPERATION, None, |record| {
                 let round = self.round(OPERATION, record)?;
-                let Some(left) = round.left.checked_sub(1) else { return Ok(Amendment::Keep(0)) };
-                Ok(Amendment::Write(Round { left, ..round }.encode().into(), left))
+                let Some(remaining) = round.remaining.checked_sub(1) else { return Ok(Update::Keep(0)) };
+                Ok(Update::Write(LatchRound { remaining, ..round }.encode().into(), remaining))
             })
             .await
     }
@@ -128,7 +128,7 @@ impl CountDownLatch {
     /// # Cancel safety
     /// Dropping the future changes nothing, but that the latch may have been created.
     pub async fn wait(&self) -> Result<(), Error> {
-        self.until_over("wait", Patience::Forever).await.map(drop)
+        self.wait_until_open("wait", AcquireTimeout::Never).await.map(drop)
     }
 
     /// As [`CountDownLatch::wait`], for at most `patience`; whether nothing was left. No patience at all is one look.
@@ -138,8 +138,8 @@ impl CountDownLatch {
     ///
     /// # Cancel safety
     /// As [`CountDownLatch::wait`].
-    pub async fn wait_for(&self, patience: Duration) -> Result<bool, Error> {
-        self.until_over("wait_for", patience.into()).await
+    pub async fn wait_for(&self, timeout: Duration) -> Result<bool, Error> {
+        self.wait_until_open("wait_for", timeout.into()).await
     }
 
     /// Begins anew with the whole count, if nothing is left; whether it did.
@@ -154,84 +154,85 @@ impl CountDownLatch {
     /// Once polled, it may be done, whether or not the future is polled again.
     pub async fn reset(&self) -> Result<bool, Error> {
         const OPERATION: &str = "reset";
-        self.check(OPERATION)?;
-        self.named
-            .amend_patiently(OPERATION, None, |record| {
+        self.check_count(OPERATION)?;
+        self.resource
+            .update(OPERATION, None, |record| {
                 let round = self.round(OPERATION, record)?;
-                if round.left > 0 {
-                    return Ok(Amendment::Keep(false));
+                if round.remaining > 0 {
+                    return Ok(Update::Keep(false));
                 }
-                let next = Round { number: round.number + 1, count: self.count, left: self.count };
-                Ok(Amendment::Write(next.encode().into(), true))
+                let next = LatchRound { number: round.number + 1, count: self.count, remaining: self.count };
+                Ok(Update::Write(next.encode().into(), true))
             })
             .await
     }
 
-    async fn until_over(&self, operation: &'static str, patience: Patience) -> Result<bool, Error> {
-        self.check(operation)?;
-        let path = self.named.path(operation)?;
+    async fn wait_until_open(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<bool, Error> {
+        self.check_count(operation)?;
+        let path = self.resource.path(operation)?;
         let count = self.count;
-        let first = self.named.created_as(operation, Round::first(count).encode().as_bytes())?;
+        let first = self.resource.encode_initial(operation, LatchRound::first(count).encode().as_bytes())?;
         let mut begun = None;
-        let look = move |register: Option<&Versioned>| {
-            let round =
-                Record::read(register).ok_or(Objection::Foreign).and_then(|record| Round::of(&record, count));
+        let check = move |register: Option<&VersionedValue>| {
+            let round = RegisterRecord::decode(register)
+                .ok_or(LatchConflict::Foreign)
+                .and_then(|record| LatchRound::from_record(&record, count));
             match round {
-                Ok(round) if round.left == 0 || round.number > *begun.get_or_insert(round.number) => {
-                    Some(Found::Over)
+                Ok(round) if round.remaining == 0 || round.number > *begun.get_or_insert(round.number) => {
+                    Some(LatchWaitOutcome::Opened)
                 }
                 Ok(_) => None,
-                Err(objection) => Some(Found::Objection(objection)),
+                Err(conflict) => Some(LatchWaitOutcome::Conflict(conflict)),
             }
         };
-        match self.named.until_register_within(operation, &path, Some(first), patience, look).await? {
-            Some(Found::Over) => Ok(true),
-            Some(Found::Objection(objection)) => Err(self.error(operation, objection)),
+        match self.resource.wait_for_register_within(operation, &path, Some(first), timeout, check).await? {
+            Some(LatchWaitOutcome::Opened) => Ok(true),
+            Some(LatchWaitOutcome::Conflict(conflict)) => Err(self.error(operation, conflict)),
             None => Ok(false),
         }
     }
 
-    fn check(&self, operation: &'static str) -> Result<(), Error> {
+    fn check_count(&self, operation: &'static str) -> Result<(), Error> {
         if self.count > 0 {
             return Ok(());
         }
-        Err(self.named.error(ErrorKind::InvalidArgument, operation, "a latch counts down from 1 at least"))
+        Err(self.resource.error(ErrorKind::InvalidArgument, operation, "a latch counts down from 1 at least"))
     }
 
-    fn round(&self, operation: &'static str, record: &Record) -> Result<Round, Error> {
-        Round::of(record, self.count).map_err(|objection| self.error(operation, objection))
+    fn round(&self, operation: &'static str, record: &RegisterRecord) -> Result<LatchRound, Error> {
+        LatchRound::from_record(record, self.count).map_err(|conflict| self.error(operation, conflict))
     }
 
-    fn error(&self, operation: &'static str, objection: Objection) -> Error {
-        match objection {
-            Objection::Foreign => self.named.foreign(operation),
-            Objection::OtherCount(theirs) => {
+    fn error(&self, operation: &'static str, conflict: LatchConflict) -> Error {
+        match conflict {
+            LatchConflict::Foreign => self.resource.corrupt_register(operation),
+            LatchConflict::OtherCount(theirs) => {
                 let detail = format!("others count down from {theirs}, this one from {}", self.count);
-                self.named.error(ErrorKind::Mismatch, operation, &detail)
+                self.resource.error(ErrorKind::Mismatch, operation, &detail)
             }
         }
     }
 }
 
-impl Round {
+impl LatchRound {
     fn first(count: u32) -> Self {
-        Self { number: 1, count, left: count }
+        Self { number: 1, count, remaining: count }
     }
 
     /// What the register says of a latch with this count.
-    fn of(record: &Record, count: u32) -> Result<Self, Objection> {
+    fn from_record(record: &RegisterRecord, count: u32) -> Result<Self, LatchConflict> {
         match &record.value {
             None => Ok(Self::first(count)),
             Some(value) => match Self::decode(value) {
                 Some(round) if round.count == count => Ok(round),
-                Some(round) => Err(Objection::OtherCount(round.count)),
-                None => Err(Objection::Foreign),
+                Some(round) => Err(LatchConflict::OtherCount(round.count)),
+                None => Err(LatchConflict::Foreign),
             },
         }
     }
 
     fn encode(self) -> String {
-        format!("round={}&count={}&left={}", self.number, self.count, self.left)
+        format!("round={}&count={}&left={}", self.number, self.count, self.remaining)
     }
 
     fn decode(value: &[u8]) -> Option<Self> {
@@ -240,15 +241,15 @@ impl Round {
         // None of ours has a number that no other can follow.
         let number = field("round")?.parse().ok().filter(|number| *number < u64::MAX)?;
         let count = field("count")?.parse().ok()?;
-        let left = field("left")?.parse().ok()?;
-        (left <= count && count > 0).then_some(Self { number, count, left })
+        let remaining = field("left")?.parse().ok()?;
+        (remaining <= count && count > 0).then_some(Self { number, count, remaining })
     }
 }
 
 impl fmt::Debug for CountDownLatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CountDownLatch")
-            .field("name", &self.named)
+            .field("name", &self.resource)
             .field("count", &self.count)
             .finish_non_exhaustive()
     }
@@ -257,9 +258,9 @@ impl fmt::Debug for CountDownLatch {
 /// A round that is read is one that a latch can be in, and is written, and read again, as the same.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_latch(bytes: &[u8]) -> bool {
-    let Some(round) = Round::decode(bytes) else { return false };
-    assert!(round.left <= round.count && round.number < u64::MAX);
-    assert_eq!(Round::decode(round.encode().as_bytes()), Some(round));
+    let Some(round) = LatchRound::decode(bytes) else { return false };
+    assert!(round.remaining <= round.count && round.number < u64::MAX);
+    assert_eq!(LatchRound::decode(round.encode().as_bytes()), Some(round));
     true
 }
 
@@ -269,10 +270,11 @@ mod tests {
 
     #[test]
     fn rounds_read_back_and_nothing_else_is_accepted() {
-        for round in
-            [Round { number: 1, count: 3, left: 3 }, Round { number: u64::MAX - 1, count: u32::MAX, left: 0 }]
-        {
-            assert_eq!(Round::decode(round.encode().as_bytes()), Some(round));
+        for round in [
+            LatchRound { number: 1, count: 3, remaining: 3 },
+            LatchRound { number: u64::MAX - 1, count: u32::MAX, remaining: 0 },
+        ] {
+            assert_eq!(LatchRound::decode(round.encode().as_bytes()), Some(round));
         }
         for foreign in [
             "",
@@ -284,7 +286,7 @@ mod tests {
             "round=1&count=3&left=-1",
             "round=18446744073709551615&count=3&left=3",
         ] {
-            assert_eq!(Round::decode(foreign.as_bytes()), None, "{foreign}");
+            assert_eq!(LatchRound::decode(foreign.as_bytes()), None, "{foreign}");
         }
     }
 }

@@ -69,13 +69,15 @@ mod wire;
 mod wire_path;
 
 pub use admin::{
-    Admin, ContenderInfo, EntryDetails, EntryId, ParseEntryIdError, QueueStream, Recipe, Released, Standing,
+    Admin, ContenderInfo, ContenderState, EntryDetails, EntryId, ParseEntryIdError, QueueStream, Recipe,
+    Released,
 };
 pub use backend::{
-    Capabilities, Certainty, Enqueued, Entry, Interest, LockBackend, Look, NewEntry, OpenSession, Publish,
-    Published, Queue, RegisterWrite, RegisterWritten, Session, Versioned, Withdrawn, random_id,
+    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, Queue, RegisterWrite,
+    RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome, VersionedValue,
+    VisitContenders, WatchTarget, WithdrawOutcome, random_id,
 };
-pub use backend_error::{BackendError, BackendErrorKind, Effect};
+pub use backend_error::{BackendError, BackendErrorKind, Idempotency};
 pub use barrier::Barrier;
 pub use builder::{CoordinatorBuilder, DEFAULT_TTL};
 pub use cohort::{Cohort, CohortMutex, CohortMutexGuard};
@@ -84,14 +86,16 @@ pub use contenders::{
 };
 pub use coordinator::{Coordinator, ShutdownError};
 pub use counter::Counter;
-pub use double_barrier::{DoubleBarrier, Inside};
+pub use double_barrier::{DoubleBarrier, DoubleBarrierGuard};
 pub use election::{Candidate, Election, Leader, LeaderStream, Leadership};
 pub use engine::driver_runtime;
-pub use environment::{Backoff, Clock, Entropy, ManualClock, Timestamp};
+pub use environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp};
 pub use error::{Error, ErrorKind, ReleaseError};
-pub use examination::{Finding, ServerReport, Severity, WallClock};
-pub use gate::Gate;
-pub use group::{Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream, Membership, Staying};
+pub use examination::{ClockSkew, Finding, ServerReport, Severity};
+pub use gate::PollHook;
+pub use group::{
+    Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream, Membership, PersistentMembership,
+};
 pub use held::Held;
 pub use holder::HolderInfo;
 pub use latch::CountDownLatch;
@@ -103,7 +107,7 @@ pub use once::{Completion, Once};
 pub use partition::{OwnedItem, Partition};
 pub use quorum_lock::{QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError};
 pub use register::{Register, Updated};
-pub use renewal::{keep_renewed, renewal_patience};
+pub use renewal::{keep_renewed, renewal_timeout};
 pub use rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub use scheme::Scheme;
 pub use secret::Secret;
@@ -111,7 +115,7 @@ pub use semaphore::{Semaphore, SemaphorePermit};
 pub use service_url::ServiceUrl;
 pub use shared_guard::{Guard, SharedGuard};
 pub use stats::{Bucket, Histogram, Stats};
-pub use status::{State, Status};
+pub use status::{SessionState, Status};
 pub use token::{FencingToken, ParseTokenError};
-pub use wire::{ParseWireProfileError, WireLayout, WireProfile};
-pub use wire_path::WirePath;
+pub use wire::{ClientLayout, ForeignQueueLayout, ParseClientLayoutError};
+pub use wire_path::ForeignPath;

@@ -13,7 +13,7 @@
 //! notices first; they all reach the same verdict.
 //!
 //! Two kinds wait for the end. [`LivenessCell::lost`] has a timer of its own and enforces the deadline: the session's keeper and the
-//! backend's tasks do that, a few a session. [`LivenessCell::seen_lost`] has none and is woken by whoever notices, and by nothing
+//! backend's tasks do that, a few a session. [`LivenessCell::wait_loss_noticed`] has none and is woken by whoever notices, and by nothing
 //! else: that is for the many who wait or hold in a session that somebody keeps.
 
 use std::fmt;
@@ -28,7 +28,7 @@ use crate::environment::{Clock, Timestamp};
 
 /// The longest that [`LivenessCell::lost`] sleeps: timers stop while the machine is suspended and the
 /// deadline's clock does not, so a sleep is cut into pieces.
-const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// What may be believed of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,15 +91,15 @@ pub struct LivenessCell {
     clock: Clock,
     state: watch::Sender<Liveness>,
     /// Cancelled after the state has become lost.
-    over: CancellationToken,
+    ended: CancellationToken,
 }
 
 impl LivenessCell {
     /// Starts as live: the session was opened (or last renewed) by a request sent at `sent_at` and acknowledged with `ttl`.
     pub fn new(clock: Clock, sent_at: Timestamp, ttl: Duration) -> Self {
         let until = local_deadline(sent_at, ttl);
-        let (state, over) = (watch::Sender::new(Liveness::Live { until }), CancellationToken::new());
-        Self { clock, state, over }
+        let (state, ended) = (watch::Sender::new(Liveness::Live { until }), CancellationToken::new());
+        Self { clock, state, ended }
     }
 
     /// The clock of the deadline.
@@ -109,8 +109,8 @@ impl LivenessCell {
 
     /// A renewal sent at `sent_at` was acknowledged with `ttl`. Answers whether the session lives: a renewal
     /// that comes after the deadline does not bring it back.
-    pub fn renewed(&self, sent_at: Timestamp, ttl: Duration) -> bool {
-        self.step(|state| match *state {
+    pub fn record_renewal(&self, sent_at: Timestamp, ttl: Duration) -> bool {
+        self.transition(|state| match *state {
             Liveness::Live { until } | Liveness::Suspect { until } => {
                 *state = Liveness::Live { until: until.max(local_deadline(sent_at, ttl)) };
             }
@@ -120,8 +120,8 @@ impl LivenessCell {
     }
 
     /// The service stopped answering.
-    pub fn suspect(&self) {
-        self.step(|state| {
+    pub fn mark_suspect(&self) {
+        self.transition(|state| {
             if let Liveness::Live { until } = *state {
                 *state = Liveness::Suspect { until };
             }
@@ -130,7 +130,7 @@ impl LivenessCell {
 
     /// The session is over. The first reason stays.
     pub fn end(&self, reason: LossReason) {
-        self.step(|state| {
+        self.transition(|state| {
             if !matches!(state, Liveness::Lost(_)) {
                 *state = Liveness::Lost(reason);
             }
@@ -142,7 +142,7 @@ impl LivenessCell {
         let seen = *self.state.borrow();
         match seen {
             Liveness::Live { until } | Liveness::Suspect { until } if self.clock.now() >= until => {
-                self.step(|_| {});
+                self.transition(|_| {});
                 *self.state.borrow()
             }
             _ => seen,
@@ -158,12 +158,12 @@ impl LivenessCell {
     ///
     /// # Errors
     /// [`SessionLost`](crate::BackendErrorKind::SessionLost).
-    pub fn check_alive(&self, what: &str) -> Result<(), BackendError> {
-        if self.is_alive() { Ok(()) } else { Err(BackendError::session_over(what)) }
+    pub fn check_alive(&self, operation: &str) -> Result<(), BackendError> {
+        if self.is_alive() { Ok(()) } else { Err(BackendError::session_ended(operation)) }
     }
 
     /// The same as [`LivenessCell::is_alive`], and nobody is told: for those who must not wake anybody.
-    pub(crate) fn seems_alive(&self) -> bool {
+    pub(crate) fn is_alive_unchecked(&self) -> bool {
         match *self.state.borrow() {
             Liveness::Live { until } | Liveness::Suspect { until } => self.clock.now() < until,
             Liveness::Lost(_) => false,
@@ -190,24 +190,25 @@ impl LivenessCell {
                 Liveness::Lost(reason) => return reason,
                 Liveness::Live { until } | Liveness::Suspect { until } => until,
             };
-            let rest = until.saturating_since(self.clock.now()).min(LONGEST_SLEEP);
-            let _ = tokio::time::timeout(rest, states.wait_for(|s| matches!(s, Liveness::Lost(_)))).await;
+            let remaining = until.saturating_since(self.clock.now()).min(MAX_SLEEP);
+            let _ =
+                tokio::time::timeout(remaining, states.wait_for(|s| matches!(s, Liveness::Lost(_)))).await;
         }
     }
 
     /// Resolves when somebody has noticed that the session is lost. It enforces nothing: somebody must await
     /// [`LivenessCell::lost`] meanwhile.
-    pub(crate) async fn seen_lost(&self) -> LossReason {
+    pub(crate) async fn wait_loss_noticed(&self) -> LossReason {
         loop {
             if let Liveness::Lost(reason) = self.current() {
                 return reason;
             }
-            self.over.cancelled().await;
+            self.ended.cancelled().await;
         }
     }
 
     /// Applies the deadline, then `transition`, as one step.
-    fn step(&self, transition: impl FnOnce(&mut Liveness)) {
+    fn transition(&self, transition: impl FnOnce(&mut Liveness)) {
         self.state.send_if_modified(|state| {
             let before = *state;
             if let Liveness::Live { until } | Liveness::Suspect { until } = *state
@@ -219,7 +220,7 @@ impl LivenessCell {
             *state != before
         });
         if matches!(*self.state.borrow(), Liveness::Lost(_)) {
-            self.over.cancel();
+            self.ended.cancel();
         }
     }
 }
@@ -293,9 +294,9 @@ mod tests {
         hand.advance(Duration::from_secs(9));
         let sent_at = clock.now();
         hand.advance(Duration::from_secs(1));
-        assert!(!cell.renewed(sent_at, TTL), "the answer came after the deadline");
+        assert!(!cell.record_renewal(sent_at, TTL), "the answer came after the deadline");
         assert_eq!(cell.current(), Liveness::Lost(LossReason::DeadlinePassed));
-        assert!(!cell.renewed(clock.now(), TTL), "lost is final");
+        assert!(!cell.record_renewal(clock.now(), TTL), "lost is final");
     }
 
     #[test]
@@ -305,9 +306,9 @@ mod tests {
         let early = clock.now();
         hand.advance(Duration::from_secs(3));
         let late = clock.now();
-        assert!(cell.renewed(late, TTL) && cell.renewed(early, TTL));
+        assert!(cell.record_renewal(late, TTL) && cell.record_renewal(early, TTL));
         assert_eq!(cell.current(), Liveness::Live { until: local_deadline(late, TTL) });
-        cell.suspect();
+        cell.mark_suspect();
         assert_eq!(cell.current(), Liveness::Suspect { until: local_deadline(late, TTL) });
         hand.advance(TTL - Duration::from_millis(111));
         assert!(cell.is_alive());
@@ -337,30 +338,30 @@ mod tests {
 
     /// Counts how often it is woken.
     #[derive(Default)]
-    struct Wakes(AtomicU64);
+    struct WakeCounter(AtomicU64);
 
-    impl Wake for Wakes {
+    impl Wake for WakeCounter {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::SeqCst);
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_enforces_nothing_is_told_by_whoever_notices() {
+    async fn passive_waiter_wakes_when_another_caller_notices_the_loss() {
         let (clock, hand) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
-        let wakes = Arc::new(Wakes::default());
+        let wakes = Arc::new(WakeCounter::default());
         let waker = Waker::from(wakes.clone());
-        let mut told = pin!(cell.seen_lost());
-        assert!(told.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-        assert!(cell.renewed(clock.now(), TTL));
-        cell.suspect();
+        let mut noticed = pin!(cell.wait_loss_noticed());
+        assert!(noticed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        assert!(cell.record_renewal(clock.now(), TTL));
+        cell.mark_suspect();
         assert_eq!(wakes.0.load(Ordering::SeqCst), 0, "the session lives");
         hand.advance(TTL);
         assert!(!cell.is_alive());
         assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
-        assert_eq!(told.await, LossReason::DeadlinePassed);
-        assert_eq!(cell.seen_lost().await, LossReason::DeadlinePassed, "nor is it too late to ask");
+        assert_eq!(noticed.await, LossReason::DeadlinePassed);
+        assert_eq!(cell.wait_loss_noticed().await, LossReason::DeadlinePassed, "nor is it too late to ask");
     }
 
     #[tokio::test(start_paused = true)]
@@ -376,6 +377,6 @@ mod tests {
             hand.advance(TTL);
         });
         assert_eq!(reason, LossReason::DeadlinePassed);
-        assert!(awake.elapsed() <= LONGEST_SLEEP + Duration::from_millis(20));
+        assert!(awake.elapsed() <= MAX_SLEEP + Duration::from_millis(20));
     }
 }

@@ -28,8 +28,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::guard::Taken;
-use crate::budget::{Budget, Patience};
+use self::guard::AcquiredMember;
+use crate::budget::{AcquireTimeout, Deadline};
 use crate::error::{Error, ErrorKind};
 use crate::held::any_lost;
 use crate::liveness::LossReason;
@@ -94,20 +94,20 @@ struct Member {
 }
 
 /// A member on its place in the order.
-struct Placed<'a> {
+struct OrderedMember<'a> {
     label: &'a Arc<str>,
     mutex: &'a Mutex,
     path: KeyPath,
 }
 
-impl Placed<'_> {
+impl OrderedMember<'_> {
     fn key(&self) -> (&str, &str, &str) {
-        (self.label, self.mutex.named().coordinator().namespace().as_str(), self.mutex.name())
+        (self.label, self.mutex.resource().coordinator().namespace().as_str(), self.mutex.name())
     }
 
     /// What is one and the same lock for certain.
     fn identity(&self) -> (*const (), &KeyPath) {
-        let engine = self.mutex.named().coordinator().engine();
+        let engine = self.mutex.resource().coordinator().engine();
         (Arc::as_ptr(&engine.backend).cast(), &self.path)
     }
 }
@@ -142,7 +142,7 @@ impl MultiLock {
         W: Future,
     {
         let guard = self.lock().await?;
-        let output = guard.work(work).await?;
+        let output = guard.run_work(work).await?;
         match guard.release().await {
             Err(error) if error.is_lost() => Err(error.into()),
             _ => Ok(output),
@@ -160,7 +160,7 @@ impl MultiLock {
     /// Dropping the future at any point gives up all members and all places in queues, in the background within about a round trip,
     /// at the latest with the sessions. Nothing is held afterwards.
     pub async fn lock(&self) -> Result<MultiLockGuard, Error> {
-        match self.acquire("lock", Patience::Forever).await? {
+        match self.acquire("lock", AcquireTimeout::Never).await? {
             Some(guard) => Ok(guard),
             // Only a try or a time-out ends without a guard.
             None => Err(Error::new(ErrorKind::Closed, "lock", "the acquisition was given up")),
@@ -179,7 +179,7 @@ impl MultiLock {
     /// # Cancel safety
     /// As [`MultiLock::lock`].
     pub async fn try_lock(&self) -> Result<Option<MultiLockGuard>, Error> {
-        self.acquire("try_lock", Patience::Try).await
+        self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
     /// Locks all, waiting at most `patience` in all, for all members together; `Ok(None)` if they were not all to be had by then. What was taken
@@ -190,66 +190,68 @@ impl MultiLock {
     ///
     /// # Cancel safety
     /// As [`MultiLock::lock`].
-    pub async fn try_lock_for(&self, patience: Duration) -> Result<Option<MultiLockGuard>, Error> {
-        self.acquire("try_lock_for", patience.into()).await
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<MultiLockGuard>, Error> {
+        self.acquire("try_lock_for", timeout.into()).await
     }
 
     async fn acquire(
         &self,
         operation: &'static str,
-        patience: Patience,
+        timeout: AcquireTimeout,
     ) -> Result<Option<MultiLockGuard>, Error> {
-        let order = self.in_order(operation)?;
-        let budget = Budget::new(patience);
-        let mut taken: Vec<Taken> = Vec::with_capacity(order.len());
+        let order = self.lock_order(operation)?;
+        let deadline = Deadline::new(timeout);
+        let mut acquired: Vec<AcquiredMember> = Vec::with_capacity(order.len());
         loop {
-            if let Some((at, reason)) = first_lost(&taken) {
-                if patience == Patience::Try {
-                    let lost = &taken[at].held;
-                    let error = lost.state().error(operation, reason).of_member(lost.label());
-                    give_back(taken, patience).await;
+            if let Some((index, reason)) = first_lost(&acquired) {
+                if timeout == AcquireTimeout::Immediate {
+                    let lost = &acquired[index].held;
+                    let error = lost.state().error(operation, reason).with_member(lost.label());
+                    roll_back(acquired, timeout).await;
                     return Err(error);
                 }
-                taken.truncate(at);
+                acquired.truncate(index);
             }
-            let Some(next) = order.get(taken.len()) else { return Ok(Some(MultiLockGuard::new(taken))) };
-            let Some(rest) = budget.rest() else {
-                give_back(taken, patience).await;
+            let Some(next) = order.get(acquired.len()) else {
+                return Ok(Some(MultiLockGuard::new(acquired)));
+            };
+            let Some(remaining) = deadline.remaining() else {
+                roll_back(acquired, timeout).await;
                 return Ok(None);
             };
             let granted = tokio::select! {
                 biased;
-                granted = next.mutex.acquire_part(operation, rest) => granted,
-                () = any_lost(taken.iter().map(|taken| &*taken.held)) => continue,
+                granted = next.mutex.acquire_internal(operation, remaining) => granted,
+                () = any_lost(acquired.iter().map(|acquired| &*acquired.held)) => continue,
             };
             match granted {
-                Ok(Some(guard)) => taken.push(Taken::new(next.label.clone(), guard)),
+                Ok(Some(guard)) => acquired.push(AcquiredMember::new(next.label.clone(), guard)),
                 Ok(None) => {
-                    give_back(taken, patience).await;
+                    roll_back(acquired, timeout).await;
                     return Ok(None);
                 }
                 Err(error) => {
-                    give_back(taken, patience).await;
-                    return Err(error.of_member(next.label));
+                    roll_back(acquired, timeout).await;
+                    return Err(error.with_member(next.label));
                 }
             }
         }
     }
 
     /// The members in the order in which they are locked.
-    fn in_order(&self, operation: &'static str) -> Result<Vec<Placed<'_>>, Error> {
+    fn lock_order(&self, operation: &'static str) -> Result<Vec<OrderedMember<'_>>, Error> {
         if self.members.is_empty() {
             return Err(Error::new(ErrorKind::InvalidArgument, operation, "a multi-lock of no members"));
         }
         let mut order = Vec::with_capacity(self.members.len());
         for Member { label, mutex } in &self.members {
-            let path = mutex.named().path(operation).map_err(|error| error.of_member(label))?;
-            order.push(Placed { label, mutex, path });
+            let path = mutex.resource().path(operation).map_err(|error| error.with_member(label))?;
+            order.push(OrderedMember { label, mutex, path });
         }
         order.sort_by(|a, b| a.key().cmp(&b.key()));
-        let twice = |member: &Placed<'_>, detail: &str| {
-            let error = member.mutex.named().error(ErrorKind::InvalidArgument, operation, detail);
-            Err(error.of_member(member.label))
+        let twice = |member: &OrderedMember<'_>, detail: &str| {
+            let error = member.mutex.resource().error(ErrorKind::InvalidArgument, operation, detail);
+            Err(error.with_member(member.label))
         };
         if let Some(pair) = order.windows(2).find(|pair| pair[0].key() == pair[1].key()) {
             return twice(&pair[0], "the lock is named twice");
@@ -270,18 +272,21 @@ impl fmt::Debug for MultiLock {
     }
 }
 
-fn first_lost(taken: &[Taken]) -> Option<(usize, LossReason)> {
-    taken.iter().enumerate().find_map(|(at, taken)| Some((at, taken.held.state().ended()?)))
+fn first_lost(acquired: &[AcquiredMember]) -> Option<(usize, LossReason)> {
+    acquired
+        .iter()
+        .enumerate()
+        .find_map(|(index, acquired)| Some((index, acquired.held.state().end_reason()?)))
 }
 
 /// Gives back what a failed attempt had taken.
 ///
 /// Whoever had all the time waits until it is gone, so that the next attempt does not meet what this one left. Whoever had a
 /// budget may have used it up.
-async fn give_back(taken: Vec<Taken>, patience: Patience) {
-    match patience {
-        Patience::For(_) => drop(taken),
+async fn roll_back(acquired: Vec<AcquiredMember>, timeout: AcquireTimeout) {
+    match timeout {
+        AcquireTimeout::After(_) => drop(acquired),
         // The attempt has failed already, and a removal that is not confirmed goes on in the background.
-        Patience::Try | Patience::Forever => drop(guard::release(taken).await),
+        AcquireTimeout::Immediate | AcquireTimeout::Never => drop(guard::release(acquired).await),
     }
 }

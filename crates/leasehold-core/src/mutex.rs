@@ -1,23 +1,23 @@
 //! The mutex.
 //!
-//! [`FirstInLine`] decides which entries hold. Its file has the argument for safety and for wake-ups.
+//! [`FifoRule`] decides which entries hold. Its file has the argument for safety and for wake-ups.
 
 use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
 use crate::admin::{self, ContenderInfo, Recipe, Released};
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
+use crate::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::error::Error;
 use crate::held::Held;
 use crate::hold::HoldLimits;
 use crate::name::Kind;
-use crate::rule::FirstInLine;
+use crate::rule::FifoRule;
 use crate::shared_guard::guard_methods;
 use crate::stats::Stats;
-use crate::wire_path::WirePath;
+use crate::wire_path::ForeignPath;
 
 /// A fair distributed mutual-exclusion lock.
 ///
@@ -42,31 +42,31 @@ use crate::wire_path::WirePath;
 /// A session that is lost while *waiting* is replaced: the wait goes on at the queue's end.
 #[derive(Clone)]
 pub struct Mutex {
-    named: Named,
+    resource: Resource,
     limits: HoldLimits,
 }
 
 impl Coordinator {
     /// The mutex of that name. It costs nothing; a name that cannot be used is reported when it is locked.
     pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
-        Mutex::of(Named::new(self.clone(), Kind::Lock, name.as_ref()))
+        Mutex::from_resource(Resource::new(self.clone(), Kind::Lock, name.as_ref()))
     }
 }
 
-impl WirePath {
+impl ForeignPath {
     /// The mutex of that path.
     ///
     /// # Errors
     /// [`ErrorKind::Unsupported`] if the backend does not speak the profile, or not for this recipe;
     /// [`ErrorKind::InvalidName`] if the profile has no such path, or the coordinator's own namespace is there.
     pub fn mutex(&self) -> Result<Mutex, Error> {
-        Ok(Mutex::of(self.named(Recipe::Mutex, None)?))
+        Ok(Mutex::from_resource(self.resource(Recipe::Mutex, None)?))
     }
 }
 
 impl Mutex {
-    pub(crate) fn of(named: Named) -> Self {
-        Self { named, limits: HoldLimits::default() }
+    pub(crate) fn from_resource(resource: Resource) -> Self {
+        Self { resource, limits: HoldLimits::default() }
     }
 
     /// The same mutex, held through this handle for at least `time`: an earlier release, or drop of the guard, ends the hold at
@@ -100,12 +100,12 @@ impl Mutex {
 
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// What became of the acquisitions through this handle and its clones, and how long they waited and held.
     pub fn stats(&self) -> Stats {
-        self.named.stats()
+        self.resource.stats()
     }
 
     /// Lists the holder and the waiters, in the order of the queue. See [`Admin::contenders`](crate::Admin::contenders).
@@ -116,7 +116,7 @@ impl Mutex {
     /// # Cancel safety
     /// Dropping it changes nothing.
     pub async fn contenders(&self) -> Result<Vec<ContenderInfo>, Error> {
-        self.named.contenders(Recipe::Mutex).await
+        self.resource.contenders(Recipe::Mutex).await
     }
 
     /// Asks the present holder to give up, in the words of `who`; whether there was one. See
@@ -127,8 +127,8 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// Once polled, it goes on whether or not the future is.
-    pub async fn ask_to_release(&self, who: impl AsRef<str>) -> Result<bool, Error> {
-        Ok(self.named.ask_holders(Recipe::Mutex, who.as_ref()).await? > 0)
+    pub async fn ask_to_release(&self, requester: impl AsRef<str>) -> Result<bool, Error> {
+        Ok(self.resource.ask_holders_to_release(Recipe::Mutex, requester.as_ref()).await? > 0)
     }
 
     /// Asks the present holder to release the lock, and takes it 10 s later if the holder has not. See
@@ -139,8 +139,8 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// Once polled, it goes on whether or not the future is.
-    pub async fn force_release(&self, who: impl AsRef<str>) -> Result<Released, Error> {
-        self.named.break_holders(Recipe::Mutex, who.as_ref(), admin::DEFAULT_GRACE).await
+    pub async fn force_release(&self, requester: impl AsRef<str>) -> Result<Released, Error> {
+        self.resource.force_release_holders(Recipe::Mutex, requester.as_ref(), admin::DEFAULT_GRACE).await
     }
 
     /// Locks, runs `work` for as long as the lock is held, and releases.
@@ -196,7 +196,10 @@ impl Mutex {
     /// request on its way creates later, is removed in the background within about a round trip, at the latest with the
     /// session. Nothing of the lock is held afterwards.
     pub async fn lock(&self) -> Result<MutexGuard, Error> {
-        let inner = self.named.acquire_patiently(self.request("lock", Patience::Forever)).await?;
+        let inner = self
+            .resource
+            .acquire_without_timeout(self.acquire_options("lock", AcquireTimeout::Never))
+            .await?;
         Ok(MutexGuard { inner })
     }
 
@@ -211,7 +214,7 @@ impl Mutex {
     /// # Cancel safety
     /// As [`Mutex::lock`].
     pub async fn try_lock(&self) -> Result<Option<MutexGuard>, Error> {
-        self.acquire("try_lock", Patience::Try).await
+        self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
     /// Locks, waiting at most `patience` in all, for the service's answers as well as for other holders; `Ok(None)` if
@@ -222,45 +225,45 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`].
-    pub async fn try_lock_for(&self, patience: Duration) -> Result<Option<MutexGuard>, Error> {
-        self.acquire("try_lock_for", Patience::from(patience)).await
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<MutexGuard>, Error> {
+        self.acquire("try_lock_for", AcquireTimeout::from(timeout)).await
     }
 
     async fn acquire(
         &self,
         operation: &'static str,
-        patience: Patience,
+        timeout: AcquireTimeout,
     ) -> Result<Option<MutexGuard>, Error> {
-        let acquired = self.named.acquire(self.request(operation, patience)).await?;
+        let acquired = self.resource.acquire_within(self.acquire_options(operation, timeout)).await?;
         Ok(acquired.map(|inner| MutexGuard { inner }))
     }
 
     /// As one of several.
-    pub(crate) async fn acquire_part(
+    pub(crate) async fn acquire_internal(
         &self,
         operation: &'static str,
-        patience: Patience,
+        timeout: AcquireTimeout,
     ) -> Result<Option<HeldGuard>, Error> {
-        self.named.acquire_part(self.request(operation, patience)).await
+        self.resource.acquire_internal(self.acquire_options(operation, timeout)).await
     }
 
-    pub(crate) fn named(&self) -> &Named {
-        &self.named
+    pub(crate) fn resource(&self) -> &Resource {
+        &self.resource
     }
 
     pub(crate) fn limits(&self) -> HoldLimits {
         self.limits
     }
 
-    pub(crate) fn request(&self, operation: &'static str, patience: Patience) -> Acquire {
-        let acquire = Acquire::new(operation, &FirstInLine, Mode::Exclusive, patience);
-        Acquire { limits: self.limits, ..acquire }
+    pub(crate) fn acquire_options(&self, operation: &'static str, timeout: AcquireTimeout) -> AcquireOptions {
+        let options = AcquireOptions::new(operation, &FifoRule, Mode::Exclusive, timeout);
+        AcquireOptions { limits: self.limits, ..options }
     }
 }
 
 impl fmt::Debug for Mutex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Mutex").field("name", &self.named).finish_non_exhaustive()
+        f.debug_struct("Mutex").field("name", &self.resource).finish_non_exhaustive()
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-use crate::wire::{WireLayout, WireProfile};
+use crate::wire::{ClientLayout, ForeignQueueLayout};
 
 /// The longest name and the longest namespace, in bytes of UTF-8.
 pub const MAX_NAME_BYTES: usize = 255;
@@ -32,9 +32,9 @@ pub enum NameError {
     },
     /// The client whose layout was asked for has nothing at such a path.
     #[error("no path of the {profile} profile: {why}")]
-    NotOfProfile {
+    InvalidForLayout {
         /// The profile.
-        profile: WireProfile,
+        profile: ClientLayout,
         /// What is wrong with it.
         why: &'static str,
     },
@@ -56,7 +56,7 @@ impl Namespace {
     /// [`NameError`] if a segment is empty, the whole is too long, or there are control characters.
     pub fn parse(text: &str) -> Result<Self, NameError> {
         let text = text.trim_matches('/');
-        check(text)?;
+        check_name(text)?;
         let segments =
             text.split('/').map(|s| if s.is_empty() { Err(NameError::Empty) } else { Ok(escape(s)) });
         Ok(Self(segments.collect::<Result<Vec<_>, _>>()?.join("/")))
@@ -140,7 +140,7 @@ impl Kind {
 }
 
 /// One name from two parts, injectively: no two pairs give the same one.
-pub(crate) fn joined(first: &str, second: &str) -> String {
+pub(crate) fn join_names(first: &str, second: &str) -> String {
     format!("{}/{second}", first.replace('%', "%25").replace('/', "%2F"))
 }
 
@@ -150,12 +150,12 @@ pub(crate) fn joined(first: &str, second: &str) -> String {
 /// another's (`a` and `a/b` are neighbours). A path holds only ASCII letters, digits, `-_.~%` and the slashes
 /// between segments; it neither begins nor ends with a slash, and no segment is `.` or `..`.
 ///
-/// A path with a [`WireLayout`] is what the other program calls it, and none of that holds. It lies outside the namespace, and is a
+/// A path with a [`ForeignQueueLayout`] is what the other program calls it, and none of that holds. It lies outside the namespace, and is a
 /// queue's.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct KeyPath {
     text: String,
-    wire: Option<WireLayout>,
+    foreign_layout: Option<ForeignQueueLayout>,
 }
 
 impl KeyPath {
@@ -164,8 +164,8 @@ impl KeyPath {
     /// # Errors
     /// [`NameError`] if the name is empty, longer than [`MAX_NAME_BYTES`] or holds a control character.
     pub fn new(namespace: &Namespace, kind: Kind, name: &str) -> Result<Self, NameError> {
-        check(name)?;
-        Ok(Self { text: format!("{}{}", Self::prefix(namespace, kind), escape(name)), wire: None })
+        check_name(name)?;
+        Ok(Self { text: format!("{}{}", Self::prefix(namespace, kind), escape(name)), foreign_layout: None })
     }
 
     /// The path of a queue in another client's layout, as that client is given it. `namespace` is where the coordinator's own keys are:
@@ -173,29 +173,33 @@ impl KeyPath {
     ///
     /// # Errors
     /// [`NameError`] as [`KeyPath::new`], if the profile has no such path, and if it is within the namespace or above it.
-    pub fn verbatim(namespace: &Namespace, layout: WireLayout, path: &str) -> Result<Self, NameError> {
-        check(path)?;
-        if let Some(why) = layout.profile.objection(path) {
-            return Err(NameError::NotOfProfile { profile: layout.profile, why });
+    pub fn verbatim(
+        namespace: &Namespace,
+        layout: ForeignQueueLayout,
+        path: &str,
+    ) -> Result<Self, NameError> {
+        check_name(path)?;
+        if let Some(why) = layout.client.invalid_path_reason(path) {
+            return Err(NameError::InvalidForLayout { profile: layout.client, why });
         }
         // Services that take paths for absolute do not tell `/a` from `a`.
         let (own, other) = (format!("{}/", namespace.as_str()), format!("{}/", path.trim_matches('/')));
         if own.starts_with(&other) || other.starts_with(&own) || other == "/" {
             return Err(NameError::OwnNamespace(namespace.as_str().to_owned()));
         }
-        Ok(Self { text: path.to_owned(), wire: Some(layout) })
+        Ok(Self { text: path.to_owned(), foreign_layout: Some(layout) })
     }
 
     /// The layout of what is there, if it is another client's.
-    pub fn wire(&self) -> Option<WireLayout> {
-        self.wire
+    pub fn foreign_layout(&self) -> Option<ForeignQueueLayout> {
+        self.foreign_layout
     }
 
     /// The segment of the kind of queue that is there.
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     pub(crate) fn kind_segment(&self) -> &'static str {
-        if let Some(wire) = self.wire {
-            return wire.kind.segment();
+        if let Some(layout) = self.foreign_layout {
+            return layout.kind.segment();
         }
         let segment = self.text.rsplit('/').nth(1).unwrap_or_default();
         Kind::QUEUES.map(Kind::segment).into_iter().find(|known| *known == segment).unwrap_or("others")
@@ -213,7 +217,7 @@ impl KeyPath {
 
     /// The name that the last segment stands for; a verbatim path is its own name.
     pub fn name(&self) -> String {
-        if self.wire.is_some() {
+        if self.foreign_layout.is_some() {
             return self.text.clone();
         }
         percent_decode_str(self.last_segment()).decode_utf8_lossy().into_owned()
@@ -240,14 +244,14 @@ impl fmt::Display for KeyPath {
 
 impl fmt::Debug for KeyPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.wire {
-            Some(wire) => write!(f, "KeyPath({} of {})", self.text, wire.profile),
+        match self.foreign_layout {
+            Some(layout) => write!(f, "KeyPath({} of {})", self.text, layout.client),
             None => write!(f, "KeyPath({})", self.text),
         }
     }
 }
 
-fn check(name: &str) -> Result<(), NameError> {
+fn check_name(name: &str) -> Result<(), NameError> {
     if name.is_empty() {
         return Err(NameError::Empty);
     }
@@ -315,12 +319,12 @@ mod tests {
     }
 
     #[test]
-    fn joined_names_are_told_apart() {
+    fn joined_names_are_unique() {
         let parts = ["", "a", "a/b", "/", "%2F", "%", "a%2Fb", "b"];
         let mut seen = std::collections::HashSet::new();
         for first in parts {
             for second in parts {
-                assert!(seen.insert(joined(first, second)), "{first:?} {second:?}");
+                assert!(seen.insert(join_names(first, second)), "{first:?} {second:?}");
             }
         }
     }
@@ -343,21 +347,21 @@ mod tests {
     fn a_verbatim_path_is_kept_as_it_is_and_apart_from_the_namespace() {
         let namespace = Namespace::parse("team/prod").unwrap();
         let verbatim =
-            |profile, path| KeyPath::verbatim(&namespace, WireLayout::new(profile, Kind::Lock), path);
+            |profile, path| KeyPath::verbatim(&namespace, ForeignQueueLayout::new(profile, Kind::Lock), path);
         for path in ["/app/lock", "app/lock", "lock", "a b/", "/team/products", "/prod"] {
-            let made = verbatim(WireProfile::EtcdV3, path).unwrap();
+            let made = verbatim(ClientLayout::EtcdV3, path).unwrap();
             assert_eq!((made.as_str(), made.name().as_str()), (path, path));
-            assert_eq!(made.wire().map(|wire| wire.profile), Some(WireProfile::EtcdV3));
+            assert_eq!(made.foreign_layout().map(|wire| wire.client), Some(ClientLayout::EtcdV3));
         }
         for shared in ["team", "/team", "/team/", "/team/prod", "team/prod/locks/a", "/team/prod/", "/", "//"]
         {
-            let refused = verbatim(WireProfile::EtcdV3, shared);
+            let refused = verbatim(ClientLayout::EtcdV3, shared);
             assert_eq!(refused, Err(NameError::OwnNamespace("team/prod".into())), "{shared}");
         }
-        assert!(matches!(verbatim(WireProfile::Kazoo, "lock"), Err(NameError::NotOfProfile { .. })));
-        assert_eq!(verbatim(WireProfile::EtcdV3, ""), Err(NameError::Empty));
-        let (mutex, election) = (WireLayout::new(WireProfile::EtcdV3, Kind::Lock), Kind::Election);
-        let election = WireLayout { kind: election, ..mutex };
+        assert!(matches!(verbatim(ClientLayout::Kazoo, "lock"), Err(NameError::InvalidForLayout { .. })));
+        assert_eq!(verbatim(ClientLayout::EtcdV3, ""), Err(NameError::Empty));
+        let (mutex, election) = (ForeignQueueLayout::new(ClientLayout::EtcdV3, Kind::Lock), Kind::Election);
+        let election = ForeignQueueLayout { kind: election, ..mutex };
         let made = |layout| KeyPath::verbatim(&namespace, layout, "/a").unwrap();
         assert_ne!(made(mutex), made(election), "one path, two queues");
     }
@@ -371,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_with_foreign_segments_is_not_ours() {
+    fn from_listing_rejects_foreign_segments() {
         for foreign in ["a b", "%2f", ".", "", "%FF"] {
             assert_eq!(KeyPath::from_listing(&Namespace::default(), Kind::Lock, foreign), None, "{foreign}");
         }

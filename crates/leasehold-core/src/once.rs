@@ -37,18 +37,18 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use crate::backend::Versioned;
-use crate::budget::Patience;
-use crate::commit::Amendment;
-use crate::completions::{Completions, Done};
+use crate::backend::VersionedValue;
+use crate::budget::AcquireTimeout;
+use crate::commit::Update;
+use crate::completions::{CompletedRun, Completions};
 use crate::contenders::{AttemptId, Mode};
-use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
+use crate::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::error::{Error, ErrorKind};
 use crate::held::Held;
-use crate::name::{KeyPath, Kind, joined};
+use crate::name::{KeyPath, Kind, join_names};
 use crate::own_entry::transient_backoff;
-use crate::record::Record;
-use crate::rule::FirstInLine;
+use crate::record::RegisterRecord;
+use crate::rule::FifoRule;
 use crate::stats::Stats;
 
 /// Something that one of many nodes does, and that is then done for all: once and for all, or once for each occurrence.
@@ -85,9 +85,9 @@ use crate::stats::Stats;
 #[derive(Clone)]
 pub struct Once {
     /// The register.
-    named: Named,
+    resource: Resource,
     /// The line of those who want to run.
-    runs: Named,
+    runs: Resource,
     /// Empty for the thing itself.
     occurrence: Arc<str>,
     /// Whether that is one of many.
@@ -119,13 +119,13 @@ impl Completion {
         self.ran_here
     }
 
-    fn of(done: &Done) -> Self {
-        Self { result: done.result.clone(), at: done.at, ran_here: false }
+    fn from_run(done: &CompletedRun) -> Self {
+        Self { result: done.result.clone(), at: done.completed_at, ran_here: false }
     }
 
     /// The same for the one that had this place in line.
-    fn seen_by(attempt: AttemptId, done: &Done) -> Self {
-        Self { ran_here: done.by == attempt, ..Self::of(done) }
+    fn for_attempt(attempt: AttemptId, done: &CompletedRun) -> Self {
+        Self { ran_here: done.attempt == attempt, ..Self::from_run(done) }
     }
 }
 
@@ -134,8 +134,8 @@ impl Coordinator {
     pub fn once(&self, name: impl AsRef<str>) -> Once {
         let name = name.as_ref();
         Once {
-            named: Named::new(self.clone(), Kind::Once, name),
-            runs: Named::new(self.clone(), Kind::OnceRun, &joined(name, "")),
+            resource: Resource::new(self.clone(), Kind::Once, name),
+            runs: Resource::new(self.clone(), Kind::OnceRun, &join_names(name, "")),
             occurrence: "".into(),
             recurs: false,
             retention: Once::DEFAULT_RETENTION,
@@ -156,9 +156,9 @@ impl Once {
     /// latter alone, where it has no occurrences.
     #[must_use]
     pub fn occurrence(&self, occurrence: impl AsRef<str>) -> Self {
-        let (coordinator, occurrence) = (self.named.coordinator().clone(), occurrence.as_ref());
+        let (coordinator, occurrence) = (self.resource.coordinator().clone(), occurrence.as_ref());
         Self {
-            runs: Named::new(coordinator, Kind::OnceRun, &joined(self.name(), occurrence)),
+            runs: Resource::new(coordinator, Kind::OnceRun, &join_names(self.name(), occurrence)),
             occurrence: occurrence.into(),
             recurs: true,
             ..self.clone()
@@ -178,7 +178,7 @@ impl Once {
 
     /// The name, as it was given, without the occurrence.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// What became of the places in line through this handle and its clones, and how long they waited and ran. Whoever has to wait for
@@ -215,26 +215,26 @@ impl Once {
     {
         const OPERATION: &str = "run";
         self.check(OPERATION)?;
-        if let Some(done) = self.look(OPERATION).await? {
+        if let Some(done) = self.read_completion(OPERATION).await? {
             return Ok(Ok(done));
         }
-        let guard = match self.enter(OPERATION, Patience::Try).await? {
+        let guard = match self.acquire_run_lock(OPERATION, AcquireTimeout::Immediate).await? {
             Some(guard) => guard,
             None => {
                 tokio::select! {
                     biased;
-                    done = self.until_done(OPERATION, Patience::Forever) => match done? {
+                    done = self.wait_until_done(OPERATION, AcquireTimeout::Never) => match done? {
                         Some(done) => return Ok(Ok(done)),
-                        None => return Err(self.given_up(OPERATION)),
+                        None => return Err(self.wait_aborted_error(OPERATION)),
                     },
-                    guard = self.enter(OPERATION, Patience::Forever) => match guard? {
+                    guard = self.acquire_run_lock(OPERATION, AcquireTimeout::Never) => match guard? {
                         Some(guard) => guard,
-                        None => return Err(self.given_up(OPERATION)),
+                        None => return Err(self.wait_aborted_error(OPERATION)),
                     },
                 }
             }
         };
-        self.run_first_in_line(OPERATION, guard, work).await
+        self.run_and_release(OPERATION, guard, work).await
     }
 
     /// As [`Once::run`], but `Ok(None)` at once if another one is about to run it.
@@ -252,13 +252,13 @@ impl Once {
     {
         const OPERATION: &str = "try_run";
         self.check(OPERATION)?;
-        if let Some(done) = self.look(OPERATION).await? {
+        if let Some(done) = self.read_completion(OPERATION).await? {
             return Ok(Some(Ok(done)));
         }
-        match self.enter(OPERATION, Patience::Try).await? {
-            Some(guard) => self.run_first_in_line(OPERATION, guard, work).await.map(Some),
+        match self.acquire_run_lock(OPERATION, AcquireTimeout::Immediate).await? {
+            Some(guard) => self.run_and_release(OPERATION, guard, work).await.map(Some),
             // The other one may have been on its way out.
-            None => Ok(self.look(OPERATION).await?.map(Ok)),
+            None => Ok(self.read_completion(OPERATION).await?.map(Ok)),
         }
     }
 
@@ -272,7 +272,7 @@ impl Once {
     pub async fn completion(&self) -> Result<Option<Completion>, Error> {
         const OPERATION: &str = "completion";
         self.check_name(OPERATION)?;
-        self.look(OPERATION).await
+        self.read_completion(OPERATION).await
     }
 
     /// Waits until it is done, without doing it.
@@ -287,8 +287,8 @@ impl Once {
     /// Dropping the future changes nothing.
     pub async fn wait(&self) -> Result<Completion, Error> {
         const OPERATION: &str = "wait";
-        let done = self.until_done(OPERATION, Patience::Forever).await?;
-        done.ok_or_else(|| self.given_up(OPERATION))
+        let done = self.wait_until_done(OPERATION, AcquireTimeout::Never).await?;
+        done.ok_or_else(|| self.wait_aborted_error(OPERATION))
     }
 
     /// As [`Once::wait`], for at most `patience`; `Ok(None)` if it was not done by then. No patience at all is one look.
@@ -298,13 +298,13 @@ impl Once {
     ///
     /// # Cancel safety
     /// As [`Once::wait`].
-    pub async fn wait_for(&self, patience: Duration) -> Result<Option<Completion>, Error> {
-        self.until_done("wait_for", patience.into()).await
+    pub async fn wait_for(&self, timeout: Duration) -> Result<Option<Completion>, Error> {
+        self.wait_until_done("wait_for", timeout.into()).await
     }
 
     /// Works, records, and leaves the line: whoever asks after that finds the place free. A release that nobody confirms in time
     /// is no error.
-    async fn run_first_in_line<F, W, R, E>(
+    async fn run_and_release<F, W, R, E>(
         &self,
         operation: &'static str,
         guard: HeldGuard,
@@ -315,13 +315,13 @@ impl Once {
         W: Future<Output = Result<R, E>>,
         R: Into<Bytes>,
     {
-        let outcome = self.run_holding(operation, guard.held(), work).await;
+        let outcome = self.run_and_record(operation, guard.held(), work).await;
         let _ = guard.release().await;
         outcome
     }
 
     /// Works and records.
-    async fn run_holding<F, W, R, E>(
+    async fn run_and_record<F, W, R, E>(
         &self,
         operation: &'static str,
         held: &Held,
@@ -332,43 +332,48 @@ impl Once {
         W: Future<Output = Result<R, E>>,
         R: Into<Bytes>,
     {
-        let record = self.named.load(operation).await?;
+        let record = self.resource.read_record(operation).await?;
         let mut completions = self.completions(operation, &record)?;
-        if let Some(done) = completions.of(&self.occurrence) {
-            return Ok(Ok(Completion::of(done)));
+        if let Some(done) = completions.find(&self.occurrence) {
+            return Ok(Ok(Completion::from_run(done)));
         }
-        completions.prune(self.named.coordinator().engine().options.clock.wall_time(), self.retention);
-        self.check_room(operation, &completions)?;
-        let output = held.work(work).await.map_err(|error| self.named.with_name(error))?;
+        completions.prune(self.resource.coordinator().engine().options.clock.wall_time(), self.retention);
+        self.check_capacity(operation, &completions)?;
+        let output = held.run_work(work).await.map_err(|error| self.resource.add_context(error))?;
         let result: Bytes = match output {
             Ok(result) => result.into(),
             Err(error) => return Ok(Err(error)),
         };
         if result.len() > Self::MAX_RESULT_BYTES {
             let detail = format!("a result of {} bytes; {} are kept", result.len(), Self::MAX_RESULT_BYTES);
-            return Err(self.named.error(ErrorKind::TooLarge, operation, &detail));
+            return Err(self.resource.error(ErrorKind::TooLarge, operation, &detail));
         }
         let (occurrence, at) = (
             self.occurrence.to_string(),
-            whole_millis(self.named.coordinator().engine().options.clock.wall_time()),
+            whole_millis(self.resource.coordinator().engine().options.clock.wall_time()),
         );
-        let done = Done { occurrence, at, by: held.state().entry().1, result };
-        self.record(operation, held, &done).await.map(Ok)
+        let done = CompletedRun { occurrence, completed_at: at, attempt: held.state().entry().1, result };
+        self.record_completion(operation, held, &done).await.map(Ok)
     }
 
     /// Records that it is done, as long as the place lasts.
-    async fn record(&self, operation: &'static str, held: &Held, done: &Done) -> Result<Completion, Error> {
-        let mut backoff = transient_backoff(&self.named.coordinator().engine().entropy);
+    async fn record_completion(
+        &self,
+        operation: &'static str,
+        held: &Held,
+        done: &CompletedRun,
+    ) -> Result<Completion, Error> {
+        let mut backoff = transient_backoff(&self.resource.coordinator().engine().random_source);
         let mut in_doubt = None;
         let error = loop {
-            let recorded = self.named.amend_patiently(operation, Some(held), |record| {
+            let recorded = self.resource.update(operation, Some(held), |record| {
                 let mut completions = self.completions(operation, record)?;
-                if let Some(recorded) = completions.of(&self.occurrence) {
-                    return Ok(Amendment::Keep(Completion::seen_by(done.by, recorded)));
+                if let Some(recorded) = completions.find(&self.occurrence) {
+                    return Ok(Update::Keep(Completion::for_attempt(done.attempt, recorded)));
                 }
-                completions.prune(done.at, self.retention);
+                completions.prune(done.completed_at, self.retention);
                 completions.add(done.clone());
-                Ok(Amendment::Write(completions.encode(), Completion::seen_by(done.by, done)))
+                Ok(Update::Write(completions.encode(), Completion::for_attempt(done.attempt, done)))
             });
             match recorded.await {
                 Ok(completion) => return Ok(completion),
@@ -378,76 +383,84 @@ impl Once {
                     }
                 }
                 // The shutdown was not waiting any longer, and took the place along.
-                Err(error) if error.kind() == ErrorKind::Closed => break self.named.lost(operation, held),
+                Err(error) if error.kind() == ErrorKind::Closed => {
+                    break self.resource.lost_error(operation, held);
+                }
                 Err(error) => break error,
             }
             if !held.is_held() {
-                break self.named.lost(operation, held);
+                break self.resource.lost_error(operation, held);
             }
-            self.named.pause(backoff.next_delay()).await;
+            self.resource.sleep(backoff.next_delay()).await;
         };
         // The error is that of the last try; an earlier one may have been applied.
         let Some(in_doubt) = in_doubt else { return Err(error) };
-        match self.find(operation).await {
-            Ok(Some(recorded)) => Ok(Completion::seen_by(done.by, &recorded)),
+        match self.find_run(operation).await {
+            Ok(Some(recorded)) => Ok(Completion::for_attempt(done.attempt, &recorded)),
             // Not yet, as far as anybody can tell.
             Ok(None) | Err(_) => Err(in_doubt),
         }
     }
 
     /// A place in line, if the patience goes that far.
-    async fn enter(&self, operation: &'static str, patience: Patience) -> Result<Option<HeldGuard>, Error> {
-        let acquire = Acquire::new(operation, &FirstInLine, Mode::Exclusive, patience);
-        self.runs.acquire(acquire).await.map_err(|error| self.named.with_name(error))
-    }
-
-    async fn look(&self, operation: &'static str) -> Result<Option<Completion>, Error> {
-        Ok(self.find(operation).await?.as_ref().map(Completion::of))
-    }
-
-    async fn find(&self, operation: &'static str) -> Result<Option<Done>, Error> {
-        let record = self.named.load(operation).await?;
-        Ok(self.completions(operation, &record)?.of(&self.occurrence).cloned())
-    }
-
-    async fn until_done(
+    async fn acquire_run_lock(
         &self,
         operation: &'static str,
-        patience: Patience,
+        timeout: AcquireTimeout,
+    ) -> Result<Option<HeldGuard>, Error> {
+        let options = AcquireOptions::new(operation, &FifoRule, Mode::Exclusive, timeout);
+        self.runs.acquire_within(options).await.map_err(|error| self.resource.add_context(error))
+    }
+
+    async fn read_completion(&self, operation: &'static str) -> Result<Option<Completion>, Error> {
+        Ok(self.find_run(operation).await?.as_ref().map(Completion::from_run))
+    }
+
+    async fn find_run(&self, operation: &'static str) -> Result<Option<CompletedRun>, Error> {
+        let record = self.resource.read_record(operation).await?;
+        Ok(self.completions(operation, &record)?.find(&self.occurrence).cloned())
+    }
+
+    async fn wait_until_done(
+        &self,
+        operation: &'static str,
+        timeout: AcquireTimeout,
     ) -> Result<Option<Completion>, Error> {
         self.check_name(operation)?;
-        let (path, occurrence) = (self.named.path(operation)?, self.occurrence.clone());
-        let look = move |register: Option<&Versioned>| {
-            let record = Record::read(register);
+        let (path, occurrence) = (self.resource.path(operation)?, self.occurrence.clone());
+        let check = move |register: Option<&VersionedValue>| {
+            let record = RegisterRecord::decode(register);
             match record.and_then(|record| Completions::decode(record.value.as_ref())) {
-                Some(completions) => completions.of(&occurrence).map(|done| Some(Completion::of(done))),
+                Some(completions) => {
+                    completions.find(&occurrence).map(|done| Some(Completion::from_run(done)))
+                }
                 None => Some(None),
             }
         };
-        match self.named.until_register_within(operation, &path, None, patience, look).await? {
+        match self.resource.wait_for_register_within(operation, &path, None, timeout, check).await? {
             Some(Some(done)) => Ok(Some(done)),
-            Some(None) => Err(self.named.foreign(operation)),
+            Some(None) => Err(self.resource.corrupt_register(operation)),
             None => Ok(None),
         }
     }
 
-    fn completions(&self, operation: &'static str, record: &Record) -> Result<Completions, Error> {
-        Completions::decode(record.value.as_ref()).ok_or_else(|| self.named.foreign(operation))
+    fn completions(&self, operation: &'static str, record: &RegisterRecord) -> Result<Completions, Error> {
+        Completions::decode(record.value.as_ref()).ok_or_else(|| self.resource.corrupt_register(operation))
     }
 
     fn check(&self, operation: &'static str) -> Result<(), Error> {
         self.check_name(operation)?;
-        self.named.check_conditional_writes(operation)
+        self.resource.check_conditional_writes(operation)
     }
 
     /// A name and an occurrence are names like any other, and so is what they are joined to. Where nobody can run, nobody may wait.
     fn check_name(&self, operation: &'static str) -> Result<(), Error> {
-        self.named.path(operation)?;
-        let namespace = self.named.coordinator().namespace();
+        self.resource.path(operation)?;
+        let namespace = self.resource.coordinator().namespace();
         let check = |name: &str, what: &str| {
             KeyPath::new(namespace, Kind::OnceRun, name).map(drop).map_err(|error| {
                 let detail = format!("{what}: {error}");
-                self.named.error(ErrorKind::InvalidName, operation, &detail).with_source(error)
+                self.resource.error(ErrorKind::InvalidName, operation, &detail).with_source(error)
             })
         };
         if self.recurs {
@@ -457,21 +470,21 @@ impl Once {
     }
 
     /// Work whose completion cannot be recorded must not begin: it would be done again and again.
-    fn check_room(&self, operation: &'static str, completions: &Completions) -> Result<(), Error> {
+    fn check_capacity(&self, operation: &'static str, completions: &Completions) -> Result<(), Error> {
         // What a completion takes at most: everything is escaped.
-        const ROOM: usize = 3 * (Once::MAX_RESULT_BYTES + crate::name::MAX_NAME_BYTES) + 1024;
+        const RESERVED_BYTES: usize = 3 * (Once::MAX_RESULT_BYTES + crate::name::MAX_NAME_BYTES) + 1024;
         let (taken, limit) =
-            (completions.encode().len(), self.named.coordinator().capabilities().max_value_bytes);
-        if taken.saturating_add(ROOM) <= limit {
+            (completions.encode().len(), self.resource.coordinator().capabilities().max_value_bytes);
+        if taken.saturating_add(RESERVED_BYTES) <= limit {
             return Ok(());
         }
         let detail =
             format!("{taken} bytes of completed occurrences are remembered, and the service takes {limit}");
-        Err(self.named.error(ErrorKind::TooLarge, operation, &detail))
+        Err(self.resource.error(ErrorKind::TooLarge, operation, &detail))
     }
 
-    fn given_up(&self, operation: &'static str) -> Error {
-        self.named.error(ErrorKind::Closed, operation, "the wait was given up")
+    fn wait_aborted_error(&self, operation: &'static str) -> Error {
+        self.resource.error(ErrorKind::Closed, operation, "the wait was given up")
     }
 }
 
@@ -484,7 +497,7 @@ fn whole_millis(time: SystemTime) -> SystemTime {
 impl fmt::Debug for Once {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Once")
-            .field("name", &self.named)
+            .field("name", &self.resource)
             .field("occurrence", &self.occurrence)
             .finish_non_exhaustive()
     }

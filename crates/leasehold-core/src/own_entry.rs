@@ -7,9 +7,9 @@
 //!
 //! *An entry that came back.* The entry of an attempt whose enqueue was answered once can be removed by somebody else, and an enqueue that
 //! went unanswered before can then arrive and make another one of the same attempt, at the queue's end. It has another order, by which it is told:
-//! nothing is granted by it ([`OwnEntry::look`]) and nothing is held by it (`Holding::adopt`). Removing it is this owner's business.
+//! nothing is granted by it ([`QueueEntry::evaluate`]) and nothing is held by it (`HoldTask::apply_remote_entry`). Removing it is this owner's business.
 //!
-//! [`OwnEntry::withdraw`] runs until the service confirms or the session is lost, whatever becomes of
+//! [`QueueEntry::withdraw`] runs until the service confirms or the session is lost, whatever becomes of
 //! the one who asked for it; a request of it is dropped in flight only when nothing depends on its outcome any more.
 //!
 //! The value of an entry is a list of `name=value` pairs, percent-encoded, so that people can read it with any tool of the service. An entry
@@ -24,26 +24,26 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::backend::{Certainty, Entry, Interest, Queue, Withdrawn};
+use crate::backend::{EnqueueStatus, Entry, Queue, WatchTarget, WithdrawOutcome};
 use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::{AttemptId, Contenders, Mode};
 use crate::engine::{Engine, LiveSession};
-use crate::environment::{Backoff, Entropy};
+use crate::environment::{Backoff, RandomSource};
 use crate::holder::HolderInfo;
 use crate::liveness::{Liveness, LossReason};
 use crate::name::KeyPath;
 use crate::observe;
-use crate::rule::{Rule, Verdict};
+use crate::rule::{Decision, GrantRule};
 
 /// How long after its enqueue a waiter begins to watch its own entry, beside what it waits for. A removal that it would miss until then
 /// delays nobody: it is found out when its turn may have come.
-const WATCH_WAIT_AFTER: Duration = Duration::from_secs(1);
+const WAITER_WATCH_DELAY: Duration = Duration::from_secs(1);
 
 /// How long after the grant a holder does: a short hold costs no more than its enqueue and its withdrawal.
-const WATCH_HOLD_AFTER: Duration = Duration::from_millis(50);
+const HOLDER_WATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// One entry, or what may become one.
-pub(crate) struct OwnEntry {
+pub(crate) struct QueueEntry {
     pub(crate) live: Arc<LiveSession>,
     pub(crate) queue: Arc<dyn Queue>,
     pub(crate) attempt: AttemptId,
@@ -51,14 +51,14 @@ pub(crate) struct OwnEntry {
     /// The order of the entry, as the enqueue was answered; 0 before that.
     pub(crate) order: u64,
     /// Ambiguous from the first enqueue on that went unanswered.
-    pub(crate) certainty: Certainty,
+    pub(crate) enqueue_status: EnqueueStatus,
     /// Whether the rule minds only the entry next ahead.
-    near: bool,
+    needs_only_predecessor: bool,
     watch_from: Instant,
 }
 
 /// What came of a withdrawal.
-pub(crate) enum Release {
+pub(crate) enum ReleaseOutcome {
     /// It is confirmed.
     Done,
     /// The entry was not there any more.
@@ -67,9 +67,14 @@ pub(crate) enum Release {
     Unknown,
 }
 
-impl OwnEntry {
+impl QueueEntry {
     /// A new attempt; nothing is sent.
-    pub(crate) fn new(live: Arc<LiveSession>, queue: Arc<dyn Queue>, mode: Mode, rule: &dyn Rule) -> Self {
+    pub(crate) fn new(
+        live: Arc<LiveSession>,
+        queue: Arc<dyn Queue>,
+        mode: Mode,
+        rule: &dyn GrantRule,
+    ) -> Self {
         let attempt = live.attempts.next();
         Self {
             live,
@@ -77,79 +82,79 @@ impl OwnEntry {
             attempt,
             mode,
             order: 0,
-            certainty: Certainty::Placed,
-            near: rule.minds_the_next_only(),
-            watch_from: Instant::now() + WATCH_WAIT_AFTER,
+            enqueue_status: EnqueueStatus::Confirmed,
+            needs_only_predecessor: rule.needs_only_predecessor(),
+            watch_from: Instant::now() + WAITER_WATCH_DELAY,
         }
     }
 
     /// It is held from now on.
-    pub(crate) fn granted(&mut self) {
-        self.watch_from = Instant::now() + WATCH_HOLD_AFTER;
+    pub(crate) fn mark_granted(&mut self) {
+        self.watch_from = Instant::now() + HOLDER_WATCH_DELAY;
     }
 
     /// Asks the rule, by a look at the queue.
-    pub(crate) async fn look(&self, rule: &dyn Rule) -> Result<Verdict, BackendError> {
-        let mut verdict = Verdict::NotQueued;
-        let look = &mut |contenders: &Contenders| {
-            verdict = match contenders.get(self.attempt) {
-                Some(own) if own.mode == self.mode => rule.verdict(contenders, self.attempt),
+    pub(crate) async fn evaluate(&self, rule: &dyn GrantRule) -> Result<Decision, BackendError> {
+        let mut decision = Decision::NotQueued;
+        let visit = &mut |contenders: &Contenders| {
+            decision = match contenders.get(self.attempt) {
+                Some(own) if own.mode == self.mode => rule.decide(contenders, self.attempt),
                 // None, or one of which somebody else has made something that was not asked for.
-                _ => Verdict::NotQueued,
+                _ => Decision::NotQueued,
             }
         };
-        match self.near {
-            true => self.queue.near(look).await?,
-            false => self.queue.contenders(look).await?,
+        match self.needs_only_predecessor {
+            true => self.queue.predecessor(visit).await?,
+            false => self.queue.contenders(visit).await?,
         }
-        match verdict {
+        match decision {
             // Orders are never used again: if the entry is the one that was made, it was so in the look before.
-            Verdict::Granted { .. } if self.certainty == Certainty::Ambiguous => {
+            Decision::Granted { .. } if self.enqueue_status == EnqueueStatus::Unknown => {
                 let entry = self.queue.entry(self.attempt).await?;
                 let is_mine = entry.is_some_and(|entry| entry.order == self.order);
-                Ok(if is_mine { verdict } else { Verdict::NotQueued })
+                Ok(if is_mine { decision } else { Decision::NotQueued })
             }
-            verdict => Ok(verdict),
+            decision => Ok(decision),
         }
     }
 
     /// Resolves when the entry of a waiter is gone or has another mode, watching from some time after its enqueue on.
-    async fn changed(&self) -> Result<(), BackendError> {
+    async fn wait_own_changed(&self) -> Result<(), BackendError> {
         sleep_until(self.watch_from).await;
-        self.heard(Interest::Entry { attempt: self.attempt, mode: self.mode, version: None }).await
+        self.wait_changed(WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: None }).await
     }
 
     /// Resolves when that has changed, as the rule has seen it.
-    async fn heard(&self, interest: Interest) -> Result<(), BackendError> {
-        match self.near {
-            true => self.queue.near_changed(interest).await,
-            false => self.queue.changed(interest).await,
+    async fn wait_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        match self.needs_only_predecessor {
+            true => self.queue.predecessor_changed(target).await,
+            false => self.queue.changed(target).await,
         }
     }
 
     /// Resolves when what the rule waits for, or the entry itself, has changed.
-    pub(crate) async fn changed_with(&self, interest: Interest) -> Result<(), BackendError> {
+    pub(crate) async fn wait_target_or_own_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         tokio::select! {
-            changed = self.heard(interest) => changed,
-            changed = self.changed() => changed,
+            changed = self.wait_changed(target) => changed,
+            changed = self.wait_own_changed() => changed,
         }
     }
 
     /// Resolves when the entry of a holder has another version than `seen`, with the entry, or with `None` when the service shows that it
     /// is gone; watching from some time after the grant on.
-    pub(crate) async fn altered(&self, seen: u64) -> Option<Entry> {
+    pub(crate) async fn wait_modified(&self, seen: u64) -> Option<Entry> {
         sleep_until(self.watch_from).await;
-        let interest = Interest::Entry { attempt: self.attempt, mode: self.mode, version: Some(seen) };
-        let mut backoff = transient_backoff(&self.live.entropy);
+        let target = WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: Some(seen) };
+        let mut backoff = transient_backoff(&self.live.random_source);
         loop {
-            let entry = match self.heard(interest).await {
+            let entry = match self.wait_changed(target).await {
                 Ok(()) => self.queue.entry(self.attempt).await,
                 Err(error) => Err(error),
             };
             match entry {
                 Ok(entry) if entry.as_ref().is_none_or(|entry| entry.version != seen) => return entry,
                 // Woken early.
-                Ok(_) => backoff = transient_backoff(&self.live.entropy),
+                Ok(_) => backoff = transient_backoff(&self.live.random_source),
                 // An error tells nothing of the entry. While it lasts, the session's liveness decides.
                 Err(_) => {}
             }
@@ -159,12 +164,12 @@ impl OwnEntry {
 
     /// Whether there is an entry, or can come to be one.
     pub(crate) fn may_exist(&self) -> bool {
-        self.order > 0 || self.certainty == Certainty::Ambiguous
+        self.order > 0 || self.enqueue_status == EnqueueStatus::Unknown
     }
 
     /// Removes the entry, whatever it takes, and tells `reply` within the request time-out. A session that is lost takes its
     /// entries with it.
-    pub(crate) async fn withdraw(&self, engine: &Engine, mut reply: Option<oneshot::Sender<Release>>) {
+    pub(crate) async fn withdraw(&self, engine: &Engine, mut reply: Option<oneshot::Sender<ReleaseOutcome>>) {
         let mut answer = |outcome| {
             if let Some(reply) = reply.take() {
                 // Whoever asked may be gone; the removal was not for its sake alone.
@@ -173,44 +178,44 @@ impl OwnEntry {
         };
         let after_loss = |reason| match reason {
             // It was held when the release began, and nobody has said otherwise.
-            LossReason::DeadlinePassed => Release::Unknown,
-            reason => Release::Lost(reason),
+            LossReason::DeadlinePassed => ReleaseOutcome::Unknown,
+            reason => ReleaseOutcome::Lost(reason),
         };
         if let Liveness::Lost(reason) = self.live.liveness().current() {
             return answer(after_loss(reason));
         }
-        let _pending = observe::withdrawing(engine.backend_name);
+        let _pending = observe::track_withdrawal(engine.backend_name);
         tokio::pin! {
             let confirmed = self.confirm_removal();
-            let lost = self.live.liveness().seen_lost();
-            let patience = sleep(engine.request_timeout);
+            let lost = self.live.liveness().wait_loss_noticed();
+            let timeout = sleep(engine.request_timeout);
         }
-        let mut patient = true;
+        let mut in_time = true;
         loop {
             tokio::select! {
                 biased;
                 outcome = &mut confirmed => return answer(outcome),
                 reason = &mut lost => return answer(after_loss(reason)),
-                () = engine.abandon.cancelled() => return answer(Release::Unknown),
-                () = &mut patience, if patient => {
-                    patient = false;
-                    answer(Release::Unknown);
+                () = engine.abandon.cancelled() => return answer(ReleaseOutcome::Unknown),
+                () = &mut timeout, if in_time => {
+                    in_time = false;
+                    answer(ReleaseOutcome::Unknown);
                 }
             }
         }
     }
 
-    async fn confirm_removal(&self) -> Release {
-        let mut backoff = transient_backoff(&self.live.entropy);
+    async fn confirm_removal(&self) -> ReleaseOutcome {
+        let mut backoff = transient_backoff(&self.live.random_source);
         let mut unanswered = false;
         loop {
-            match self.queue.withdraw(self.attempt, self.certainty).await {
-                Ok(Withdrawn::Removed) => return Release::Done,
+            match self.queue.withdraw(self.attempt, self.enqueue_status).await {
+                Ok(WithdrawOutcome::Removed) => return ReleaseOutcome::Done,
                 // The removal that went unanswered was applied.
-                Ok(Withdrawn::WasGone) if unanswered => return Release::Done,
-                Ok(Withdrawn::WasGone) => return Release::Lost(LossReason::EntryRemoved),
+                Ok(WithdrawOutcome::NotFound) if unanswered => return ReleaseOutcome::Done,
+                Ok(WithdrawOutcome::NotFound) => return ReleaseOutcome::Lost(LossReason::EntryRemoved),
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => {
-                    return Release::Lost(self.live.ended());
+                    return ReleaseOutcome::Lost(self.live.mark_ended());
                 }
                 Err(error) => unanswered |= error.kind() == BackendErrorKind::Indeterminate,
             }
@@ -220,8 +225,8 @@ impl OwnEntry {
 }
 
 /// The delays between tries on a session that lives.
-pub(crate) fn transient_backoff(entropy: &Entropy) -> Backoff {
-    Backoff::with_entropy(Duration::from_millis(10), Duration::from_secs(1), entropy.clone())
+pub(crate) fn transient_backoff(random_source: &RandomSource) -> Backoff {
+    Backoff::with_random_source(Duration::from_millis(10), Duration::from_secs(1), random_source.clone())
 }
 
 /// What an entry says beside its place and its mode.
@@ -234,20 +239,27 @@ pub(crate) struct EntryValue {
     /// What the application publishes: a candidate's proclamation, a member's value.
     pub(crate) payload: Bytes,
     /// Who asks the holder to give up, if somebody does.
-    pub(crate) asked: Option<String>,
+    pub(crate) release_requested_by: Option<String>,
     /// Who is about to remove the entry by force, if somebody is.
-    pub(crate) broken: Option<String>,
+    pub(crate) force_released_by: Option<String>,
     /// The pairs that this version does not know, as they were found.
-    others: String,
+    unknown_fields: String,
 }
 
 /// The names that this version knows.
-const KNOWN: [&str; 7] = ["host", "pid", "since", "purpose", "value", "asked", "broken"];
+const KNOWN_FIELDS: [&str; 7] = ["host", "pid", "since", "purpose", "value", "asked", "broken"];
 
 impl EntryValue {
     /// The value of a new entry.
     pub(crate) fn new(holder: Arc<HolderInfo>, since: SystemTime, payload: Bytes) -> Self {
-        Self { holder, since, payload, asked: None, broken: None, others: String::new() }
+        Self {
+            holder,
+            since,
+            payload,
+            release_requested_by: None,
+            force_released_by: None,
+            unknown_fields: String::new(),
+        }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -264,14 +276,16 @@ impl EntryValue {
         if !self.payload.is_empty() {
             add(&mut text, "&value=", &self.payload);
         }
-        for (name, who) in [("&asked=", &self.asked), ("&broken=", &self.broken)] {
-            if let Some(who) = who {
-                add(&mut text, name, who.as_bytes());
+        for (name, requester) in
+            [("&asked=", &self.release_requested_by), ("&broken=", &self.force_released_by)]
+        {
+            if let Some(requester) = requester {
+                add(&mut text, name, requester.as_bytes());
             }
         }
-        if !self.others.is_empty() {
+        if !self.unknown_fields.is_empty() {
             text.push('&');
-            text.push_str(&self.others);
+            text.push_str(&self.unknown_fields);
         }
         text.into()
     }
@@ -285,7 +299,8 @@ impl EntryValue {
             Some(raw) => decoded(raw).map(Some),
             None => Some(None),
         };
-        let is_known = |pair: &&str| KNOWN.contains(&pair.split_once('=').map_or(*pair, |(name, _)| name));
+        let is_known =
+            |pair: &&str| KNOWN_FIELDS.contains(&pair.split_once('=').map_or(*pair, |(name, _)| name));
         let others: Vec<_> = text.split('&').filter(|pair| !is_known(pair)).collect();
         let holder = HolderInfo {
             host: decoded(raw("host")?)?,
@@ -298,39 +313,39 @@ impl EntryValue {
             payload: raw("value")
                 .map(|raw| percent_decode_str(raw).collect::<Vec<u8>>().into())
                 .unwrap_or_default(),
-            asked: optional("asked")?,
-            broken: optional("broken")?,
-            others: others.join("&"),
+            release_requested_by: optional("asked")?,
+            force_released_by: optional("broken")?,
+            unknown_fields: others.join("&"),
         })
     }
 }
 
 /// How the values of a queue's entries are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ValueForm {
+pub(crate) enum ValueFormat {
     /// As [`EntryValue`] writes them.
-    Ours,
+    Native,
     /// As another program reads them: the payload and nothing else. What it has written may look like anything.
-    Bare,
+    PayloadOnly,
 }
 
-impl ValueForm {
+impl ValueFormat {
     pub(crate) fn of(path: &KeyPath) -> Self {
-        if path.wire().is_some() { Self::Bare } else { Self::Ours }
+        if path.foreign_layout().is_some() { Self::PayloadOnly } else { Self::Native }
     }
 
     pub(crate) fn encode(self, value: &EntryValue) -> Bytes {
         match self {
-            Self::Ours => value.encode(),
-            Self::Bare => value.payload.clone(),
+            Self::Native => value.encode(),
+            Self::PayloadOnly => value.payload.clone(),
         }
     }
 
     /// `None` if it is not of our making, or does not say.
     pub(crate) fn decode(self, value: &[u8]) -> Option<EntryValue> {
         match self {
-            Self::Ours => EntryValue::decode(value),
-            Self::Bare => None,
+            Self::Native => EntryValue::decode(value),
+            Self::PayloadOnly => None,
         }
     }
 }
@@ -340,7 +355,7 @@ impl ValueForm {
 pub(crate) fn check_entry_value(bytes: &[u8]) -> bool {
     let Some(value) = EntryValue::decode(bytes) else { return false };
     let encoded = value.encode();
-    assert!(encoded.is_ascii() || !value.others.is_ascii(), "{value:?}");
+    assert!(encoded.is_ascii() || !value.unknown_fields.is_ascii(), "{value:?}");
     assert_eq!(EntryValue::decode(&encoded).as_ref(), Some(&value), "{encoded:?}");
     true
 }
@@ -350,14 +365,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_reads_back_and_foreign_values_do_not() {
+    fn entry_value_round_trips_and_foreign_values_are_rejected() {
         let holder = Arc::new(HolderInfo::this_process().with_purpose("naïve & a=b\n"));
         let since = UNIX_EPOCH + Duration::from_millis(1_234_567);
         let plain = EntryValue::new(holder, since, Bytes::new());
         let full = EntryValue {
             payload: Bytes::from_static(b"\xff\0&value=x\n"),
-            asked: Some("somebody & co".into()),
-            broken: Some(String::new()),
+            release_requested_by: Some("somebody & co".into()),
+            force_released_by: Some(String::new()),
             ..plain.clone()
         };
         for value in [plain, full] {
@@ -379,10 +394,10 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_has_written_is_kept() {
+    fn unknown_fields_are_preserved() {
         let found = b"host=a&later=1%26&pid=1&since=1&purpose=&flag&broken=b";
         let mut value = EntryValue::decode(found).unwrap();
-        value.asked = Some("somebody".into());
+        value.release_requested_by = Some("somebody".into());
         let written = value.encode();
         assert_eq!(written, "host=a&pid=1&since=1&purpose=&asked=somebody&broken=b&later=1%26&flag");
         assert_eq!(EntryValue::decode(&written), Some(value));

@@ -66,14 +66,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_stored(bytes: Vec<u8>, text in "[-+&=%:/\\n 0-9a-fgosxp]{0,120}") {
+        fn decoders_handle_arbitrary_bytes(bytes: Vec<u8>, text in "[-+&=%:/\\n 0-9a-fgosxp]{0,120}") {
             check(&bytes);
             check(text.as_bytes());
         }
 
         /// Of our own form, with anything in the fields.
         #[test]
-        fn whatever_is_in_the_fields(a in "[+0-9a-f%]{0,20}", b in "[+0-9]{0,4}", c in "[+0-9]{0,4}", value: Vec<u8>) {
+        fn decoders_handle_arbitrary_field_values(a in "[+0-9a-f%]{0,20}", b in "[+0-9]{0,4}", c in "[+0-9]{0,4}", value: Vec<u8>) {
             latch(format!("round={a}&count={b}&left={c}").as_bytes());
             double_barrier(format!("phase=open&round={b}&parties={a:0>32}").as_bytes());
             entry_value(format!("{a}&host={a}&pid={b}&since={c}&purpose={a}&{c}").as_bytes());

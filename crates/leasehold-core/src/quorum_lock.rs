@@ -48,12 +48,12 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::backend::Capabilities;
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::coordinator::Coordinator;
 use crate::error::{Error, ErrorKind};
 use crate::liveness::LossReason;
 use crate::mutex::Mutex;
-use crate::status::State;
+use crate::status::SessionState;
 
 pub use self::guard::{QuorumGuard, QuorumReleaseError};
 pub use self::held::{QuorumHeld, QuorumLost, QuorumMember};
@@ -62,7 +62,7 @@ pub use self::held::{QuorumHeld, QuorumLost, QuorumMember};
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Fewer cannot lose any.
-const FEWEST_MEMBERS: usize = 3;
+const MIN_MEMBERS: usize = 3;
 
 /// A lock that is held by a majority of independent services: it goes on while fewer than half of them are down.
 ///
@@ -138,16 +138,16 @@ struct Member {
 
 impl Member {
     fn coordinator(&self) -> &Coordinator {
-        self.mutex.named().coordinator()
+        self.mutex.resource().coordinator()
     }
 
     /// Resolves when the service has not been heard of for that long.
-    async fn silent(&self, patience: Duration) {
+    async fn wait_unresponsive(&self, timeout: Duration) {
         let mut status = self.coordinator().status();
         // The sender is in the coordinator, which is kept.
-        while status.wait_for(|status| status.state != State::Live).await.is_ok() {
-            let back = status.wait_for(|status| status.state == State::Live);
-            if !matches!(tokio::time::timeout(patience, back).await, Ok(Ok(_))) {
+        while status.wait_for(|status| status.state != SessionState::Live).await.is_ok() {
+            let back = status.wait_for(|status| status.state == SessionState::Live);
+            if !matches!(tokio::time::timeout(timeout, back).await, Ok(Ok(_))) {
                 return;
             }
         }
@@ -173,10 +173,10 @@ impl QuorumLock {
         let refused = |detail: String| {
             Err(Error::new(ErrorKind::InvalidArgument, OPERATION, detail).with_name(name.clone()))
         };
-        if members.len() < FEWEST_MEMBERS {
+        if members.len() < MIN_MEMBERS {
             let count = members.len();
             return refused(format!(
-                "{count} members, where the loss of one would be the loss of the lock; it takes at least {FEWEST_MEMBERS}"
+                "{count} members, where the loss of one would be the loss of the lock; it takes at least {MIN_MEMBERS}"
             ));
         }
         members.sort_by(|a, b| a.label.cmp(&b.label));
@@ -184,7 +184,7 @@ impl QuorumLock {
             return refused(format!("two members have the label {:?}", pair[0].label));
         }
         for (at, member) in members.iter().enumerate() {
-            member.mutex.named().path(OPERATION).map_err(|error| error.of_member(&member.label))?;
+            member.mutex.resource().path(OPERATION).map_err(|error| error.with_member(&member.label))?;
             let service = |member: &Member| Arc::as_ptr(&member.coordinator().engine().backend).cast::<()>();
             if let Some(other) = members[..at].iter().find(|other| service(other) == service(member)) {
                 return refused(format!("members {:?} and {:?} are one service", other.label, member.label));
@@ -251,7 +251,7 @@ impl QuorumLock {
         W: Future,
     {
         let guard = self.lock().await?;
-        let output = guard.work(work).await?;
+        let output = guard.run_work(work).await?;
         match guard.release().await {
             Err(error) if error.is_lost() => Err(error.into()),
             _ => Ok(output),
@@ -269,7 +269,7 @@ impl QuorumLock {
     /// background within about a round trip; at the others when they answer again, or when the session ends there. Nothing is
     /// held afterwards.
     pub async fn lock(&self) -> Result<QuorumGuard, Error> {
-        match self.acquire("lock", Patience::Forever).await? {
+        match self.acquire("lock", AcquireTimeout::Never).await? {
             Some(guard) => Ok(guard),
             // Only a try or a time-out ends without a guard.
             None => Err(Error::new(ErrorKind::Closed, "lock", "the acquisition was given up")),
@@ -287,7 +287,7 @@ impl QuorumLock {
     /// # Cancel safety
     /// As [`QuorumLock::lock`].
     pub async fn try_lock(&self) -> Result<Option<QuorumGuard>, Error> {
-        self.acquire("try_lock", Patience::Try).await
+        self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
     /// Locks, waiting at most `patience` in all, for the members' answers as well as for other holders; `Ok(None)` if others held it for
@@ -299,19 +299,19 @@ impl QuorumLock {
     ///
     /// # Cancel safety
     /// As [`QuorumLock::lock`].
-    pub async fn try_lock_for(&self, patience: Duration) -> Result<Option<QuorumGuard>, Error> {
-        self.acquire("try_lock_for", patience.into()).await
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<QuorumGuard>, Error> {
+        self.acquire("try_lock_for", timeout.into()).await
     }
 
     async fn acquire(
         &self,
         operation: &'static str,
-        patience: Patience,
+        timeout: AcquireTimeout,
     ) -> Result<Option<QuorumGuard>, Error> {
         for member in &*self.members {
             let (reply, answer) = oneshot::channel();
             let driver = &member.coordinator().engine().driver;
-            driver.handle().spawn(asking::answer(self.clone(), operation, patience, reply));
+            driver.handle().spawn(asking::acquire_and_reply(self.clone(), operation, timeout, reply));
             if let Ok(answer) = answer.await {
                 return answer;
             }

@@ -13,7 +13,7 @@
 //! be sent again: whichever of the two arrives first makes the other void. This much needs no fresh view: the marks that are
 //! found are history, however old the view.
 //!
-//! *What it cannot decide.* The header keeps [`MARKS`] writes. After more of them, or after a write that did not know the header before (an
+//! *What it cannot decide.* The header keeps [`MAX_WRITE_IDS`] writes. After more of them, or after a write that did not know the header before (an
 //! unconditional one, or one on a bare version), the mark with base `b` may be gone; then the fate is unknown. An unconditional write is
 //! known to have been applied by its mark, and never known not to have been.
 //!
@@ -24,128 +24,128 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::backend::Versioned;
+use crate::backend::VersionedValue;
 
 /// How many writes the header keeps.
-pub(crate) const MARKS: usize = 16;
+pub(crate) const MAX_WRITE_IDS: usize = 16;
 
 const FORMAT: &str = "leasehold/1";
 
 /// One write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct WriteId {
     /// The version that the register had before, 0 if it was absent; none if the write did not ask.
-    pub(crate) base: Option<u64>,
+    pub(crate) base_version: Option<u64>,
     /// Its own number.
-    pub(crate) number: u64,
+    pub(crate) nonce: u64,
 }
 
 /// What is known of a write whose reply was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum WriteStatus {
     /// It made this version.
     Applied {
         /// The version.
         version: u64,
     },
     /// It was not applied and never will be.
-    Void,
+    NotApplied,
     /// It has not been applied as far as this view goes, and may still be.
-    Open,
+    Pending,
     /// That is forgotten.
     Unknown,
 }
 
 /// A register as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Record {
+pub(crate) struct RegisterRecord {
     /// Its version; 0 if it is absent.
     pub(crate) version: u64,
     /// Its value; none if it is absent.
     pub(crate) value: Option<Bytes>,
     /// Newest first.
-    marks: Vec<Mark>,
+    write_ids: Vec<WriteId>,
 }
 
-impl Record {
+impl RegisterRecord {
     /// Reads a register; `None` if its value is not of our making.
-    pub(crate) fn read(register: Option<&Versioned>) -> Option<Self> {
-        let Some(Versioned { value, version }) = register else {
-            return Some(Self { version: 0, value: None, marks: Vec::new() });
+    pub(crate) fn decode(register: Option<&VersionedValue>) -> Option<Self> {
+        let Some(VersionedValue { value, version }) = register else {
+            return Some(Self { version: 0, value: None, write_ids: Vec::new() });
         };
         let line = value.iter().position(|byte| *byte == b'\n')?;
         let mut words = std::str::from_utf8(&value[..line]).ok()?.split(' ');
         if words.next()? != FORMAT {
             return None;
         }
-        let marks = words.map(Mark::parse).collect::<Option<_>>()?;
-        Some(Self { version: *version, value: Some(value.slice(line + 1..)), marks })
+        let write_ids = words.map(WriteId::parse).collect::<Option<_>>()?;
+        Some(Self { version: *version, value: Some(value.slice(line + 1..)), write_ids })
     }
 
     /// The value and its version, if there is one.
-    pub(crate) fn versioned(&self) -> Option<Versioned> {
-        self.value.clone().map(|value| Versioned { value, version: self.version })
+    pub(crate) fn versioned(&self) -> Option<VersionedValue> {
+        self.value.clone().map(|value| VersionedValue { value, version: self.version })
     }
 
     /// What became of a write with this mark.
-    pub(crate) fn fate(&self, of: Mark) -> Fate {
+    pub(crate) fn write_status(&self, wanted: WriteId) -> WriteStatus {
         let mut version = self.version;
-        for mark in &self.marks {
-            if mark.number == of.number {
-                return Fate::Applied { version };
+        for write_id in &self.write_ids {
+            if write_id.nonce == wanted.nonce {
+                return WriteStatus::Applied { version };
             }
-            match mark.base {
-                Some(base) if of.base == Some(base) => return Fate::Void,
+            match write_id.base_version {
+                Some(base) if wanted.base_version == Some(base) => return WriteStatus::NotApplied,
                 Some(base) => version = base,
                 // Whatever was before it is not known.
                 None => break,
             }
         }
-        match of.base {
-            Some(base) if self.version > base => Fate::Unknown,
-            _ => Fate::Open,
+        match wanted.base_version {
+            Some(base) if self.version > base => WriteStatus::Unknown,
+            _ => WriteStatus::Pending,
         }
     }
 
     /// The register's content after a write with this mark on top of this one.
-    pub(crate) fn followed_by(&self, mark: Mark, value: &[u8]) -> Bytes {
-        encode(std::iter::once(&mark).chain(&self.marks), value)
+    pub(crate) fn encode_next(&self, write_id: WriteId, value: &[u8]) -> Bytes {
+        encode(std::iter::once(&write_id).chain(&self.write_ids), value)
     }
 }
 
 /// The register's content after a write that does not know what was there.
-pub(crate) fn alone(mark: Mark, value: &[u8]) -> Bytes {
-    encode(std::iter::once(&mark), value)
+pub(crate) fn encode_first(write_id: WriteId, value: &[u8]) -> Bytes {
+    encode(std::iter::once(&write_id), value)
 }
 
-fn encode<'a>(marks: impl Iterator<Item = &'a Mark>, value: &[u8]) -> Bytes {
+fn encode<'a>(write_ids: impl Iterator<Item = &'a WriteId>, value: &[u8]) -> Bytes {
     let mut text = String::from(FORMAT);
-    for mark in marks.take(MARKS) {
+    for write_id in write_ids.take(MAX_WRITE_IDS) {
         text.push(' ');
-        text.push_str(&mark.to_string());
+        text.push_str(&write_id.to_string());
     }
     text.push('\n');
     [text.as_bytes(), value].concat().into()
 }
 
-impl Mark {
+impl WriteId {
     fn parse(word: &str) -> Option<Self> {
-        let (base, number) = word.split_once(':')?;
+        let (base, nonce) = word.split_once(':')?;
         let base = match base {
             "-" => None,
             base => Some(base.parse().ok()?),
         };
-        let mark = Self { base, number: u64::from_str_radix(number, 16).ok()? };
+        let write_id = Self { base_version: base, nonce: u64::from_str_radix(nonce, 16).ok()? };
         // Only what ours are written as: `+0:1` would be read too.
-        (mark.to_string() == word).then_some(mark)
+        (write_id.to_string() == word).then_some(write_id)
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for WriteId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.base {
-            Some(base) => write!(f, "{base}:{:016x}", self.number),
-            None => write!(f, "-:{:016x}", self.number),
+        match self.base_version {
+            Some(base) => write!(f, "{base}:{:016x}", self.nonce),
+            None => write!(f, "-:{:016x}", self.nonce),
         }
     }
 }
@@ -153,21 +153,26 @@ impl fmt::Display for Mark {
 /// There is one way to write a register, and a write on top of what was read is found again.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_record(bytes: &[u8]) -> bool {
-    let read = |value, version| Record::read(Some(&Versioned { value, version }));
+    let read = |value, version| RegisterRecord::decode(Some(&VersionedValue { value, version }));
     let Some(mut record) = read(Bytes::copy_from_slice(bytes), 1) else { return false };
     let value = record.value.clone().expect("it is there");
     assert!(bytes.ends_with(&value));
-    if record.marks.len() <= MARKS {
-        assert_eq!(encode(record.marks.iter(), &value), bytes, "there is one way to write it");
+    if record.write_ids.len() <= MAX_WRITE_IDS {
+        assert_eq!(encode(record.write_ids.iter(), &value), bytes, "there is one way to write it");
     }
     // A version and a number that no mark in it has, since whoever wrote it may have written anything.
-    let is_new = |new: &u64| record.marks.iter().all(|mark| mark.number != *new && mark.base != Some(*new));
+    let is_new = |new: &u64| {
+        record.write_ids.iter().all(|write_id| write_id.nonce != *new && write_id.base_version != Some(*new))
+    };
     let new = (1..u64::MAX).find(is_new).expect("there are fewer marks than numbers");
-    let mark = Mark { base: Some(new), number: new };
+    let write_id = WriteId { base_version: Some(new), nonce: new };
     record.version = new;
-    assert_eq!(record.fate(mark), Fate::Open);
-    let next = read(record.followed_by(mark, b"next"), new + 1).expect("it is ours");
-    assert_eq!((next.fate(mark), next.value), (Fate::Applied { version: new + 1 }, Some("next".into())));
+    assert_eq!(record.write_status(write_id), WriteStatus::Pending);
+    let next = read(record.encode_next(write_id, b"next"), new + 1).expect("it is ours");
+    assert_eq!(
+        (next.write_status(write_id), next.value),
+        (WriteStatus::Applied { version: new + 1 }, Some("next".into()))
+    );
     true
 }
 
@@ -175,26 +180,26 @@ pub(crate) fn check_record(bytes: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn mark(base: impl Into<Option<u64>>, number: u64) -> Mark {
-        Mark { base: base.into(), number }
+    fn make_write_id(base: impl Into<Option<u64>>, nonce: u64) -> WriteId {
+        WriteId { base_version: base.into(), nonce }
     }
 
-    fn stored(content: Bytes, version: u64) -> Record {
-        Record::read(Some(&Versioned { value: content, version })).expect("of our making")
+    fn stored(content: Bytes, version: u64) -> RegisterRecord {
+        RegisterRecord::decode(Some(&VersionedValue { value: content, version })).expect("of our making")
     }
 
-    fn absent() -> Record {
-        Record::read(None).expect("nothing is there")
+    fn absent() -> RegisterRecord {
+        RegisterRecord::decode(None).expect("nothing is there")
     }
 
     #[test]
-    fn what_is_written_reads_back_and_foreign_values_do_not() {
+    fn record_round_trips_and_foreign_values_are_rejected() {
         for value in [&b""[..], b"value", b"\n\n", b"\xff\0", b"leasehold/1\n"] {
-            let first = stored(absent().followed_by(mark(0, 1), value), 7);
-            let second = stored(first.followed_by(mark(7, u64::MAX), value), 9);
-            let blind = stored(alone(mark(None, 5), value), 12);
+            let first = stored(absent().encode_next(make_write_id(0, 1), value), 7);
+            let second = stored(first.encode_next(make_write_id(7, u64::MAX), value), 9);
+            let blind = stored(encode_first(make_write_id(None, 5), value), 12);
             for (record, version) in [(first, 7), (second, 9), (blind, 12)] {
-                let expected = Versioned { value: Bytes::copy_from_slice(value), version };
+                let expected = VersionedValue { value: Bytes::copy_from_slice(value), version };
                 assert_eq!(record.versioned(), Some(expected));
             }
         }
@@ -211,58 +216,58 @@ mod tests {
             b"leasehold/1 0:1\n",
             b"leasehold/1 0:000000000000000A\n",
         ] {
-            let foreign = Versioned { value: Bytes::copy_from_slice(foreign), version: 1 };
-            assert_eq!(Record::read(Some(&foreign)), None, "{foreign:?}");
+            let foreign = VersionedValue { value: Bytes::copy_from_slice(foreign), version: 1 };
+            assert_eq!(RegisterRecord::decode(Some(&foreign)), None, "{foreign:?}");
         }
     }
 
     #[test]
-    fn the_mark_on_the_same_base_decides() {
-        let (mine, theirs) = (mark(3, 1), mark(3, 2));
-        let before = stored(absent().followed_by(mark(0, 9), b"a"), 3);
-        assert_eq!(before.fate(mine), Fate::Open);
-        let after_mine = stored(before.followed_by(mine, b"b"), 5);
-        assert_eq!(after_mine.fate(mine), Fate::Applied { version: 5 });
-        assert_eq!(after_mine.fate(theirs), Fate::Void);
-        let later = stored(after_mine.followed_by(mark(5, 4), b"c"), 8);
-        assert_eq!(later.fate(mine), Fate::Applied { version: 5 });
-        assert_eq!(later.fate(theirs), Fate::Void);
-        assert_eq!(before.fate(mark(0, 9)), Fate::Applied { version: 3 });
-        assert_eq!(before.fate(mark(0, 8)), Fate::Void);
+    fn write_id_with_the_same_base_version_decides_the_status() {
+        let (mine, theirs) = (make_write_id(3, 1), make_write_id(3, 2));
+        let before = stored(absent().encode_next(make_write_id(0, 9), b"a"), 3);
+        assert_eq!(before.write_status(mine), WriteStatus::Pending);
+        let after_mine = stored(before.encode_next(mine, b"b"), 5);
+        assert_eq!(after_mine.write_status(mine), WriteStatus::Applied { version: 5 });
+        assert_eq!(after_mine.write_status(theirs), WriteStatus::NotApplied);
+        let later = stored(after_mine.encode_next(make_write_id(5, 4), b"c"), 8);
+        assert_eq!(later.write_status(mine), WriteStatus::Applied { version: 5 });
+        assert_eq!(later.write_status(theirs), WriteStatus::NotApplied);
+        assert_eq!(before.write_status(make_write_id(0, 9)), WriteStatus::Applied { version: 3 });
+        assert_eq!(before.write_status(make_write_id(0, 8)), WriteStatus::NotApplied);
     }
 
     #[test]
-    fn what_the_header_has_forgotten_is_unknown() {
-        let mine = mark(1, 1);
-        let mut record = stored(absent().followed_by(mark(0, 7), b"a"), 1);
-        let mut number = 100;
-        let mut write = |record: &Record, mark: Option<Mark>| {
-            number += 1;
-            let mark = mark.unwrap_or(Mark { base: Some(record.version), number });
-            stored(record.followed_by(mark, b"x"), record.version + 1)
+    fn write_evicted_from_the_header_has_unknown_status() {
+        let mine = make_write_id(1, 1);
+        let mut record = stored(absent().encode_next(make_write_id(0, 7), b"a"), 1);
+        let mut nonce = 100;
+        let mut write = |record: &RegisterRecord, write_id: Option<WriteId>| {
+            nonce += 1;
+            let write_id = write_id.unwrap_or(WriteId { base_version: Some(record.version), nonce });
+            stored(record.encode_next(write_id, b"x"), record.version + 1)
         };
         record = write(&record, Some(mine));
-        for _ in 0..MARKS - 1 {
+        for _ in 0..MAX_WRITE_IDS - 1 {
             record = write(&record, None);
-            assert_eq!(record.fate(mine), Fate::Applied { version: 2 });
+            assert_eq!(record.write_status(mine), WriteStatus::Applied { version: 2 });
         }
         record = write(&record, None);
-        assert_eq!(record.fate(mine), Fate::Unknown);
+        assert_eq!(record.write_status(mine), WriteStatus::Unknown);
         // An unconditional write forgets at once, and is itself never known not to be on its way.
-        let blind = mark(None, 3);
-        let record = stored(alone(blind, b"x"), 90);
-        assert_eq!(record.fate(mark(80, 4)), Fate::Unknown);
-        assert_eq!(record.fate(mark(None, 4)), Fate::Open);
-        let record = stored(record.followed_by(mark(90, 5), b"x"), 91);
-        assert_eq!(record.fate(blind), Fate::Applied { version: 90 });
+        let blind = make_write_id(None, 3);
+        let record = stored(encode_first(blind, b"x"), 90);
+        assert_eq!(record.write_status(make_write_id(80, 4)), WriteStatus::Unknown);
+        assert_eq!(record.write_status(make_write_id(None, 4)), WriteStatus::Pending);
+        let record = stored(record.encode_next(make_write_id(90, 5), b"x"), 91);
+        assert_eq!(record.write_status(blind), WriteStatus::Applied { version: 90 });
     }
 
     /// A view that is older than the version that the write was made on tells nothing.
     #[test]
-    fn an_old_view_decides_nothing() {
-        let old = stored(absent().followed_by(mark(0, 9), b"a"), 3);
-        assert_eq!(old.fate(mark(4, 1)), Fate::Open);
-        assert_eq!(absent().fate(mark(4, 1)), Fate::Open);
-        assert_eq!(absent().fate(mark(0, 1)), Fate::Open);
+    fn stale_record_leaves_the_write_pending() {
+        let old = stored(absent().encode_next(make_write_id(0, 9), b"a"), 3);
+        assert_eq!(old.write_status(make_write_id(4, 1)), WriteStatus::Pending);
+        assert_eq!(absent().write_status(make_write_id(4, 1)), WriteStatus::Pending);
+        assert_eq!(absent().write_status(make_write_id(0, 1)), WriteStatus::Pending);
     }
 }

@@ -11,14 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::Stream;
 
-use crate::backend::Versioned;
-use crate::budget::Patience;
-use crate::commit::{Amended, Amendment, Base, Committed};
-use crate::coordinator::{Coordinator, Named};
+use crate::backend::VersionedValue;
+use crate::budget::AcquireTimeout;
+use crate::commit::{Precondition, Update, UpdateOutcome, WriteOutcome};
+use crate::coordinator::{Coordinator, Resource};
 use crate::error::{Error, ErrorKind};
 use crate::held::Held;
 use crate::name::Kind;
-use crate::record::Record;
+use crate::record::RegisterRecord;
 
 /// A small value that all nodes share, with a version that grows with every write: optimistic locking.
 ///
@@ -60,7 +60,7 @@ use crate::record::Record;
 /// keeps what it has answered. Redis may not, in a failover: it can show an older version afterwards, and take a write on condition of that.
 #[derive(Clone)]
 pub struct Register {
-    named: Named,
+    resource: Resource,
 }
 
 /// What came of an [update](Register::update).
@@ -68,19 +68,19 @@ pub struct Register {
 #[must_use = "an update may have ended without a write"]
 pub enum Updated {
     /// The closure's value was written.
-    Written(Versioned),
+    Written(VersionedValue),
     /// The closure answered `None`, and nothing was written.
     Declined,
     /// Others were faster each time, for as long as the patience went, and nothing was written.
-    OutOfTime,
+    TimedOut,
 }
 
 impl Updated {
     /// What was written, if it was.
-    pub fn written(self) -> Option<Versioned> {
+    pub fn written(self) -> Option<VersionedValue> {
         match self {
             Updated::Written(written) => Some(written),
-            Updated::Declined | Updated::OutOfTime => None,
+            Updated::Declined | Updated::TimedOut => None,
         }
     }
 }
@@ -88,14 +88,14 @@ impl Updated {
 impl Coordinator {
     /// The versioned register of that name. It costs nothing; a name that cannot be used is reported when it is read or written.
     pub fn register(&self, name: impl AsRef<str>) -> Register {
-        Register { named: Named::new(self.clone(), Kind::Register, name.as_ref()) }
+        Register { resource: Resource::new(self.clone(), Kind::Register, name.as_ref()) }
     }
 }
 
 impl Register {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// The value and its version; `None` if nothing was ever written.
@@ -107,8 +107,8 @@ impl Register {
     ///
     /// # Cancel safety
     /// Dropping the future changes nothing.
-    pub async fn read(&self) -> Result<Option<Versioned>, Error> {
-        Ok(self.named.load("read").await?.versioned())
+    pub async fn read(&self) -> Result<Option<VersionedValue>, Error> {
+        Ok(self.resource.read_record("read").await?.versioned())
     }
 
     /// Writes, whatever is there, and answers the new version.
@@ -182,9 +182,9 @@ impl Register {
     /// As [`Register::write`].
     pub async fn update(
         &self,
-        compute: impl FnMut(Option<Versioned>) -> Option<Bytes>,
+        compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>,
     ) -> Result<Updated, Error> {
-        self.amend("update", Patience::Forever, compute).await
+        self.update_within("update", AcquireTimeout::Never, compute).await
     }
 
     /// As [`Register::update`], but gives up when it has lost its races for `patience`. With no patience at all there is one try.
@@ -198,10 +198,10 @@ impl Register {
     /// As [`Register::write`].
     pub async fn update_for(
         &self,
-        patience: Duration,
-        compute: impl FnMut(Option<Versioned>) -> Option<Bytes>,
+        timeout: Duration,
+        compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>,
     ) -> Result<Updated, Error> {
-        self.amend("update_for", patience.into(), compute).await
+        self.update_within("update_for", timeout.into(), compute).await
     }
 
     /// Waits until the version is another one than `version` (0: until something is written), and answers what is there then.
@@ -214,8 +214,8 @@ impl Register {
     ///
     /// # Cancel safety
     /// Dropping the future changes nothing.
-    pub async fn changed(&self, version: u64) -> Result<Option<Versioned>, Error> {
-        self.differs("changed", Some(version)).await
+    pub async fn changed(&self, version: u64) -> Result<Option<VersionedValue>, Error> {
+        self.wait_for_other_version("changed", Some(version)).await
     }
 
     /// The value as it is now, and then each time that it has changed.
@@ -227,11 +227,11 @@ impl Register {
     ///
     /// # Cancel safety
     /// Dropping the stream, or the wait for its next item, changes nothing and loses nothing.
-    pub fn watch(&self) -> impl Stream<Item = Result<Option<Versioned>, Error>> + Send + 'static {
+    pub fn watch(&self) -> impl Stream<Item = Result<Option<VersionedValue>, Error>> + Send + 'static {
         let register = self.clone();
         futures_util::stream::unfold(Some((register, None)), |state| async {
             let (register, seen) = state?;
-            let value = register.differs("watch", seen).await;
+            let value = register.wait_for_other_version("watch", seen).await;
             let next = match &value {
                 Ok(value) => Some((register, Some(value.as_ref().map_or(0, |value| value.version)))),
                 Err(_) => None,
@@ -241,28 +241,28 @@ impl Register {
     }
 
     /// Waits for a version that is not this one, if one is given.
-    async fn differs(
+    async fn wait_for_other_version(
         &self,
         operation: &'static str,
         version: Option<u64>,
-    ) -> Result<Option<Versioned>, Error> {
-        let path = self.named.path(operation)?;
-        let record = self.named.until_register(operation, &path, move |register| {
+    ) -> Result<Option<VersionedValue>, Error> {
+        let path = self.resource.path(operation)?;
+        let record = self.resource.wait_for_register(operation, &path, move |register| {
             let present = register.map_or(0, |register| register.version);
-            (Some(present) != version).then(|| Record::read(register))
+            (Some(present) != version).then(|| RegisterRecord::decode(register))
         });
         match record.await? {
             Some(record) => Ok(record.versioned()),
-            None => Err(self.named.foreign(operation)),
+            None => Err(self.resource.corrupt_register(operation)),
         }
     }
 
     async fn put(&self, operation: &'static str, value: Bytes, held: Option<&Held>) -> Result<u64, Error> {
-        match self.named.commit(operation, Base::Any, &value, held).await? {
-            Committed::Written { version } => Ok(version),
-            Committed::VersionDiffers => {
+        match self.resource.write_record(operation, Precondition::Any, &value, held).await? {
+            WriteOutcome::Written { version } => Ok(version),
+            WriteOutcome::VersionDiffers => {
                 let detail = "the service reports a condition that was not asked for";
-                Err(self.named.error(ErrorKind::Corrupt, operation, detail))
+                Err(self.resource.error(ErrorKind::Corrupt, operation, detail))
             }
         }
     }
@@ -274,37 +274,37 @@ impl Register {
         value: Bytes,
         held: Option<&Held>,
     ) -> Result<Option<u64>, Error> {
-        match self.named.commit(operation, Base::Version(version), &value, held).await? {
-            Committed::Written { version } => Ok(Some(version)),
-            Committed::VersionDiffers => Ok(None),
+        match self.resource.write_record(operation, Precondition::Version(version), &value, held).await? {
+            WriteOutcome::Written { version } => Ok(Some(version)),
+            WriteOutcome::VersionDiffers => Ok(None),
         }
     }
 
-    async fn amend(
+    async fn update_within(
         &self,
         operation: &'static str,
-        patience: Patience,
-        mut compute: impl FnMut(Option<Versioned>) -> Option<Bytes>,
+        timeout: AcquireTimeout,
+        mut compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>,
     ) -> Result<Updated, Error> {
-        let amended = self
-            .named
-            .amend(operation, patience, None, |seen| {
+        let outcome = self
+            .resource
+            .update_within(operation, timeout, None, |seen| {
                 Ok(match compute(seen.versioned()) {
-                    Some(value) => Amendment::Write(value.clone(), value),
-                    None => Amendment::Keep(Bytes::new()),
+                    Some(value) => Update::Write(value.clone(), value),
+                    None => Update::Keep(Bytes::new()),
                 })
             })
             .await?;
-        Ok(match amended {
-            Amended::Written(version, value) => Updated::Written(Versioned { value, version }),
-            Amended::Kept(_) => Updated::Declined,
-            Amended::OutOfTime => Updated::OutOfTime,
+        Ok(match outcome {
+            UpdateOutcome::Written(version, value) => Updated::Written(VersionedValue { value, version }),
+            UpdateOutcome::Kept(_) => Updated::Declined,
+            UpdateOutcome::TimedOut => Updated::TimedOut,
         })
     }
 }
 
 impl fmt::Debug for Register {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Register").field("name", &self.named).finish_non_exhaustive()
+        f.debug_struct("Register").field("name", &self.resource).finish_non_exhaustive()
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! 1. A renewal is due when a third of the TTL has passed since the last answered one was sent, at once when `renew_now` is notified, and soon after
 //!    one that failed.
-//! 2. A renewal that has no answer after the [patience](renewal_patience) makes the session suspect. Then another one is sent, and the earlier one stays open. So
+//! 2. A renewal that has no answer after the [patience](renewal_timeout) makes the session suspect. Then another one is sent, and the earlier one stays open. So
 //!    a session outlives a connection that is broken, and also a service that takes long for each answer.
 //! 3. An answer counts from the time before its own request was sent. After it, the answers to earlier renewals can only prolong the session.
 //!
@@ -23,16 +23,16 @@ use crate::environment::Backoff;
 use crate::liveness::{Liveness, LivenessCell, LossReason};
 
 /// How long a renewal waits for its answer before another one is sent.
-pub fn renewal_patience(ttl: Duration) -> Duration {
+pub fn renewal_timeout(ttl: Duration) -> Duration {
     // A busy machine needs more than a round trip now and then.
-    const LEAST: Duration = Duration::from_millis(250);
-    (ttl / 6).max(LEAST)
+    const MIN_TIMEOUT: Duration = Duration::from_millis(250);
+    (ttl / 6).max(MIN_TIMEOUT)
 }
 
 /// Renews until the session is lost, for a backend whose service renews on request.
 ///
 /// `renew` sends one renewal. It answers why the session is over, if the service says so. It should wait for an answer as long as the TTL, and
-/// leave a silent connection to others after the [patience](renewal_patience). `renew_now` makes a renewal due, for instance when a
+/// leave a silent connection to others after the [patience](renewal_timeout). `renew_now` makes a renewal due, for instance when a
 /// connection has broken.
 ///
 /// # Cancel safety
@@ -46,31 +46,31 @@ pub async fn keep_renewed<R>(
     R: Future<Output = Result<Option<LossReason>, BackendError>>,
 {
     let mut backoff = Backoff::between_renewals(ttl);
-    let mut under_way = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     let mut answered = None;
     let mut waits_since = None;
     let mut sent = Instant::now();
-    let mut next = due(liveness, ttl);
+    let mut next = next_renewal_at(liveness, ttl);
     loop {
         tokio::select! {
             biased;
-            Some((sent_at, answer)) = under_way.next() => match answer {
+            Some((sent_at, answer)) = in_flight.next() => match answer {
                 Ok(None) => {
-                    if !liveness.renewed(sent_at, ttl) {
+                    if !liveness.record_renewal(sent_at, ttl) {
                         return;
                     }
                     answered = answered.max(Some(sent_at));
                     waits_since = None;
                     backoff = Backoff::between_renewals(ttl);
                     // Answers that take long would make each next one due at once.
-                    next = due(liveness, ttl).max(sent + ttl / 6);
+                    next = next_renewal_at(liveness, ttl).max(sent + ttl / 6);
                 }
                 // A server that was replaced may know less. A true end is told again.
                 Ok(Some(_)) if answered > Some(sent_at) => next = Instant::now(),
                 Ok(Some(reason)) => return liveness.end(reason),
                 Err(_) if answered > Some(sent_at) => {}
                 Err(_) => {
-                    liveness.suspect();
+                    liveness.mark_suspect();
                     next = next.min(Instant::now() + backoff.next_delay());
                 }
             },
@@ -80,19 +80,19 @@ pub async fn keep_renewed<R>(
                     return;
                 }
                 sent = Instant::now();
-                if sent.duration_since(*waits_since.get_or_insert(sent)) >= renewal_patience(ttl) {
-                    liveness.suspect();
+                if sent.duration_since(*waits_since.get_or_insert(sent)) >= renewal_timeout(ttl) {
+                    liveness.mark_suspect();
                 }
                 let (sent_at, renewal) = (liveness.clock().now(), renew());
-                under_way.push(async move { (sent_at, renewal.await) });
-                next = sent + renewal_patience(ttl);
+                in_flight.push(async move { (sent_at, renewal.await) });
+                next = sent + renewal_timeout(ttl);
             }
         }
     }
 }
 
 /// When a third of the TTL has passed since the last renewal.
-fn due(liveness: &LivenessCell, ttl: Duration) -> Instant {
+fn next_renewal_at(liveness: &LivenessCell, ttl: Duration) -> Instant {
     let left = match liveness.current() {
         Liveness::Live { until } | Liveness::Suspect { until } => {
             until.saturating_since(liveness.clock().now())
@@ -115,13 +115,13 @@ mod tests {
     const TTL: Duration = Duration::from_secs(15);
 
     /// Renews over a service that answers the renewal of this number after that time; answers for how long the session lived, up to an hour.
-    async fn lives_for(
+    async fn session_lifetime(
         answer: impl AsyncFn(u32) -> Result<Option<LossReason>, BackendError>,
     ) -> (Duration, u32) {
-        with_ttl(TTL, answer).await
+        session_lifetime_with_ttl(TTL, answer).await
     }
 
-    async fn with_ttl(
+    async fn session_lifetime_with_ttl(
         ttl: Duration,
         answer: impl AsyncFn(u32) -> Result<Option<LossReason>, BackendError>,
     ) -> (Duration, u32) {
@@ -143,7 +143,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_session_outlives_answers_that_take_long() {
         for seconds in [0, 2, 4, 9] {
-            let (lived, _) = lives_for(async |_| {
+            let (lived, _) = session_lifetime(async |_| {
                 sleep(Duration::from_secs(seconds)).await;
                 Ok(None)
             })
@@ -155,15 +155,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_second_renewal_may_get_no_answer() {
         let (lived, _) =
-            lives_for(async |number| if number % 2 == 0 { std::future::pending().await } else { Ok(None) })
-                .await;
+            session_lifetime(
+                async |number| if number % 2 == 0 { std::future::pending().await } else { Ok(None) },
+            )
+            .await;
         assert_eq!(lived, Duration::from_secs(3600));
     }
 
     /// A former primary that was frozen, and whose copy of the session has expired.
     #[tokio::test(start_paused = true)]
-    async fn a_late_answer_that_the_session_is_over_is_asked_again() {
-        let (lived, _) = lives_for(async |number| {
+    async fn stale_session_ended_response_triggers_another_renewal() {
+        let (lived, _) = session_lifetime(async |number| {
             if number > 0 {
                 return Ok(None);
             }
@@ -176,16 +178,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_session_without_answers_is_lost_after_a_ttl() {
-        let (lived, _) = lives_for(async |_| std::future::pending().await).await;
+        let (lived, _) = session_lifetime(async |_| std::future::pending().await).await;
         assert!(lived <= TTL && lived > TTL * 9 / 10, "{lived:?}");
         let refused = async |_| Err(BackendError::new(BackendErrorKind::Unavailable, "down"));
-        let (lived, sent) = lives_for(refused).await;
+        let (lived, sent) = session_lifetime(refused).await;
         assert!(lived <= TTL && (10..100).contains(&sent), "{lived:?}, {sent} renewals");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_renewal_is_sent_each_third_of_the_ttl() {
-        let (_, sent) = lives_for(async |_| Ok(None)).await;
+        let (_, sent) = session_lifetime(async |_| Ok(None)).await;
         assert!((3600 / 5..3600 / 4).contains(&sent), "{sent}");
     }
 
@@ -193,7 +195,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_session_with_a_short_ttl_is_renewed_in_time() {
         for ttl in [100, 300].map(Duration::from_millis) {
-            let (lived, _) = with_ttl(ttl, async |_| Ok(None)).await;
+            let (lived, _) = session_lifetime_with_ttl(ttl, async |_| Ok(None)).await;
             assert_eq!(lived, Duration::from_secs(3600), "a TTL of {ttl:?}");
         }
     }

@@ -34,67 +34,69 @@ use bytes::Bytes;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::backend::{RegisterWrite, RegisterWritten, Versioned};
-use crate::backend_error::{BackendError, BackendErrorKind, Effect};
-use crate::budget::Patience;
-use crate::coordinator::Named;
+use crate::backend::{RegisterWrite, RegisterWriteOutcome, VersionedValue};
+use crate::backend_error::{BackendError, BackendErrorKind, Idempotency};
+use crate::budget::AcquireTimeout;
+use crate::coordinator::Resource;
 use crate::engine::{Engine, LiveSession, NoSession};
-use crate::environment::until;
+use crate::environment::sleep_until_deadline;
 use crate::error::{Error, ErrorKind};
 use crate::liveness::LossReason;
 use crate::name::KeyPath;
 use crate::own_entry::transient_backoff;
 
 /// Why a request has no answer.
-pub(crate) enum Failed {
+pub(crate) enum RequestError {
     Backend(Arc<BackendError>),
     Closed,
     DriverGone,
-    OutOfTime,
+    TimedOut,
 }
 
-impl Failed {
+impl RequestError {
     /// The same of a request that changes nothing: there is nothing to be in doubt of.
-    pub(crate) fn changing_nothing(self) -> Self {
+    pub(crate) fn for_read_only(self) -> Self {
         match self {
-            Failed::Backend(error) if error.kind() == BackendErrorKind::Indeterminate => Failed::OutOfTime,
+            RequestError::Backend(error) if error.kind() == BackendErrorKind::Indeterminate => {
+                RequestError::TimedOut
+            }
             other => other,
         }
     }
 }
 
-impl Named {
+impl Resource {
     /// Asks the service for something that changes nothing, for at most the request time-out.
     ///
     /// # Errors
     /// [`ErrorKind::Unavailable`] if there was no answer in time, [`ErrorKind::Closed`], and what the service refuses with.
-    pub(crate) async fn ask<T, F>(
+    pub(crate) async fn read_with_retry<T, F>(
         &self,
         operation: &'static str,
-        ask: impl Fn(Arc<LiveSession>) -> F + Send + Sync + 'static,
+        send: impl Fn(Arc<LiveSession>) -> F + Send + Sync + 'static,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, BackendError>> + Send,
         T: Send + 'static,
     {
         let engine = self.coordinator().engine().clone();
-        let budget = engine.request_timeout;
-        let task = async move { request(&engine, Effect::Read, budget, ask).await };
+        let timeout = engine.request_timeout;
+        let task = async move { request(&engine, Idempotency::ReadOnly, timeout, send).await };
         let answer = AbortOnDrop(self.spawn(task)).await;
-        self.answer(operation, answer)
+        self.map_request_error(operation, answer)
     }
 
     /// The value of a register.
     ///
     /// # Errors
-    /// As [`Named::ask`].
+    /// As [`Resource::read_with_retry`].
     pub(crate) async fn read_register(
         &self,
         operation: &'static str,
         register: &KeyPath,
-    ) -> Result<Option<Versioned>, Error> {
+    ) -> Result<Option<VersionedValue>, Error> {
         let register = register.clone();
-        self.ask(operation, move |live| {
+        self.read_with_retry(operation, move |live| {
             let register = register.clone();
             async move { live.session.read(&register).await }
         })
@@ -104,15 +106,15 @@ impl Named {
     /// Writes a register, if the write's conditions are met.
     ///
     /// # Errors
-    /// As [`Named::ask`], and [`ErrorKind::Indeterminate`] if it was sent and not answered. With all others it was certainly not applied, but for
+    /// As [`Resource::read_with_retry`], and [`ErrorKind::Indeterminate`] if it was sent and not answered. With all others it was certainly not applied, but for
     /// [`ErrorKind::DriverGone`], which tells nothing.
     pub(crate) async fn write_register(
         &self,
         operation: &'static str,
         register: &KeyPath,
         write: RegisterWrite,
-    ) -> Result<RegisterWritten, Error> {
-        self.tell(operation, register, move |live, register| {
+    ) -> Result<RegisterWriteOutcome, Error> {
+        self.write_with_retry(operation, register, move |live, register| {
             let write = write.clone();
             async move { live.session.write(&register, write).await }
         })
@@ -123,14 +125,14 @@ impl Named {
     /// read is as new as what the write was answered.
     ///
     /// # Errors
-    /// As [`Named::write_register`].
+    /// As [`Resource::write_register`].
     pub(crate) async fn repeat_write(
         &self,
         operation: &'static str,
         register: &KeyPath,
         write: RegisterWrite,
-    ) -> Result<(Option<RegisterWritten>, Option<Versioned>), Error> {
-        self.tell(operation, register, move |live, register| {
+    ) -> Result<(Option<RegisterWriteOutcome>, Option<VersionedValue>), Error> {
+        self.write_with_retry(operation, register, move |live, register| {
             let write = write.clone();
             async move {
                 let written = live.session.write(&register, write).await?;
@@ -142,135 +144,136 @@ impl Named {
     }
 
     /// Makes a request that may change something. It goes on when its caller is gone.
-    async fn tell<T, F>(
+    async fn write_with_retry<T, F>(
         &self,
         operation: &'static str,
         register: &KeyPath,
-        tell: impl Fn(Arc<LiveSession>, KeyPath) -> F + Send + Sync + 'static,
+        send: impl Fn(Arc<LiveSession>, KeyPath) -> F + Send + Sync + 'static,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, BackendError>> + Send,
         T: Send + 'static,
     {
         let (engine, register) = (self.coordinator().engine().clone(), register.clone());
-        let budget = engine.request_timeout;
-        let task =
-            async move { request(&engine, Effect::Write, budget, |live| tell(live, register.clone())).await };
+        let timeout = engine.request_timeout;
+        let task = async move {
+            request(&engine, Idempotency::AtMostOnce, timeout, |live| send(live, register.clone())).await
+        };
         let answer = self.spawn(task).await.ok();
-        self.answer(operation, answer)
+        self.map_request_error(operation, answer)
     }
 
     /// Waits until the register's value is such that `enough` answers something.
     ///
     /// # Errors
     /// [`ErrorKind::Closed`] when the coordinator shuts down meanwhile, and what the service refuses with for good.
-    pub(crate) async fn until_register<T>(
+    pub(crate) async fn wait_for_register<T>(
         &self,
         operation: &'static str,
         register: &KeyPath,
-        enough: impl FnMut(Option<&Versioned>) -> Option<T> + Send + 'static,
+        check: impl FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
     ) -> Result<T, Error>
     where
         T: Send + 'static,
     {
-        match self.until_register_within(operation, register, None, Patience::Forever, enough).await? {
-            Some(enough) => Ok(enough),
+        match self.wait_for_register_within(operation, register, None, AcquireTimeout::Never, check).await? {
+            Some(check) => Ok(check),
             // Only a wait whose patience ends is over without an answer.
             None => Err(self.error(ErrorKind::Closed, operation, "the wait was given up")),
         }
     }
 
     /// The same for as long as the patience goes; `None` when it is over and the value was read, but was not such.
-    /// [`Patience::Try`] looks once. A register that is absent is created first, if `created_as` says how.
+    /// [`AcquireTimeout::Immediate`] looks once. A register that is absent is created first, if `initial_value` says how.
     ///
     /// # Errors
-    /// As [`Named::until_register`], and [`ErrorKind::Unavailable`] if the value was not read within the patience.
-    pub(crate) async fn until_register_within<T>(
+    /// As [`Resource::wait_for_register`], and [`ErrorKind::Unavailable`] if the value was not read within the patience.
+    pub(crate) async fn wait_for_register_within<T>(
         &self,
         operation: &'static str,
         register: &KeyPath,
-        created_as: Option<Bytes>,
-        patience: Patience,
-        enough: impl FnMut(Option<&Versioned>) -> Option<T> + Send + 'static,
+        initial_value: Option<Bytes>,
+        timeout: AcquireTimeout,
+        check: impl FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
     ) -> Result<Option<T>, Error>
     where
         T: Send + 'static,
     {
         let (engine, register) = (self.coordinator().engine().clone(), register.clone());
         let task = async move {
-            let patient = match patience {
-                Patience::Try => Some(engine.request_timeout),
-                Patience::For(patience) => Some(patience),
-                Patience::Forever => None,
+            let limit = match timeout {
+                AcquireTimeout::Immediate => Some(engine.request_timeout),
+                AcquireTimeout::After(timeout) => Some(timeout),
+                AcquireTimeout::Never => None,
             };
-            let deadline = patient.and_then(|patience| Instant::now().checked_add(patience));
-            let once = patience == Patience::Try;
-            let mut step = RegisterIs { register, created_as, enough, once, read: false };
-            let over = tokio::select! {
-                over = take_steps(&engine, &mut step) => Some(over),
-                () = until(deadline) => None,
+            let deadline = limit.and_then(|timeout| Instant::now().checked_add(timeout));
+            let once = timeout == AcquireTimeout::Immediate;
+            let mut condition = RegisterCondition { register, initial_value, check, once, was_read: false };
+            let outcome = tokio::select! {
+                outcome = poll_condition(&engine, &mut condition) => Some(outcome),
+                () = sleep_until_deadline(deadline) => None,
             };
-            match over {
-                Some(over) => over,
-                None if step.read => Ok(None),
-                None => Err(Failed::OutOfTime),
+            match outcome {
+                Some(outcome) => outcome,
+                None if condition.was_read => Ok(None),
+                None => Err(RequestError::TimedOut),
             }
         };
         let answer = AbortOnDrop(self.spawn(task)).await;
-        self.answer(operation, answer)
+        self.map_request_error(operation, answer)
     }
 
     /// Takes steps until one answers something.
     ///
     /// # Errors
-    /// As [`Named::until_register`].
-    pub(crate) async fn until<S: Step>(
+    /// As [`Resource::wait_for_register`].
+    pub(crate) async fn wait_for<S: Condition>(
         &self,
         operation: &'static str,
-        mut step: S,
+        mut condition: S,
     ) -> Result<S::Output, Error> {
         let engine = self.coordinator().engine().clone();
-        let task = async move { take_steps(&engine, &mut step).await };
+        let task = async move { poll_condition(&engine, &mut condition).await };
         let answer = AbortOnDrop(self.spawn(task)).await;
-        self.answer(operation, answer)
+        self.map_request_error(operation, answer)
     }
 
     /// The same until a deadline at most; `None` when that passes.
     ///
     /// # Errors
-    /// As [`Named::until`].
-    pub(crate) async fn until_at_most<S: Step>(
+    /// As [`Resource::wait_for`].
+    pub(crate) async fn wait_for_with_deadline<S: Condition>(
         &self,
         operation: &'static str,
         deadline: Option<Instant>,
-        mut step: S,
+        mut condition: S,
     ) -> Result<Option<S::Output>, Error> {
         let engine = self.coordinator().engine().clone();
         let task = async move {
             tokio::select! {
-                over = take_steps(&engine, &mut step) => over.map(Some),
-                () = until(deadline) => Ok(None),
+                outcome = poll_condition(&engine, &mut condition) => outcome.map(Some),
+                () = sleep_until_deadline(deadline) => Ok(None),
             }
         };
         let answer = AbortOnDrop(self.spawn(task)).await;
-        self.answer(operation, answer)
+        self.map_request_error(operation, answer)
     }
 
     /// Carries out what consists of several requests, to its end also when the caller is gone. A shutdown waits for it.
     ///
     /// # Errors
-    /// As [`Named::ask`], and [`ErrorKind::Indeterminate`] if a request that changes something was not answered.
-    pub(crate) async fn carry_out<T: Send + 'static>(
+    /// As [`Resource::read_with_retry`], and [`ErrorKind::Indeterminate`] if a request that changes something was not answered.
+    pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         operation: &'static str,
-        requests: impl Future<Output = Result<T, Failed>> + Send + 'static,
+        requests: impl Future<Output = Result<T, RequestError>> + Send + 'static,
     ) -> Result<T, Error> {
         let answer = self.spawn(requests).await.ok();
-        self.answer(operation, answer)
+        self.map_request_error(operation, answer)
     }
 
     /// Lets time pass, whatever runtime the caller is on.
-    pub(crate) async fn pause(&self, time: Duration) {
+    pub(crate) async fn sleep(&self, time: Duration) {
         let driver = &self.coordinator().engine().driver;
         // Without its runtime whatever is tried next fails, and says so.
         let _ = AbortOnDrop(driver.spawn(async move { sleep(time).await })).await;
@@ -278,26 +281,30 @@ impl Named {
 
     fn spawn<T: Send + 'static>(
         &self,
-        task: impl Future<Output = Result<T, Failed>> + Send + 'static,
-    ) -> JoinHandle<Result<T, Failed>> {
+        task: impl Future<Output = Result<T, RequestError>> + Send + 'static,
+    ) -> JoinHandle<Result<T, RequestError>> {
         let engine = self.coordinator().engine();
         engine.spawn(task)
     }
 
     /// `None`: the driver's runtime is gone.
-    fn answer<T>(&self, operation: &'static str, answer: Option<Result<T, Failed>>) -> Result<T, Error> {
+    fn map_request_error<T>(
+        &self,
+        operation: &'static str,
+        answer: Option<Result<T, RequestError>>,
+    ) -> Result<T, Error> {
         let engine = self.coordinator().engine();
         let error = |kind, detail: &str| Err(self.error(kind, operation, detail));
-        let backend = |error| Err(self.with_name(Error::from_backend(operation, error)));
+        let backend = |error| Err(self.add_context(Error::from_backend(operation, error)));
         match answer {
             Some(Ok(answer)) => Ok(answer),
-            Some(Err(Failed::Backend(error))) => backend(error),
-            Some(Err(Failed::Closed)) => error(ErrorKind::Closed, "the coordinator is shut down"),
-            Some(Err(Failed::OutOfTime)) => match engine.connection_error() {
+            Some(Err(RequestError::Backend(error))) => backend(error),
+            Some(Err(RequestError::Closed)) => error(ErrorKind::Closed, "the coordinator is shut down"),
+            Some(Err(RequestError::TimedOut)) => match engine.connection_error() {
                 Some(error) => backend(error),
                 None => error(ErrorKind::Unavailable, "the service did not answer in time"),
             },
-            Some(Err(Failed::DriverGone)) | None => {
+            Some(Err(RequestError::DriverGone)) | None => {
                 error(ErrorKind::DriverGone, &LossReason::DriverGone.to_string())
             }
         }
@@ -309,45 +316,45 @@ impl Named {
 /// It may be dropped at each of its awaits and taken again, on another session too, and an error that may pass is followed by
 /// another step. So a step concludes nothing from the one before but what stays true.
 #[async_trait]
-pub(crate) trait Step: Send + 'static {
+pub(crate) trait Condition: Send + 'static {
     /// What the wait is for.
     type Output: Send + 'static;
 
     /// `None`: something has changed, or may have.
-    async fn step(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError>;
+    async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError>;
 }
 
 /// Waits for a value of a register.
-struct RegisterIs<E> {
+struct RegisterCondition<E> {
     register: KeyPath,
     /// What it is created as, if it is absent.
-    created_as: Option<Bytes>,
-    enough: E,
+    initial_value: Option<Bytes>,
+    check: E,
     /// Only one look, which answers `None` if it is not enough.
     once: bool,
     /// Whether the value was read at all.
-    read: bool,
+    was_read: bool,
 }
 
 #[async_trait]
-impl<T, E> Step for RegisterIs<E>
+impl<T, E> Condition for RegisterCondition<E>
 where
     T: Send + 'static,
-    E: FnMut(Option<&Versioned>) -> Option<T> + Send + 'static,
+    E: FnMut(Option<&VersionedValue>) -> Option<T> + Send + 'static,
 {
     type Output = Option<T>;
 
-    async fn step(&mut self, live: &LiveSession) -> Result<Option<Option<T>>, BackendError> {
+    async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Option<T>>, BackendError> {
         let value = live.session.read(&self.register).await?;
-        self.read = true;
-        if let (None, Some(value)) = (&value, &self.created_as) {
+        self.was_read = true;
+        if let (None, Some(value)) = (&value, &self.initial_value) {
             let write = RegisterWrite { value: value.clone(), if_version: Some(0), if_held: None };
             live.session.write(&self.register, write).await?;
             return Ok(None);
         }
-        let enough = (self.enough)(value.as_ref());
-        if enough.is_some() || self.once {
-            return Ok(Some(enough));
+        let check = (self.check)(value.as_ref());
+        if check.is_some() || self.once {
+            return Ok(Some(check));
         }
         let seen = value.map_or(0, |value| value.version);
         live.session.register_changed(&self.register, seen).await.map(|()| None)
@@ -355,20 +362,20 @@ where
 }
 
 /// Takes steps until one answers something, or the coordinator drains.
-async fn take_steps<S: Step>(engine: &Engine, step: &mut S) -> Result<S::Output, Failed> {
+async fn poll_condition<S: Condition>(engine: &Engine, condition: &mut S) -> Result<S::Output, RequestError> {
     let steps = async {
-        let mut backoff = transient_backoff(&engine.entropy);
+        let mut backoff = transient_backoff(&engine.random_source);
         loop {
             let live = engine.live_session().await.map_err(no_session)?;
             let stepped = tokio::select! {
-                stepped = step.step(&live) => stepped,
-                _ = live.liveness().seen_lost() => continue,
+                stepped = condition.check_or_wait(&live) => stepped,
+                _ = live.liveness().wait_loss_noticed() => continue,
             };
             match stepped {
                 Ok(Some(output)) => return Ok(output),
-                Ok(None) => backoff = transient_backoff(&engine.entropy),
+                Ok(None) => backoff = transient_backoff(&engine.random_source),
                 Err(error) => {
-                    retryable(&live, error, Effect::Read)?;
+                    check_retryable(&live, error, Idempotency::ReadOnly)?;
                     sleep(backoff.next_delay()).await;
                 }
             }
@@ -376,71 +383,71 @@ async fn take_steps<S: Step>(engine: &Engine, step: &mut S) -> Result<S::Output,
     };
     tokio::select! {
         biased;
-        () = engine.draining.cancelled() => Err(Failed::Closed),
+        () = engine.draining.cancelled() => Err(RequestError::Closed),
         output = steps => output,
     }
 }
 
-fn no_session(error: NoSession) -> Failed {
+fn no_session(error: NoSession) -> RequestError {
     match error {
-        NoSession::Refused(error) => Failed::Backend(error),
-        NoSession::Closed => Failed::Closed,
-        NoSession::DriverGone => Failed::DriverGone,
+        NoSession::Refused(error) => RequestError::Backend(error),
+        NoSession::Closed => RequestError::Closed,
+        NoSession::DriverGone => RequestError::DriverGone,
     }
 }
 
 /// A session that lives. A coordinator that drains does not get another one.
-async fn session(engine: &Engine) -> Result<Arc<LiveSession>, Failed> {
+async fn session(engine: &Engine) -> Result<Arc<LiveSession>, RequestError> {
     tokio::select! {
         biased;
         live = engine.live_session() => live.map_err(no_session),
-        () = engine.draining.cancelled() => Err(Failed::Closed),
+        () = engine.draining.cancelled() => Err(RequestError::Closed),
     }
 }
 
-/// One of the requests of [`Named::carry_out`], which may be made again whatever became of it, for at most the request time-out.
-pub(crate) async fn repeatable<T, F>(
+/// One of the requests of [`Resource::run_to_completion`], which may be made again whatever became of it, for at most the request time-out.
+pub(crate) async fn request_idempotent<T, F>(
     engine: &Engine,
-    ask: impl Fn(Arc<LiveSession>) -> F,
-) -> Result<T, Failed>
+    send: impl Fn(Arc<LiveSession>) -> F,
+) -> Result<T, RequestError>
 where
     F: Future<Output = Result<T, BackendError>>,
 {
-    request(engine, Effect::RepeatedWrite, engine.request_timeout, ask).await
+    request(engine, Idempotency::Idempotent, engine.request_timeout, send).await
 }
 
 /// Asks until there is an answer, for at most `budget`.
 async fn request<T, F>(
     engine: &Engine,
-    effect: Effect,
-    budget: Duration,
-    ask: impl Fn(Arc<LiveSession>) -> F,
-) -> Result<T, Failed>
+    idempotency: Idempotency,
+    timeout: Duration,
+    send: impl Fn(Arc<LiveSession>) -> F,
+) -> Result<T, RequestError>
 where
     F: Future<Output = Result<T, BackendError>>,
 {
-    let deadline = Instant::now().checked_add(budget);
-    let mut backoff = transient_backoff(&engine.entropy);
+    let deadline = Instant::now().checked_add(timeout);
+    let mut backoff = transient_backoff(&engine.random_source);
     // Why the last try failed, where that says more than that time is up.
-    let mut last = Failed::OutOfTime;
+    let mut last = RequestError::TimedOut;
     loop {
         let live = tokio::select! {
             biased;
             live = session(engine) => live?,
-            () = until(deadline) => return Err(last),
+            () = sleep_until_deadline(deadline) => return Err(last),
         };
-        let asked = ask(live.clone());
-        let answer = match effect {
-            Effect::Write | Effect::RepeatedWrite => asked.await,
-            Effect::Read => tokio::select! {
+        let response = send(live.clone());
+        let answer = match idempotency {
+            Idempotency::AtMostOnce | Idempotency::Idempotent => response.await,
+            Idempotency::ReadOnly => tokio::select! {
                 biased;
-                answer = asked => answer,
-                () = until(deadline) => return Err(last),
+                answer = response => answer,
+                () = sleep_until_deadline(deadline) => return Err(last),
             },
         };
         match answer {
             Ok(answer) => return Ok(answer),
-            Err(error) => last = retryable(&live, error, effect)?,
+            Err(error) => last = check_retryable(&live, error, idempotency)?,
         }
         let delay = backoff.next_delay();
         if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
@@ -451,20 +458,24 @@ where
 }
 
 /// What to say if there is no time to make the request again; an error if it must not be made again.
-fn retryable(live: &LiveSession, error: BackendError, effect: Effect) -> Result<Failed, Failed> {
+fn check_retryable(
+    live: &LiveSession,
+    error: BackendError,
+    idempotency: Idempotency,
+) -> Result<RequestError, RequestError> {
     match error.kind() {
         // Decided before anything was done, and the next session may do it.
         BackendErrorKind::SessionLost => {
-            live.ended();
-            Ok(Failed::OutOfTime)
+            live.mark_ended();
+            Ok(RequestError::TimedOut)
         }
-        BackendErrorKind::Unavailable => Ok(Failed::Backend(Arc::new(error))),
-        BackendErrorKind::Indeterminate if effect == Effect::RepeatedWrite => {
-            Ok(Failed::Backend(Arc::new(error)))
+        BackendErrorKind::Unavailable => Ok(RequestError::Backend(Arc::new(error))),
+        BackendErrorKind::Indeterminate if idempotency == Idempotency::Idempotent => {
+            Ok(RequestError::Backend(Arc::new(error)))
         }
         // What changes nothing, or as well the next time, was merely not answered.
-        BackendErrorKind::Indeterminate if effect == Effect::Read => Ok(Failed::OutOfTime),
-        _ => Err(Failed::Backend(Arc::new(error))),
+        BackendErrorKind::Indeterminate if idempotency == Idempotency::ReadOnly => Ok(RequestError::TimedOut),
+        _ => Err(RequestError::Backend(Arc::new(error))),
     }
 }
 

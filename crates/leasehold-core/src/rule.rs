@@ -6,35 +6,35 @@ mod rw_lock;
 mod semaphore;
 
 use crate::admin::Recipe;
-use crate::backend::Interest;
+use crate::backend::WatchTarget;
 use crate::contenders::{AttemptId, Contenders, Mode};
 
-pub(crate) use always_granted::Everybody;
-pub(crate) use fifo::FirstInLine;
-pub(crate) use rw_lock::InOrder;
-pub(crate) use semaphore::FirstThatFit;
+pub(crate) use always_granted::AlwaysGranted;
+pub(crate) use fifo::FifoRule;
+pub(crate) use rw_lock::RwLockRule;
+pub(crate) use semaphore::SemaphoreRule;
 
 /// Says from a queue and a place in it whether that place is granted, or what it waits for.
 ///
 /// A rule is a pure function; the engine asks it again after every change.
-pub(crate) trait Rule: Send + Sync + 'static {
-    fn verdict(&self, queue: &Contenders, me: AttemptId) -> Verdict;
+pub(crate) trait GrantRule: Send + Sync + 'static {
+    fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision;
 
     /// Whether of those ahead it minds only the one next ahead, and of that one only whether it is there.
-    fn minds_the_next_only(&self) -> bool {
+    fn needs_only_predecessor(&self) -> bool {
         false
     }
 
     /// Why a contender of this mode must not stand in this queue at all. Asked where an enqueue that is made only if the
-    /// queue is free found it busy; in its verdicts a rule objects by [`Verdict::Refused`].
-    fn objection(&self, _queue: &Contenders, _mode: Mode) -> Option<String> {
+    /// queue is free found it busy; in its verdicts a rule objects by [`Decision::Refused`].
+    fn conflict(&self, _queue: &Contenders, _mode: Mode) -> Option<String> {
         None
     }
 }
 
 /// What a rule says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Decision {
     /// The attempt has no entry in the queue.
     NotQueued,
     /// It holds.
@@ -43,25 +43,25 @@ pub(crate) enum Verdict {
         announce: Option<Mode>,
     },
     /// It waits until this changes.
-    WaitFor(Interest),
+    WaitFor(WatchTarget),
     /// It waits until this changes, which somebody is expected to say but may fail to: so it also looks again now and
     /// then by itself.
-    WaitForHint(Interest),
+    WaitOrPoll(WatchTarget),
     /// The others in the queue and this one cannot agree, for this reason.
     Refused(String),
 }
 
-impl Verdict {
+impl Decision {
     /// Granted, and nobody waits to see it.
-    pub(crate) const GRANTED: Verdict = Verdict::Granted { announce: None };
+    pub(crate) const GRANTED: Decision = Decision::Granted { announce: None };
 }
 
 /// Returns the rule that decides which entries of the recipe hold; `None` if all of them hold.
-pub(crate) fn rule_of(recipe: Recipe) -> Option<&'static dyn Rule> {
+pub(crate) fn rule_of(recipe: Recipe) -> Option<&'static dyn GrantRule> {
     match recipe {
-        Recipe::Mutex | Recipe::Election | Recipe::Partition | Recipe::Once => Some(&FirstInLine),
-        Recipe::RwLock => Some(&InOrder),
-        Recipe::Semaphore => Some(&FirstThatFit),
+        Recipe::Mutex | Recipe::Election | Recipe::Partition | Recipe::Once => Some(&FifoRule),
+        Recipe::RwLock => Some(&RwLockRule),
+        Recipe::Semaphore => Some(&SemaphoreRule),
         Recipe::Group | Recipe::DoubleBarrier => None,
     }
 }

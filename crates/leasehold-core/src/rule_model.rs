@@ -7,13 +7,13 @@
 
 use std::collections::HashSet;
 
-use crate::backend::Interest;
+use crate::backend::WatchTarget;
 use crate::contenders::{AttemptId, AttemptIds, Contender, Contenders, Mode};
-use crate::rule::{Rule, Verdict};
+use crate::rule::{Decision, GrantRule};
 
 /// A rule, and what is demanded of it.
 pub(crate) struct Model {
-    pub(crate) rule: &'static dyn Rule,
+    pub(crate) rule: &'static dyn GrantRule,
     /// Whether an entry of this mode is one of the recipe's. Others stand in the queue, silent, until they leave.
     pub(crate) is_own: fn(Mode) -> bool,
     /// Whether the entry at the index may hold, by the modes of all entries in order. Once it may, it may until it
@@ -26,7 +26,7 @@ pub(crate) struct Model {
     /// Whether a granted contender may forget its announcement, as one does that is frozen.
     pub(crate) announcements_get_lost: bool,
     /// How many waiters a leave may wake, by the modes of all entries in order and the index of the one that leaves.
-    pub(crate) woken_by_a_leave: fn(&[Mode], usize) -> usize,
+    pub(crate) max_woken_by_withdrawal: fn(&[Mode], usize) -> usize,
 }
 
 /// All sequences of one to `longest` of these modes.
@@ -45,29 +45,29 @@ pub(crate) fn queues_of(modes: &[Mode], longest: usize) -> Vec<Vec<Mode>> {
 
 /// Where a contender stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Stage {
-    NotYet,
+enum ContenderPhase {
+    NotEnqueued,
     /// It has to look: it has just come, or was woken.
-    Looking,
-    Waiting(On),
+    Evaluating,
+    Waiting(WaitTarget),
     Granted {
         announce: Option<Mode>,
     },
     /// It is none of the recipe's.
     Foreign,
-    Gone,
+    Withdrawn,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum On {
+enum WaitTarget {
     Queue,
     /// By index. The second says whether it looks again by itself.
     Entry(usize, bool),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct State {
-    stages: Vec<Stage>,
+struct ModelState {
+    phases: Vec<ContenderPhase>,
     modes: Vec<Mode>,
 }
 
@@ -76,11 +76,12 @@ impl Model {
     pub(crate) fn explore(&self, modes: &[Mode]) {
         let ids = AttemptIds::new().expect("randomness");
         let attempts: Vec<_> = modes.iter().map(|_| ids.next()).collect();
-        let start = State { stages: vec![Stage::NotYet; modes.len()], modes: modes.to_vec() };
+        let start =
+            ModelState { phases: vec![ContenderPhase::NotEnqueued; modes.len()], modes: modes.to_vec() };
         let (mut seen, mut open) = (HashSet::from([start.clone()]), vec![start]);
         while let Some(state) = open.pop() {
             self.check(&state);
-            for next in self.steps(&state, &attempts) {
+            for next in self.successors(&state, &attempts) {
                 if seen.insert(next.clone()) {
                     open.push(next);
                 }
@@ -88,47 +89,49 @@ impl Model {
         }
     }
 
-    fn check(&self, state: &State) {
+    fn check(&self, state: &ModelState) {
         let holders: Vec<_> = (0..state.modes.len())
-            .filter(|index| matches!(state.stages[*index], Stage::Granted { .. }))
+            .filter(|index| matches!(state.phases[*index], ContenderPhase::Granted { .. }))
             .map(|index| state.modes[index])
             .collect();
         assert!((self.compatible)(&holders), "{state:?}");
-        let busy = |stage: &Stage| matches!(stage, Stage::Looking | Stage::Granted { announce: Some(_) });
-        if state.stages.iter().any(busy) {
+        let busy = |phase: &ContenderPhase| {
+            matches!(phase, ContenderPhase::Evaluating | ContenderPhase::Granted { announce: Some(_) })
+        };
+        if state.phases.iter().any(busy) {
             return;
         }
         let queue = state.queue();
         let modes: Vec<_> = queue.iter().map(|index| state.modes[*index]).collect();
         for (place, index) in queue.iter().enumerate() {
-            let looks_again = matches!(state.stages[*index], Stage::Waiting(On::Entry(_, true)));
-            let excused = self.announcements_get_lost && looks_again;
-            if matches!(state.stages[*index], Stage::Waiting(_)) && !excused {
+            let polls = matches!(state.phases[*index], ContenderPhase::Waiting(WaitTarget::Entry(_, true)));
+            let excused = self.announcements_get_lost && polls;
+            if matches!(state.phases[*index], ContenderPhase::Waiting(_)) && !excused {
                 assert!(!(self.entitled)(&modes, place), "{index} waits in vain: {state:?}");
             }
         }
     }
 
-    fn steps(&self, state: &State, attempts: &[AttemptId]) -> Vec<State> {
+    fn successors(&self, state: &ModelState, attempts: &[AttemptId]) -> Vec<ModelState> {
         let mut next = Vec::new();
-        let comes = state.stages.iter().position(|stage| *stage == Stage::NotYet);
+        let comes = state.phases.iter().position(|phase| *phase == ContenderPhase::NotEnqueued);
         if let Some(index) = comes {
             let mut state = state.clone();
-            state.wake(|on| on == On::Queue);
+            state.wake(|on| on == WaitTarget::Queue);
             let own = (self.is_own)(state.modes[index]);
-            state.stages[index] = if own { Stage::Looking } else { Stage::Foreign };
+            state.phases[index] = if own { ContenderPhase::Evaluating } else { ContenderPhase::Foreign };
             next.push(state);
         }
         for index in state.queue() {
-            next.push(self.leave(state, index));
-            match state.stages[index] {
-                Stage::Looking => next.push(self.look(state, index, attempts)),
-                Stage::Granted { announce } => {
+            next.push(self.withdraw(state, index));
+            match state.phases[index] {
+                ContenderPhase::Evaluating => next.push(self.evaluate(state, index, attempts)),
+                ContenderPhase::Granted { announce } => {
                     if let Some(mode) = announce {
                         next.push(state.with_mode(index, mode));
                         if self.announcements_get_lost {
                             let mut frozen = state.clone();
-                            frozen.stages[index] = Stage::Granted { announce: None };
+                            frozen.phases[index] = ContenderPhase::Granted { announce: None };
                             next.push(frozen);
                         }
                     }
@@ -136,24 +139,29 @@ impl Model {
                         next.push(state.with_mode(index, Mode::Shared));
                     }
                 }
-                Stage::NotYet | Stage::Waiting(_) | Stage::Foreign | Stage::Gone => {}
+                ContenderPhase::NotEnqueued
+                | ContenderPhase::Waiting(_)
+                | ContenderPhase::Foreign
+                | ContenderPhase::Withdrawn => {}
             }
         }
         next
     }
 
-    fn leave(&self, state: &State, index: usize) -> State {
+    fn withdraw(&self, state: &ModelState, index: usize) -> ModelState {
         let queue = state.queue();
         let modes: Vec<_> = queue.iter().map(|index| state.modes[*index]).collect();
         let place = queue.iter().position(|other| *other == index).expect("it is in the queue");
         let mut state = state.clone();
-        state.stages[index] = Stage::Gone;
-        let woken = state.wake(|on| on == On::Queue || matches!(on, On::Entry(other, _) if other == index));
-        assert!(woken <= (self.woken_by_a_leave)(&modes, place), "{index} woke {woken}: {state:?}");
+        state.phases[index] = ContenderPhase::Withdrawn;
+        let woken = state.wake(|on| {
+            on == WaitTarget::Queue || matches!(on, WaitTarget::Entry(other, _) if other == index)
+        });
+        assert!(woken <= (self.max_woken_by_withdrawal)(&modes, place), "{index} woke {woken}: {state:?}");
         state
     }
 
-    fn look(&self, state: &State, index: usize, attempts: &[AttemptId]) -> State {
+    fn evaluate(&self, state: &ModelState, index: usize, attempts: &[AttemptId]) -> ModelState {
         const REVISION: u64 = 7;
         let queue = state.queue();
         let mut contenders: Contenders = queue
@@ -167,44 +175,46 @@ impl Model {
         contenders.set_revision(REVISION);
         let modes: Vec<_> = queue.iter().map(|index| state.modes[*index]).collect();
         let place = queue.iter().position(|other| *other == index).expect("it is in the queue");
-        let verdict = self.rule.verdict(&contenders, attempts[index]);
-        let granted = matches!(verdict, Verdict::Granted { .. });
-        assert_eq!(granted, (self.entitled)(&modes, place), "{verdict:?} for {index} in {state:?}");
-        let of = |interest: Interest, hint: bool| match interest {
-            Interest::Queue { revision } => {
+        let decision = self.rule.decide(&contenders, attempts[index]);
+        let granted = matches!(decision, Decision::Granted { .. });
+        assert_eq!(granted, (self.entitled)(&modes, place), "{decision:?} for {index} in {state:?}");
+        let of = |target: WatchTarget, hint: bool| match target {
+            WatchTarget::Queue { revision } => {
                 assert_eq!(revision, REVISION);
-                On::Queue
+                WaitTarget::Queue
             }
-            Interest::Entry { attempt, mode, version } => {
+            WatchTarget::Entry { attempt, mode, version } => {
                 let other = attempts.iter().position(|other| *other == attempt).expect("one of these");
                 assert!(other < index && mode == state.modes[other] && version.is_none(), "{state:?}");
-                On::Entry(other, hint)
+                WaitTarget::Entry(other, hint)
             }
         };
         let mut state = state.clone();
-        state.stages[index] = match verdict {
-            Verdict::Granted { announce } => Stage::Granted { announce },
-            Verdict::WaitFor(interest) => Stage::Waiting(of(interest, false)),
-            Verdict::WaitForHint(interest) => Stage::Waiting(of(interest, true)),
-            Verdict::NotQueued | Verdict::Refused(_) => panic!("{verdict:?} for {index} in {state:?}"),
+        state.phases[index] = match decision {
+            Decision::Granted { announce } => ContenderPhase::Granted { announce },
+            Decision::WaitFor(target) => ContenderPhase::Waiting(of(target, false)),
+            Decision::WaitOrPoll(target) => ContenderPhase::Waiting(of(target, true)),
+            Decision::NotQueued | Decision::Refused(_) => panic!("{decision:?} for {index} in {state:?}"),
         };
         state
     }
 }
 
-impl State {
+impl ModelState {
     /// Who is in the queue, in order.
     fn queue(&self) -> Vec<usize> {
-        let present = |index: &usize| !matches!(self.stages[*index], Stage::NotYet | Stage::Gone);
-        (0..self.stages.len()).filter(present).collect()
+        let present = |index: &usize| {
+            !matches!(self.phases[*index], ContenderPhase::NotEnqueued | ContenderPhase::Withdrawn)
+        };
+        (0..self.phases.len()).filter(present).collect()
     }
 
     /// Wakes those who wait for such a change; how many they were.
-    fn wake(&mut self, concerns: impl Fn(On) -> bool) -> usize {
+    fn wake(&mut self, concerns: impl Fn(WaitTarget) -> bool) -> usize {
         let mut woken = 0;
-        for stage in &mut self.stages {
-            if matches!(stage, Stage::Waiting(on) if concerns(*on)) {
-                *stage = Stage::Looking;
+        for phase in &mut self.phases {
+            if matches!(phase, ContenderPhase::Waiting(on) if concerns(*on)) {
+                *phase = ContenderPhase::Evaluating;
                 woken += 1;
             }
         }
@@ -215,8 +225,10 @@ impl State {
     fn with_mode(&self, index: usize, mode: Mode) -> Self {
         let mut state = self.clone();
         state.modes[index] = mode;
-        state.stages[index] = Stage::Granted { announce: None };
-        state.wake(|on| on == On::Queue || matches!(on, On::Entry(other, _) if other == index));
+        state.phases[index] = ContenderPhase::Granted { announce: None };
+        state.wake(|on| {
+            on == WaitTarget::Queue || matches!(on, WaitTarget::Entry(other, _) if other == index)
+        });
         state
     }
 }

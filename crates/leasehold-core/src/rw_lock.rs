@@ -1,6 +1,6 @@
 //! The read/write lock.
 //!
-//! [`InOrder`] decides which entries hold. Its file has the argument for safety and for wake-ups.
+//! [`RwLockRule`] decides which entries hold. Its file has the argument for safety and for wake-ups.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -8,17 +8,17 @@ use std::future::Future;
 use std::time::Duration;
 
 use crate::admin::Recipe;
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
+use crate::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::error::{Error, ErrorKind};
 use crate::held::Held;
-use crate::hold::Change;
+use crate::hold::EntryPatch;
 use crate::name::Kind;
-use crate::rule::InOrder;
+use crate::rule::RwLockRule;
 use crate::shared_guard::guard_methods;
 use crate::stats::Stats;
-use crate::wire_path::WirePath;
+use crate::wire_path::ForeignPath;
 
 /// A fair distributed read/write lock: any number of readers, or one writer.
 ///
@@ -72,39 +72,39 @@ use crate::wire_path::WirePath;
 /// and the wait goes on at the queue's end.
 #[derive(Clone)]
 pub struct RwLock {
-    named: Named,
+    resource: Resource,
 }
 
 impl Coordinator {
     /// The read/write lock of that name. It costs nothing; a name that cannot be used is reported when it is locked.
     pub fn rw_lock(&self, name: impl AsRef<str>) -> RwLock {
-        RwLock::of(Named::new(self.clone(), Kind::RwLock, name.as_ref()))
+        RwLock::from_resource(Resource::new(self.clone(), Kind::RwLock, name.as_ref()))
     }
 }
 
-impl WirePath {
+impl ForeignPath {
     /// The read/write lock of that path.
     ///
     /// # Errors
-    /// As [`WirePath::mutex`].
+    /// As [`ForeignPath::mutex`].
     pub fn rw_lock(&self) -> Result<RwLock, Error> {
-        Ok(RwLock::of(self.named(Recipe::RwLock, None)?))
+        Ok(RwLock::from_resource(self.resource(Recipe::RwLock, None)?))
     }
 }
 
 impl RwLock {
-    fn of(named: Named) -> Self {
-        Self { named }
+    fn from_resource(resource: Resource) -> Self {
+        Self { resource }
     }
 
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// What became of the acquisitions through this handle and its clones, of readers and writers together, and how long they waited and held.
     pub fn stats(&self) -> Stats {
-        self.named.stats()
+        self.resource.stats()
     }
 
     /// Locks for reading, runs `work` for as long as the lock is held, and releases.
@@ -165,8 +165,8 @@ impl RwLock {
     /// request on its way creates later, is removed in the background within about a round trip, at the latest with the
     /// session. Nothing of the lock is held afterwards.
     pub async fn read(&self) -> Result<RwLockReadGuard, Error> {
-        let acquire = Acquire::new("read", &InOrder, Mode::Shared, Patience::Forever);
-        Ok(RwLockReadGuard { inner: self.named.acquire_patiently(acquire).await? })
+        let options = AcquireOptions::new("read", &RwLockRule, Mode::Shared, AcquireTimeout::Never);
+        Ok(RwLockReadGuard { inner: self.resource.acquire_without_timeout(options).await? })
     }
 
     /// Locks for reading if no writer holds the lock or waits for it; `Ok(None)` if one does.
@@ -180,7 +180,7 @@ impl RwLock {
     /// # Cancel safety
     /// As [`RwLock::read`].
     pub async fn try_read(&self) -> Result<Option<RwLockReadGuard>, Error> {
-        self.try_to_read("try_read", Patience::Try).await
+        self.try_to_read("try_read", AcquireTimeout::Immediate).await
     }
 
     /// Locks for reading, waiting at most `patience` in all, for the service's answers as well as for writers;
@@ -191,8 +191,8 @@ impl RwLock {
     ///
     /// # Cancel safety
     /// As [`RwLock::read`].
-    pub async fn try_read_for(&self, patience: Duration) -> Result<Option<RwLockReadGuard>, Error> {
-        self.try_to_read("try_read_for", patience.into()).await
+    pub async fn try_read_for(&self, timeout: Duration) -> Result<Option<RwLockReadGuard>, Error> {
+        self.try_to_read("try_read_for", timeout.into()).await
     }
 
     /// Locks for writing, waiting as long as it takes.
@@ -203,8 +203,8 @@ impl RwLock {
     /// # Cancel safety
     /// As [`RwLock::read`]; readers that queued behind go on as if the writer had never come.
     pub async fn write(&self) -> Result<RwLockWriteGuard, Error> {
-        let acquire = Acquire::new("write", &InOrder, Mode::Exclusive, Patience::Forever);
-        Ok(RwLockWriteGuard { inner: self.named.acquire_patiently(acquire).await? })
+        let options = AcquireOptions::new("write", &RwLockRule, Mode::Exclusive, AcquireTimeout::Never);
+        Ok(RwLockWriteGuard { inner: self.resource.acquire_without_timeout(options).await? })
     }
 
     /// Locks for writing if nobody holds the lock or waits for it; `Ok(None)` if somebody does.
@@ -218,7 +218,7 @@ impl RwLock {
     /// # Cancel safety
     /// As [`RwLock::read`].
     pub async fn try_write(&self) -> Result<Option<RwLockWriteGuard>, Error> {
-        self.try_to_write("try_write", Patience::Try).await
+        self.try_to_write("try_write", AcquireTimeout::Immediate).await
     }
 
     /// Locks for writing, waiting at most `patience` in all, for the service's answers as well as for other holders;
@@ -229,32 +229,32 @@ impl RwLock {
     ///
     /// # Cancel safety
     /// As [`RwLock::write`].
-    pub async fn try_write_for(&self, patience: Duration) -> Result<Option<RwLockWriteGuard>, Error> {
-        self.try_to_write("try_write_for", patience.into()).await
+    pub async fn try_write_for(&self, timeout: Duration) -> Result<Option<RwLockWriteGuard>, Error> {
+        self.try_to_write("try_write_for", timeout.into()).await
     }
 
     async fn try_to_read(
         &self,
         operation: &'static str,
-        patience: Patience,
+        timeout: AcquireTimeout,
     ) -> Result<Option<RwLockReadGuard>, Error> {
-        let acquire = Acquire::new(operation, &InOrder, Mode::Shared, patience);
-        Ok(self.named.acquire(acquire).await?.map(|inner| RwLockReadGuard { inner }))
+        let options = AcquireOptions::new(operation, &RwLockRule, Mode::Shared, timeout);
+        Ok(self.resource.acquire_within(options).await?.map(|inner| RwLockReadGuard { inner }))
     }
 
     async fn try_to_write(
         &self,
         operation: &'static str,
-        patience: Patience,
+        timeout: AcquireTimeout,
     ) -> Result<Option<RwLockWriteGuard>, Error> {
-        let acquire = Acquire::new(operation, &InOrder, Mode::Exclusive, patience);
-        Ok(self.named.acquire(acquire).await?.map(|inner| RwLockWriteGuard { inner }))
+        let options = AcquireOptions::new(operation, &RwLockRule, Mode::Exclusive, timeout);
+        Ok(self.resource.acquire_within(options).await?.map(|inner| RwLockWriteGuard { inner }))
     }
 }
 
 impl fmt::Debug for RwLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RwLock").field("name", &self.named).finish_non_exhaustive()
+        f.debug_struct("RwLock").field("name", &self.resource).finish_non_exhaustive()
     }
 }
 
@@ -284,7 +284,7 @@ impl RwLockReadGuard {
     pub fn upgrade(&self) -> Result<Infallible, Error> {
         let why = "two readers that both became writers would wait for each other for ever: release, take the write lock, \
                    and read again what may have changed";
-        Err(self.inner.held().state().named(Error::new(ErrorKind::Unsupported, "upgrade", why)))
+        Err(self.inner.held().state().add_context(Error::new(ErrorKind::Unsupported, "upgrade", why)))
     }
 }
 
@@ -316,7 +316,7 @@ impl RwLockWriteGuard {
     /// Dropping the future gives the lock up: in the background within about a round trip, at the latest with the
     /// session.
     pub async fn downgrade(self) -> Result<RwLockReadGuard, Error> {
-        let change = Change { mode: Some(Mode::Shared), ..Change::default() };
+        let change = EntryPatch { mode: Some(Mode::Shared), ..EntryPatch::default() };
         self.inner.change("downgrade", change).await?;
         Ok(RwLockReadGuard { inner: self.inner })
     }

@@ -14,7 +14,7 @@ use crate::service_url::ServiceUrl;
 /// use std::sync::Arc;
 /// use leasehold_core::{BackendError, LockBackend, Scheme, ServiceUrl};
 ///
-/// # use leasehold_core::{BackendErrorKind, Capabilities, OpenSession, Session};
+/// # use leasehold_core::{BackendErrorKind, Capabilities, SessionOptions, Session};
 /// # struct MyConfig;
 /// # impl MyConfig {
 /// #     fn new(_: Vec<String>) -> Self { Self }
@@ -31,7 +31,7 @@ use crate::service_url::ServiceUrl;
 /// #     fn name(&self) -> &'static str { "mine" }
 /// #     fn endpoint(&self) -> String { String::new() }
 /// #     fn capabilities(&self) -> Capabilities { Capabilities::full(std::time::Duration::ZERO, 0) }
-/// #     async fn open_session(&self, _: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
+/// #     async fn open_session(&self, _: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
 /// #         Err(BackendError::new(BackendErrorKind::Unavailable, "nobody is there"))
 /// #     }
 /// # }

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_holds_none_is_named_and_what_it_holds_is_not() {
+    fn invalid_file_error_names_the_path_but_not_the_content() {
         for (name, bytes, why) in [
             ("e", &b"\n"[..], "is empty"),
             ("f", b"hunter2\xff", "no UTF-8"),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_gives_its_text_or_is_named() {
+    fn env_variable_is_read_or_named_in_the_error() {
         assert_eq!(Secret::from_env("PATH").unwrap().expose(), std::env::var("PATH").unwrap());
         for name in ["LEASEHOLD_NO_SUCH_VARIABLE", "", "a=b", "a\0b"] {
             let error = Secret::from_env(name).unwrap_err();

@@ -1,23 +1,23 @@
 //! The semaphore.
 //!
-//! [`FirstThatFit`] decides which entries hold. Its file has the argument for safety and for wake-ups.
+//! [`SemaphoreRule`] decides which entries hold. Its file has the argument for safety and for wake-ups.
 
 use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
 use crate::admin::Recipe;
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
+use crate::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::entrance;
 use crate::error::{Error, ErrorKind};
 use crate::held::Held;
 use crate::name::Kind;
-use crate::rule::FirstThatFit;
+use crate::rule::SemaphoreRule;
 use crate::shared_guard::guard_methods;
 use crate::stats::Stats;
-use crate::wire_path::WirePath;
+use crate::wire_path::ForeignPath;
 
 /// A fair distributed semaphore: `limit` permits, of which each acquisition takes one or more.
 ///
@@ -60,9 +60,9 @@ use crate::wire_path::WirePath;
 /// and the wait goes on at the queue's end.
 #[derive(Clone)]
 pub struct Semaphore {
-    named: Named,
+    resource: Resource,
     /// The lock under which permits are taken, where they are another client's too.
-    entrance: Option<Named>,
+    gate_lock: Option<Resource>,
     limit: u32,
 }
 
@@ -70,11 +70,11 @@ impl Coordinator {
     /// The semaphore of that name with `limit` permits. It costs nothing; a name or a limit that cannot be used is reported when
     /// permits are acquired.
     pub fn semaphore(&self, name: impl AsRef<str>, limit: u32) -> Semaphore {
-        Semaphore::of(Named::new(self.clone(), Kind::Semaphore, name.as_ref()), None, limit)
+        Semaphore::from_resource(Resource::new(self.clone(), Kind::Semaphore, name.as_ref()), None, limit)
     }
 }
 
-impl WirePath {
+impl ForeignPath {
     /// The semaphore of that path with `limit` permits. The other client's contenders count as one permit each, of as many: what they believe
     /// the limit to be is not to be seen, and has to be the same.
     ///
@@ -83,21 +83,21 @@ impl WirePath {
     /// about to take one of several that are free.
     ///
     /// # Errors
-    /// As [`WirePath::mutex`].
+    /// As [`ForeignPath::mutex`].
     pub fn semaphore(&self, limit: u32) -> Result<Semaphore, Error> {
-        let permits = self.named(Recipe::Semaphore, Some(limit))?;
-        Ok(Semaphore::of(permits, self.entrance(Recipe::Semaphore)?, limit))
+        let permits = self.resource(Recipe::Semaphore, Some(limit))?;
+        Ok(Semaphore::from_resource(permits, self.gate_lock(Recipe::Semaphore)?, limit))
     }
 }
 
 impl Semaphore {
-    fn of(named: Named, entrance: Option<Named>, limit: u32) -> Self {
-        Self { named, entrance, limit }
+    fn from_resource(resource: Resource, gate_lock: Option<Resource>, limit: u32) -> Self {
+        Self { resource, gate_lock, limit }
     }
 
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// How many permits there are.
@@ -108,7 +108,7 @@ impl Semaphore {
     /// What became of the acquisitions through this handle and its clones, however many permits each was of, and how
     /// long they waited and held.
     pub fn stats(&self) -> Stats {
-        self.named.stats()
+        self.resource.stats()
     }
 
     /// Acquires one permit, runs `work` for as long as it is held, and releases it.
@@ -152,19 +152,19 @@ impl Semaphore {
     /// request on its way creates later, is removed in the background within about a round trip, at the latest with the
     /// session. No permit is held afterwards.
     pub async fn acquire(&self) -> Result<SemaphorePermit, Error> {
-        self.acquire_patiently("acquire", 1).await
+        self.acquire_without_timeout("acquire", 1).await
     }
 
     /// Acquires `count` permits at once, waiting as long as it takes.
     ///
     /// # Errors
     /// As [`Semaphore::acquire`]; [`ErrorKind::InvalidArgument`] if `count` is 0 or more than there are; and
-    /// [`ErrorKind::Unsupported`] if it is more than one of a semaphore [of another client's](crate::WirePath::semaphore).
+    /// [`ErrorKind::Unsupported`] if it is more than one of a semaphore [of another client's](crate::ForeignPath::semaphore).
     ///
     /// # Cancel safety
     /// As [`Semaphore::acquire`].
     pub async fn acquire_many(&self, count: u32) -> Result<SemaphorePermit, Error> {
-        self.acquire_patiently("acquire_many", count).await
+        self.acquire_without_timeout("acquire_many", count).await
     }
 
     /// Acquires one permit if one is free and nobody waits; `Ok(None)` otherwise.
@@ -179,7 +179,7 @@ impl Semaphore {
     /// # Cancel safety
     /// As [`Semaphore::acquire`].
     pub async fn try_acquire(&self) -> Result<Option<SemaphorePermit>, Error> {
-        self.acquire_within("try_acquire", 1, Patience::Try).await
+        self.acquire_within("try_acquire", 1, AcquireTimeout::Immediate).await
     }
 
     /// Acquires `count` permits if so many are free and nobody waits; `Ok(None)` otherwise.
@@ -190,7 +190,7 @@ impl Semaphore {
     /// # Cancel safety
     /// As [`Semaphore::acquire`].
     pub async fn try_acquire_many(&self, count: u32) -> Result<Option<SemaphorePermit>, Error> {
-        self.acquire_within("try_acquire_many", count, Patience::Try).await
+        self.acquire_within("try_acquire_many", count, AcquireTimeout::Immediate).await
     }
 
     /// Acquires one permit, waiting at most `patience` in all, for the service's answers as well as for other holders;
@@ -201,8 +201,8 @@ impl Semaphore {
     ///
     /// # Cancel safety
     /// As [`Semaphore::acquire`].
-    pub async fn try_acquire_for(&self, patience: Duration) -> Result<Option<SemaphorePermit>, Error> {
-        self.acquire_within("try_acquire_for", 1, patience.into()).await
+    pub async fn try_acquire_for(&self, timeout: Duration) -> Result<Option<SemaphorePermit>, Error> {
+        self.acquire_within("try_acquire_for", 1, timeout.into()).await
     }
 
     /// Acquires `count` permits at once, waiting at most `patience` in all. See [`Semaphore::try_acquire_for`].
@@ -215,16 +215,20 @@ impl Semaphore {
     pub async fn try_acquire_many_for(
         &self,
         count: u32,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<SemaphorePermit>, Error> {
-        self.acquire_within("try_acquire_many_for", count, patience.into()).await
+        self.acquire_within("try_acquire_many_for", count, timeout.into()).await
     }
 
-    async fn acquire_patiently(&self, operation: &'static str, count: u32) -> Result<SemaphorePermit, Error> {
-        match self.acquire_within(operation, count, Patience::Forever).await? {
+    async fn acquire_without_timeout(
+        &self,
+        operation: &'static str,
+        count: u32,
+    ) -> Result<SemaphorePermit, Error> {
+        match self.acquire_within(operation, count, AcquireTimeout::Never).await? {
             Some(permit) => Ok(permit),
             // Only a try, a time-out or a caller that is gone ends without a permit.
-            None => Err(self.named.error(ErrorKind::Closed, operation, "the acquisition was given up")),
+            None => Err(self.resource.error(ErrorKind::Closed, operation, "the acquisition was given up")),
         }
     }
 
@@ -232,31 +236,36 @@ impl Semaphore {
         &self,
         operation: &'static str,
         count: u32,
-        patience: Patience,
+        timeout: AcquireTimeout,
     ) -> Result<Option<SemaphorePermit>, Error> {
-        let acquire = self.request(operation, count, patience)?;
-        let acquired = match &self.entrance {
-            Some(lock) => entrance::acquire(lock, &self.named, acquire).await,
-            None => self.named.acquire(acquire).await,
+        let options = self.acquire_options(operation, count, timeout)?;
+        let acquired = match &self.gate_lock {
+            Some(lock) => entrance::acquire(lock, &self.resource, options).await,
+            None => self.resource.acquire_within(options).await,
         };
         Ok(acquired?.map(|inner| SemaphorePermit { inner, count }))
     }
 
-    fn request(&self, operation: &'static str, count: u32, patience: Patience) -> Result<Acquire, Error> {
+    fn acquire_options(
+        &self,
+        operation: &'static str,
+        count: u32,
+        timeout: AcquireTimeout,
+    ) -> Result<AcquireOptions, Error> {
         let limit = self.limit;
-        let bad = |detail: &str| Err(self.named.error(ErrorKind::InvalidArgument, operation, detail));
+        let bad = |detail: &str| Err(self.resource.error(ErrorKind::InvalidArgument, operation, detail));
         match count {
-            2.. if self.entrance.is_some() => {
+            2.. if self.gate_lock.is_some() => {
                 let detail =
                     "the other client takes permits one by one, so more than one is not all or nothing";
-                Err(self.named.error(ErrorKind::Unsupported, operation, detail))
+                Err(self.resource.error(ErrorKind::Unsupported, operation, detail))
             }
             _ if limit == 0 => bad("a semaphore without permits would never be acquired"),
             0 => bad("no permits are nothing to acquire"),
             _ if count > limit => bad(&format!("{count} permits, where there are {limit}")),
             _ => {
                 let mode = Mode::Permits { count, limit, granted: false };
-                Ok(Acquire::new(operation, &FirstThatFit, mode, patience))
+                Ok(AcquireOptions::new(operation, &SemaphoreRule, mode, timeout))
             }
         }
     }
@@ -264,7 +273,7 @@ impl Semaphore {
 
 impl fmt::Debug for Semaphore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Semaphore").field("name", &self.named).field("limit", &self.limit).finish()
+        f.debug_struct("Semaphore").field("name", &self.resource).field("limit", &self.limit).finish()
     }
 }
 

@@ -41,7 +41,7 @@ pub struct ServiceUrl {
     pub(crate) request_timeout: Option<Duration>,
     pub(crate) epoch: Option<u32>,
     /// Options that are the backend's own.
-    others: Vec<(String, String)>,
+    backend_options: Vec<(String, String)>,
 }
 
 impl ServiceUrl {
@@ -62,14 +62,16 @@ impl ServiceUrl {
             Some((user_info, hosts)) => (Some(user_info), hosts),
             None => (None, authority),
         };
-        if holds_a_password(hosts, path, options) {
+        if may_contain_password(hosts, path, options) {
             return Err(invalid(
                 "the URL has an @ behind its hosts; it is %40 there, and in a password / is %2F and ? is %3F",
             ));
         }
         let (user, password) = match user_info.map(|info| info.split_once(':').unwrap_or((info, ""))) {
             Some(("", "")) => return Err(invalid("the URL has an @ but no user before it")),
-            Some((user, password)) => (text_of("user", user)?, text_of("password", password)?),
+            Some((user, password)) => {
+                (decode_non_empty("user", user)?, decode_non_empty("password", password)?)
+            }
             None => (None, None),
         };
         let mut url = Self {
@@ -82,7 +84,7 @@ impl ServiceUrl {
             connect_timeout: None,
             request_timeout: None,
             epoch: None,
-            others: Vec::new(),
+            backend_options: Vec::new(),
         };
         for pair in options.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -101,7 +103,7 @@ impl ServiceUrl {
                     value.parse().map_err(|_| invalid("the URL's option epoch takes a number below 2^32"))?;
                 self.epoch = Some(epoch);
             }
-            _ => self.others.push((name.to_owned(), value)),
+            _ => self.backend_options.push((name.to_owned(), value)),
         }
         Ok(())
     }
@@ -154,7 +156,7 @@ impl ServiceUrl {
     /// # Errors
     /// Those of [`Secret`]; `InvalidConfig` if there is more than one password.
     pub fn read_password(&mut self) -> Result<(), BackendError> {
-        let Some(secret) = self.secret_elsewhere("password")? else { return Ok(()) };
+        let Some(secret) = self.take_external_secret("password")? else { return Ok(()) };
         if self.password.is_some() {
             return Err(invalid("the URL has a password, and says where another one is"));
         }
@@ -167,13 +169,13 @@ impl ServiceUrl {
     /// # Errors
     /// As [`read_password`](Self::read_password).
     pub fn take_secret(&mut self, name: &str) -> Result<Option<Secret>, BackendError> {
-        match (self.take_option(name), self.secret_elsewhere(name)?) {
+        match (self.take_option(name), self.take_external_secret(name)?) {
             (Some(_), Some(_)) => Err(invalid(format!("the URL says twice what {name} is"))),
             (here, elsewhere) => Ok(here.map(Secret::from).or(elsewhere)),
         }
     }
 
-    fn secret_elsewhere(&mut self, name: &str) -> Result<Option<Secret>, BackendError> {
+    fn take_external_secret(&mut self, name: &str) -> Result<Option<Secret>, BackendError> {
         match (self.take_option(&format!("{name}_file")), self.take_option(&format!("{name}_env"))) {
             (Some(_), Some(_)) => {
                 Err(invalid(format!("the URL's options {name}_file and {name}_env exclude each other")))
@@ -205,7 +207,7 @@ impl ServiceUrl {
     /// # Errors
     /// `InvalidConfig` if it cannot be one.
     pub fn namespace(&self) -> Result<Option<Namespace>, BackendError> {
-        let Some(path) = text_of("namespace", &self.path)? else { return Ok(None) };
+        let Some(path) = decode_non_empty("namespace", &self.path)? else { return Ok(None) };
         let namespace = Namespace::parse(&path);
         namespace
             .map(Some)
@@ -216,9 +218,9 @@ impl ServiceUrl {
     ///
     /// # Errors
     /// `InvalidConfig` if it is not UTF-8 after percent-decoding.
-    pub fn take_segment(&mut self, what: &str) -> Result<String, BackendError> {
+    pub fn take_segment(&mut self, part: &str) -> Result<String, BackendError> {
         let (first, rest) = self.path.split_once('/').unwrap_or((&self.path, ""));
-        let first = decode(what, first)?;
+        let first = decode(part, first)?;
         self.path = rest.to_owned();
         Ok(first)
     }
@@ -233,8 +235,8 @@ impl ServiceUrl {
 
     /// Takes an option of the backend's own.
     pub fn take_option(&mut self, name: &str) -> Option<String> {
-        let at = self.others.iter().position(|(other, _)| other == name)?;
-        Some(self.others.remove(at).1)
+        let at = self.backend_options.iter().position(|(other, _)| other == name)?;
+        Some(self.backend_options.remove(at).1)
     }
 
     /// Takes an option of the backend's own that is a duration such as `15s`.
@@ -262,7 +264,7 @@ impl ServiceUrl {
     /// `InvalidConfig` if there are options that nobody took, or what is left of the path is no namespace.
     pub fn finish(&self) -> Result<(), BackendError> {
         self.namespace()?;
-        match self.others.first() {
+        match self.backend_options.first() {
             Some((name, _)) if name.starts_with("tls_") => Err(invalid(format!(
                 "{0}:// has no option {name:?}, which belongs to connections with TLS: {0}s://",
                 self.scheme
@@ -275,7 +277,7 @@ impl ServiceUrl {
 
 /// Whether what was read as hosts, path and options may be the rest of a password that should have been percent-encoded: then no error
 /// may quote it.
-fn holds_a_password(hosts: &str, path: &str, options: &str) -> bool {
+fn may_contain_password(hosts: &str, path: &str, options: &str) -> bool {
     let name_of = |option: &str| option.split('=').next().is_some_and(|name| name.contains('@'));
     let are_none = || hosts.split(',').any(|host| !host.is_empty() && with_port(host, 1).is_err());
     path.contains('@') || options.split('&').any(name_of) || (options.contains('@') && are_none())
@@ -329,14 +331,14 @@ fn invalid(message: impl Into<String>) -> BackendError {
 }
 
 /// A part of the URL, decoded, unless it is empty.
-fn text_of(what: &str, text: &str) -> Result<Option<String>, BackendError> {
-    if text.is_empty() { Ok(None) } else { decode(what, text).map(Some) }
+fn decode_non_empty(part: &str, text: &str) -> Result<Option<String>, BackendError> {
+    if text.is_empty() { Ok(None) } else { decode(part, text).map(Some) }
 }
 
-fn decode(what: &str, text: &str) -> Result<String, BackendError> {
+fn decode(part: &str, text: &str) -> Result<String, BackendError> {
     match percent_decode_str(text).decode_utf8() {
         Ok(decoded) => Ok(decoded.into_owned()),
-        Err(_) => Err(invalid(format!("the URL's {what} is not UTF-8 after percent-decoding"))),
+        Err(_) => Err(invalid(format!("the URL's {part} is not UTF-8 after percent-decoding"))),
     }
 }
 

@@ -26,11 +26,11 @@ use tokio::time::{sleep, timeout};
 
 use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::AttemptIds;
-use crate::engine::{Engine, LiveSession, Slot};
+use crate::engine::{CurrentSession, Engine, LiveSession};
 use crate::environment::Backoff;
 use crate::liveness::{Liveness, LossReason};
 use crate::observe::{self, SessionObserver};
-use crate::status::State;
+use crate::status::SessionState;
 
 /// Asks the keeper to shut down; it answers how many acquisitions had not ended when `grace` was over.
 pub(crate) struct Shutdown {
@@ -38,70 +38,70 @@ pub(crate) struct Shutdown {
     pub(crate) done: oneshot::Sender<usize>,
 }
 
-pub(crate) struct SessionKeeper {
+pub(crate) struct SessionManager {
     engine: Arc<Engine>,
-    slot: watch::Sender<Slot>,
+    current_session: watch::Sender<CurrentSession>,
     commands: mpsc::UnboundedReceiver<Shutdown>,
 }
 
-enum Why {
+enum StopReason {
     SessionLost(LossReason),
     Command(Option<Shutdown>),
 }
 
-impl SessionKeeper {
+impl SessionManager {
     pub(crate) fn new(
         engine: Arc<Engine>,
-        slot: watch::Sender<Slot>,
+        current_session: watch::Sender<CurrentSession>,
         commands: mpsc::UnboundedReceiver<Shutdown>,
     ) -> Self {
-        Self { engine, slot, commands }
+        Self { engine, current_session, commands }
     }
 
     /// Runs until the coordinator is closed. With `first`, it answers there how the first try to open a session went, and
     /// gives up if it failed.
     pub(crate) async fn run(mut self, mut first: Option<oneshot::Sender<Result<(), Arc<BackendError>>>>) {
         let mut backoff = self.backoff();
-        let mut forsaken: Option<Arc<LiveSession>> = None;
+        let mut expired: Option<Arc<LiveSession>> = None;
         loop {
             let opened = tokio::select! {
                 opened = open(&self.engine) => opened,
-                command = self.commands.next() => return self.finish(command, None).await,
+                command = self.commands.next() => return self.shut_down(command, None).await,
             };
             match opened {
                 Ok(live) => {
                     backoff = self.backoff();
-                    if let Some(forsaken) = forsaken.take() {
+                    if let Some(expired) = expired.take() {
                         tokio::select! {
-                            _ = timeout(self.engine.request_timeout, forsaken.session.close()) => {}
-                            command = self.commands.next() => return self.finish(command, Some(live)).await,
+                            _ = timeout(self.engine.request_timeout, expired.session.close()) => {}
+                            command = self.commands.next() => return self.shut_down(command, Some(live)).await,
                         }
                     }
-                    self.publish(&live);
+                    self.publish_session(&live);
                     if let Some(first) = first.take() {
                         let _ = first.send(Ok(()));
                     }
-                    match self.follow(&live).await {
-                        Why::SessionLost(reason) => {
-                            forsaken = (reason == LossReason::DeadlinePassed).then(|| live.clone());
+                    match self.monitor_session(&live).await {
+                        StopReason::SessionLost(reason) => {
+                            expired = (reason == LossReason::DeadlinePassed).then(|| live.clone());
                             self.discard(live);
                         }
-                        Why::Command(command) => return self.finish(command, Some(live)).await,
+                        StopReason::Command(command) => return self.shut_down(command, Some(live)).await,
                     }
                 }
                 Err(error) => {
-                    let error = Arc::new(error.of_opening());
+                    let error = Arc::new(error.with_connect_remedy());
                     observe::session_refused(self.engine.backend_name, &error);
                     if let Some(first) = first.take() {
-                        self.engine.set_state(State::Closed);
+                        self.engine.set_state(SessionState::Closed);
                         let _ = first.send(Err(error));
                         return;
                     }
                     self.engine.status.send_modify(|s| s.last_error = Some(error.to_string()));
-                    self.slot.send_replace(Slot { live: None, error: Some(error) });
+                    self.current_session.send_replace(CurrentSession { live: None, error: Some(error) });
                     tokio::select! {
                         () = sleep(backoff.next_delay()) => {}
-                        command = self.commands.next() => return self.finish(command, None).await,
+                        command = self.commands.next() => return self.shut_down(command, None).await,
                     }
                 }
             }
@@ -109,20 +109,24 @@ impl SessionKeeper {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::with_entropy(Duration::from_millis(50), Duration::from_secs(5), self.engine.entropy.clone())
+        Backoff::with_random_source(
+            Duration::from_millis(50),
+            Duration::from_secs(5),
+            self.engine.random_source.clone(),
+        )
     }
 
-    fn publish(&self, live: &Arc<LiveSession>) {
+    fn publish_session(&self, live: &Arc<LiveSession>) {
         self.engine.status.send_modify(|status| {
-            status.state = State::Live;
+            status.state = SessionState::Live;
             status.session = Some(live.session.id());
             status.ttl = Some(live.session.ttl());
         });
-        self.slot.send_replace(Slot { live: Some(live.clone()), error: None });
+        self.current_session.send_replace(CurrentSession { live: Some(live.clone()), error: None });
     }
 
     /// Follows the session until it is lost or a command comes.
-    async fn follow(&mut self, live: &Arc<LiveSession>) -> Why {
+    async fn monitor_session(&mut self, live: &Arc<LiveSession>) -> StopReason {
         let liveness = live.liveness().clone();
         let mut observer =
             SessionObserver::new(self.engine.backend_name, live.session.clone(), self.engine.alert_sink());
@@ -132,41 +136,41 @@ impl SessionKeeper {
         loop {
             tokio::select! {
                 reason = &mut lost => {
-                    observer.lost(reason);
+                    observer.on_lost(reason);
                     self.engine.status.send_modify(|status| {
-                        status.state = State::Connecting;
+                        status.state = SessionState::Connecting;
                         status.session = None;
                         status.last_error = Some(reason.to_string());
                     });
-                    return Why::SessionLost(reason);
+                    return StopReason::SessionLost(reason);
                 }
                 // The cell, which `liveness` keeps alive, is the sender: this fails never.
                 Ok(()) = states.changed() => {
                     let seen = *states.borrow_and_update();
-                    observer.saw(seen);
+                    observer.on_liveness_changed(seen);
                     let state = match seen {
-                        Liveness::Live { .. } => State::Live,
-                        Liveness::Suspect { .. } => State::Suspect,
+                        Liveness::Live { .. } => SessionState::Live,
+                        Liveness::Suspect { .. } => SessionState::Suspect,
                         Liveness::Lost(_) => continue,
                     };
                     self.engine.set_state(state);
                 }
-                command = self.commands.next() => return Why::Command(command),
+                command = self.commands.next() => return StopReason::Command(command),
             }
         }
     }
 
     /// Ends a session that is lost here: the service may still keep it, and what it held is free the sooner it knows.
     fn discard(&self, live: Arc<LiveSession>) {
-        self.slot.send_replace(Slot::default());
+        self.current_session.send_replace(CurrentSession::default());
         let bound = self.engine.request_timeout;
         self.engine.driver.spawn(async move { timeout(bound, live.session.close()).await });
     }
 
     /// Drains, closes the session, and answers every command that has come.
-    async fn finish(mut self, command: Option<Shutdown>, live: Option<Arc<LiveSession>>) {
+    async fn shut_down(mut self, command: Option<Shutdown>, live: Option<Arc<LiveSession>>) {
         let engine = self.engine.clone();
-        engine.set_state(State::Draining);
+        engine.set_state(SessionState::Draining);
         engine.draining.cancel();
         engine.acquisitions.close();
         // Without a command nothing is held; what may be left are withdrawals, which end with the session at the latest.
@@ -177,7 +181,7 @@ impl SessionKeeper {
         engine.abandon.cancel();
         if let Some(live) = live {
             observe::session_closed(engine.backend_name, &*live.session);
-            self.slot.send_replace(Slot::default());
+            self.current_session.send_replace(CurrentSession::default());
             if drained || command.is_none() {
                 let _ = timeout(engine.request_timeout, live.session.close()).await;
             } else {
@@ -188,7 +192,7 @@ impl SessionKeeper {
                 });
             }
         }
-        engine.set_state(State::Closed);
+        engine.set_state(SessionState::Closed);
         self.commands.close();
         let mut next = command;
         while let Some(command) = next {
@@ -213,7 +217,7 @@ impl SessionKeeper {
 }
 
 async fn open(engine: &Engine) -> Result<Arc<LiveSession>, BackendError> {
-    let attempts = AttemptIds::with_entropy(&engine.entropy).map_err(|error| {
+    let attempts = AttemptIds::with_random_source(&engine.random_source).map_err(|error| {
         BackendError::new(BackendErrorKind::Unavailable, "the system gives no randomness").with_source(error)
     })?;
     let opened = engine.backend.open_session(engine.options.clone()).await;
@@ -225,5 +229,5 @@ async fn open(engine: &Engine) -> Result<Arc<LiveSession>, BackendError> {
         }
         _ => error,
     })?;
-    Ok(Arc::new(LiveSession { session, attempts, entropy: engine.entropy.clone() }))
+    Ok(Arc::new(LiveSession { session, attempts, random_source: engine.random_source.clone() }))
 }

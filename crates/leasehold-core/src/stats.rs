@@ -2,9 +2,9 @@
 //!
 //! # Implementation
 //!
-//! The buckets of a histogram are log-linear over microseconds: each power of two is cut into [`PARTS`] buckets of equal width, and what is below
-//! `PARTS` has a bucket a microsecond. So a bucket is never wider than an eighth of the least value in it, or than a
-//! microsecond. Times beyond [`LONGEST`] count in the last bucket; the greatest is kept exactly. The recording half is a
+//! The buckets of a histogram are log-linear over microseconds: each power of two is cut into [`SUB_BUCKETS`] buckets of equal width, and what is below
+//! `SUB_BUCKETS` has a bucket a microsecond. So a bucket is never wider than an eighth of the least value in it, or than a
+//! microsecond. Times beyond [`MAX_MICROS`] count in the last bucket; the greatest is kept exactly. The recording half is a
 //! fixed array of atomics, which any number of tasks add to without waiting for each other; a snapshot taken meanwhile may lack what is
 //! being added.
 
@@ -59,7 +59,7 @@ impl Stats {
 
 /// What became of one acquisition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum AcquireOutcome {
     /// Granted after that time.
     Acquired(Duration),
     /// A try that met others.
@@ -74,7 +74,7 @@ pub(crate) enum Outcome {
 
 /// Counts for one handle and its clones.
 #[derive(Debug, Default)]
-pub(crate) struct Recorder {
+pub(crate) struct StatsRecorder {
     contended: AtomicU64,
     timed_out: AtomicU64,
     cancelled: AtomicU64,
@@ -84,22 +84,22 @@ pub(crate) struct Recorder {
     holds: TimeRecorder,
 }
 
-impl Recorder {
-    /// To be called by [`Subject`](crate::observe::Subject) alone, so that whatever is counted here is recorded everywhere else; but for the
+impl StatsRecorder {
+    /// To be called by [`Reporter`](crate::observe::Reporter) alone, so that whatever is counted here is recorded everywhere else; but for the
     /// turns of a [cohort](crate::cohort), which are counted and no more.
-    pub(crate) fn acquisition(&self, outcome: Outcome) {
+    pub(crate) fn record_acquisition(&self, outcome: AcquireOutcome) {
         let counter = match outcome {
-            Outcome::Acquired(waited) => return self.waits.record(waited),
-            Outcome::Contended => &self.contended,
-            Outcome::TimedOut => &self.timed_out,
-            Outcome::Cancelled => &self.cancelled,
-            Outcome::Failed => &self.failed,
+            AcquireOutcome::Acquired(waited) => return self.waits.record(waited),
+            AcquireOutcome::Contended => &self.contended,
+            AcquireOutcome::TimedOut => &self.timed_out,
+            AcquireOutcome::Cancelled => &self.cancelled,
+            AcquireOutcome::Failed => &self.failed,
         };
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// As [`Recorder::acquisition`].
-    pub(crate) fn hold(&self, held: Duration, reason: LossReason) {
+    /// As [`StatsRecorder::record_acquisition`].
+    pub(crate) fn record_hold(&self, held: Duration, reason: LossReason) {
         if reason != LossReason::Released {
             self.losses.fetch_add(1, Ordering::Relaxed);
         }
@@ -121,39 +121,39 @@ impl Recorder {
 }
 
 /// Into how many buckets a power of two is cut, as a power of two.
-const PART_BITS: u32 = 3;
-const PARTS: u64 = 1 << PART_BITS;
+const SUB_BUCKET_BITS: u32 = 3;
+const SUB_BUCKETS: u64 = 1 << SUB_BUCKET_BITS;
 
 /// Above that many bits of microseconds, 12.7 days, times are not told apart.
 const BITS: u32 = 40;
-const LONGEST: u64 = (1 << BITS) - 1;
+const MAX_MICROS: u64 = (1 << BITS) - 1;
 
-const BUCKETS: usize = bucket_of(LONGEST) + 1;
+const BUCKETS: usize = bucket_of(MAX_MICROS) + 1;
 
 /// The bucket of a time in microseconds.
 const fn bucket_of(micros: u64) -> usize {
-    let micros = if micros > LONGEST { LONGEST } else { micros };
-    if micros < PARTS {
+    let micros = if micros > MAX_MICROS { MAX_MICROS } else { micros };
+    if micros < SUB_BUCKETS {
         return micros as usize;
     }
-    let shift = micros.ilog2() - PART_BITS;
+    let shift = micros.ilog2() - SUB_BUCKET_BITS;
     // The leading bit of the shifted value counts one power of two further.
-    (shift as u64 * PARTS + (micros >> shift)) as usize
+    (shift as u64 * SUB_BUCKETS + (micros >> shift)) as usize
 }
 
 /// The least time of a bucket in microseconds.
-const fn least_of(bucket: usize) -> u64 {
+const fn bucket_min(bucket: usize) -> u64 {
     let bucket = bucket as u64;
-    if bucket < 2 * PARTS {
+    if bucket < 2 * SUB_BUCKETS {
         return bucket;
     }
-    let shift = bucket / PARTS - 1;
-    (bucket % PARTS + PARTS) << shift
+    let shift = bucket / SUB_BUCKETS - 1;
+    (bucket % SUB_BUCKETS + SUB_BUCKETS) << shift
 }
 
 /// The greatest time of a bucket, rounded down to microseconds.
-const fn greatest_of(bucket: usize) -> u64 {
-    if bucket + 1 < BUCKETS { least_of(bucket + 1) - 1 } else { LONGEST }
+const fn bucket_max(bucket: usize) -> u64 {
+    if bucket + 1 < BUCKETS { bucket_min(bucket + 1) - 1 } else { MAX_MICROS }
 }
 
 /// Where times are counted. It takes its memory, about 2.5 kB, with the first one.
@@ -208,9 +208,9 @@ pub struct Histogram {
 #[non_exhaustive]
 pub struct Bucket {
     /// The least time that it counts.
-    pub least: Duration,
+    pub min: Duration,
     /// The greatest time that it counts, in whole microseconds.
-    pub greatest: Duration,
+    pub max: Duration,
     /// How many there were.
     pub count: u64,
 }
@@ -246,7 +246,7 @@ impl Histogram {
             below >= rank
         })?;
         // What counts in the last bucket has no other upper end than the maximum.
-        let greatest = if bucket + 1 < BUCKETS { greatest_of(bucket).min(self.max) } else { self.max };
+        let greatest = if bucket + 1 < BUCKETS { bucket_max(bucket).min(self.max) } else { self.max };
         Some(Duration::from_micros(greatest))
     }
 
@@ -268,12 +268,8 @@ impl Histogram {
     /// The buckets that are not empty, from the shortest times to the longest.
     pub fn buckets(&self) -> impl Iterator<Item = Bucket> + '_ {
         self.counts.iter().enumerate().filter(|(_, count)| **count > 0).map(|(bucket, count)| Bucket {
-            least: Duration::from_micros(least_of(bucket)),
-            greatest: Duration::from_micros(if bucket + 1 < BUCKETS {
-                greatest_of(bucket)
-            } else {
-                self.max
-            }),
+            min: Duration::from_micros(bucket_min(bucket)),
+            max: Duration::from_micros(if bucket + 1 < BUCKETS { bucket_max(bucket) } else { self.max }),
             count: *count,
         })
     }
@@ -319,20 +315,20 @@ mod tests {
 
     #[test]
     fn buckets_join_without_gaps_and_are_narrow() {
-        assert_eq!(least_of(0), 0);
+        assert_eq!(bucket_min(0), 0);
         for bucket in 0..BUCKETS - 1 {
-            let (least, greatest) = (least_of(bucket), greatest_of(bucket));
-            assert!(least <= greatest && greatest + 1 == least_of(bucket + 1), "{bucket}");
+            let (least, greatest) = (bucket_min(bucket), bucket_max(bucket));
+            assert!(least <= greatest && greatest + 1 == bucket_min(bucket + 1), "{bucket}");
             assert_eq!((bucket_of(least), bucket_of(greatest)), (bucket, bucket));
-            assert!(greatest - least <= least / PARTS, "{least}..={greatest}");
+            assert!(greatest - least <= least / SUB_BUCKETS, "{least}..={greatest}");
         }
-        assert_eq!((bucket_of(LONGEST), bucket_of(u64::MAX)), (BUCKETS - 1, BUCKETS - 1));
+        assert_eq!((bucket_of(MAX_MICROS), bucket_of(u64::MAX)), (BUCKETS - 1, BUCKETS - 1));
     }
 
     #[test]
     fn a_quantile_is_at_most_an_eighth_above_the_truth() {
         let recorder = TimeRecorder::default();
-        let samples: Vec<_> = samples().into_iter().filter(|micros| *micros <= LONGEST).collect();
+        let samples: Vec<_> = samples().into_iter().filter(|micros| *micros <= MAX_MICROS).collect();
         for micros in &samples {
             recorder.record(Duration::from_micros(*micros));
         }
@@ -343,7 +339,7 @@ mod tests {
             let rank = ((samples.len() as f64 * share).ceil() as usize).max(1);
             let truth = samples[rank - 1];
             let said = histogram.quantile(share).unwrap().as_micros() as u64;
-            assert!(said >= truth && said - truth <= truth / PARTS, "{said} for {truth} at {share}");
+            assert!(said >= truth && said - truth <= truth / SUB_BUCKETS, "{said} for {truth} at {share}");
         }
         assert_eq!(histogram.quantile(1.0), Some(histogram.max()));
         let counted: u64 = histogram.buckets().map(|bucket| bucket.count).sum();
@@ -351,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn extremes_and_nonsense() {
+    fn histogram_handles_extreme_times_and_invalid_quantiles() {
         let nothing = TimeRecorder::default().snapshot();
         assert_eq!((nothing.count(), nothing.quantile(0.5), nothing.mean()), (0, None, Duration::ZERO));
         assert_eq!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// A coordinator's state in brief.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum State {
+pub enum SessionState {
     /// There is no session yet, or no longer; a new one is being opened. Acquisitions wait for it.
     Connecting,
     /// The session lives.
@@ -23,7 +23,7 @@ pub enum State {
 #[non_exhaustive]
 pub struct Status {
     /// In brief.
-    pub state: State,
+    pub state: SessionState,
     /// Which backend.
     pub backend: &'static str,
     /// Where the service is, without secrets.
@@ -37,8 +37,8 @@ pub struct Status {
 }
 
 impl Status {
-    /// Whether acquisitions can be served now: whether the state is [`State::Live`].
+    /// Whether acquisitions can be served now: whether the state is [`SessionState::Live`].
     pub fn is_healthy(&self) -> bool {
-        self.state == State::Live
+        self.state == SessionState::Live
     }
 }

@@ -12,13 +12,13 @@ use crate::name::Kind;
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
-/// use leasehold::WireProfile;
-/// assert_eq!("etcd-v3".parse(), Ok(WireProfile::EtcdV3));
-/// assert_eq!(WireProfile::Kazoo.to_string(), "kazoo");
+/// use leasehold::ClientLayout;
+/// assert_eq!("etcd-v3".parse(), Ok(ClientLayout::EtcdV3));
+/// assert_eq!(ClientLayout::Kazoo.to_string(), "kazoo");
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum WireProfile {
+pub enum ClientLayout {
     /// etcd's own: Go's package `concurrency`, `etcdctl lock` and `elect`, and the server's lock and election calls.
     EtcdV3,
     /// ZooKeeper: Apache Curator's recipes.
@@ -27,32 +27,32 @@ pub enum WireProfile {
     Kazoo,
 }
 
-impl WireProfile {
+impl ClientLayout {
     /// All of them.
-    pub const ALL: [WireProfile; 3] = [WireProfile::EtcdV3, WireProfile::Curator, WireProfile::Kazoo];
+    pub const ALL: [ClientLayout; 3] = [ClientLayout::EtcdV3, ClientLayout::Curator, ClientLayout::Kazoo];
 
     fn text(self) -> &'static str {
         match self {
-            WireProfile::EtcdV3 => "etcd-v3",
-            WireProfile::Curator => "curator",
-            WireProfile::Kazoo => "kazoo",
+            ClientLayout::EtcdV3 => "etcd-v3",
+            ClientLayout::Curator => "curator",
+            ClientLayout::Kazoo => "kazoo",
         }
     }
 
     /// Whether that client's contenders for it enter the queue under a lock, one at a time.
-    pub(crate) fn has_entrance(self, kind: Kind) -> bool {
+    pub(crate) fn has_gate_lock(self, kind: Kind) -> bool {
         match self {
-            WireProfile::EtcdV3 => false,
-            WireProfile::Curator | WireProfile::Kazoo => kind == Kind::Semaphore,
+            ClientLayout::EtcdV3 => false,
+            ClientLayout::Curator | ClientLayout::Kazoo => kind == Kind::Semaphore,
         }
     }
 
     /// Why no lock of that client is at this path, if so.
-    pub(crate) fn objection(self, path: &str) -> Option<&'static str> {
+    pub(crate) fn invalid_path_reason(self, path: &str) -> Option<&'static str> {
         match self {
             // Any key may be the prefix.
-            WireProfile::EtcdV3 => None,
-            WireProfile::Curator | WireProfile::Kazoo => {
+            ClientLayout::EtcdV3 => None,
+            ClientLayout::Curator | ClientLayout::Kazoo => {
                 let Some(below) = path.strip_prefix('/') else {
                     return Some("a path of ZooKeeper begins with a slash");
                 };
@@ -66,43 +66,43 @@ impl WireProfile {
     }
 }
 
-impl fmt::Display for WireProfile {
+impl fmt::Display for ClientLayout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.text())
     }
 }
 
-/// The text is not that of a [`WireProfile`].
+/// The text is not that of a [`ClientLayout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a wire profile is etcd-v3, curator or kazoo")]
-pub struct ParseWireProfileError;
+pub struct ParseClientLayoutError;
 
-impl FromStr for WireProfile {
-    type Err = ParseWireProfileError;
+impl FromStr for ClientLayout {
+    type Err = ParseClientLayoutError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::ALL.into_iter().find(|profile| profile.text() == text).ok_or(ParseWireProfileError)
+        Self::ALL.into_iter().find(|client| client.text() == text).ok_or(ParseClientLayoutError)
     }
 }
 
-/// How a queue at a verbatim path is laid out: what [`KeyPath::wire`](crate::KeyPath::wire) tells a backend.
+/// How a queue at a verbatim path is laid out: what [`KeyPath::foreign_layout`](crate::KeyPath::foreign_layout) tells a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
-pub struct WireLayout {
+pub struct ForeignQueueLayout {
     /// Whose layout.
-    pub profile: WireProfile,
+    pub client: ClientLayout,
     /// What of it: the queue of a mutex is another one than that of a semaphore at the same path.
     pub kind: Kind,
     /// How many permits a semaphore has; the other client's entries do not say.
     pub limit: Option<u32>,
     /// Whether it is the lock under which that client's contenders enter the queue one by one, and not the queue itself.
-    pub entrance: bool,
+    pub is_gate_lock: bool,
 }
 
-impl WireLayout {
+impl ForeignQueueLayout {
     /// The layout of a queue without permits.
-    pub const fn new(profile: WireProfile, kind: Kind) -> Self {
-        Self { profile, kind, limit: None, entrance: false }
+    pub const fn new(client: ClientLayout, kind: Kind) -> Self {
+        Self { client, kind, limit: None, is_gate_lock: false }
     }
 
     /// The same for a semaphore with so many permits.
@@ -114,8 +114,8 @@ impl WireLayout {
 
     /// The lock at that queue's entrance.
     #[must_use]
-    pub const fn at_entrance(mut self) -> Self {
-        self.entrance = true;
+    pub const fn for_gate_lock(mut self) -> Self {
+        self.is_gate_lock = true;
         self
     }
 }
@@ -126,26 +126,26 @@ mod tests {
 
     #[test]
     fn text_reads_back_and_nothing_else_is_accepted() {
-        for profile in WireProfile::ALL {
-            assert_eq!(profile.to_string().parse(), Ok(profile));
+        for client in ClientLayout::ALL {
+            assert_eq!(client.to_string().parse(), Ok(client));
         }
         for bad in ["", "etcd", "Curator", "kazoo "] {
-            assert_eq!(bad.parse::<WireProfile>(), Err(ParseWireProfileError), "{bad:?}");
+            assert_eq!(bad.parse::<ClientLayout>(), Err(ParseClientLayoutError), "{bad:?}");
         }
     }
 
     #[test]
-    fn a_path_of_zookeeper_is_one_and_a_prefix_of_etcd_is_anything() {
-        for profile in [WireProfile::Curator, WireProfile::Kazoo] {
+    fn zookeeper_paths_are_validated_and_etcd_accepts_any_prefix() {
+        for client in [ClientLayout::Curator, ClientLayout::Kazoo] {
             for good in ["/a", "/a/b", "/a b/ä", "/a/zookeeper", "/zookeepers"] {
-                assert_eq!(profile.objection(good), None, "{good}");
+                assert_eq!(client.invalid_path_reason(good), None, "{good}");
             }
             for bad in ["a", "/", "/a/", "//a", "/a//b", "/a/./b", "/..", "/zookeeper", "/zookeeper/a"] {
-                assert!(profile.objection(bad).is_some(), "{bad}");
+                assert!(client.invalid_path_reason(bad).is_some(), "{bad}");
             }
         }
         for good in ["a", "/", "/a/", "//a", ".."] {
-            assert_eq!(WireProfile::EtcdV3.objection(good), None, "{good}");
+            assert_eq!(ClientLayout::EtcdV3.invalid_path_reason(good), None, "{good}");
         }
     }
 }

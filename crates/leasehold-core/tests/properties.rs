@@ -80,7 +80,7 @@ proptest! {
     }
 
     #[test]
-    fn a_fence_admits_what_is_not_older_whatever_came_before(tokens in vec((any::<bool>(), 0_u64..8), 0..20)) {
+    fn fence_admits_exactly_the_tokens_that_are_not_stale(tokens in vec((any::<bool>(), 0_u64..8), 0..20)) {
         let mut fence = Fence::new();
         let (mut exclusive, mut shared) = (FencingToken::new(0, 0, 0), FencingToken::new(0, 0, 0));
         for (is_shared, order) in tokens {

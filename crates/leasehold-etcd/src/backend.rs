@@ -7,19 +7,19 @@ use std::time::Duration;
 use async_trait::async_trait;
 use etcd_client::Client;
 use leasehold_core::{
-    BackendError, BackendErrorKind, Capabilities, Kind, LockBackend, OpenSession, ServerReport, Session,
-    WireProfile,
+    BackendError, BackendErrorKind, Capabilities, ClientLayout, Kind, LockBackend, ServerReport, Session,
+    SessionOptions,
 };
 use tokio::time::timeout;
 
-use crate::batch::Batches;
-use crate::config::{COPIED, EtcdConfig};
+use crate::batch::TxnBatcher;
+use crate::config::{DEFAULT_REPLICA_LIMIT, EtcdConfig};
 use crate::examination;
 use crate::keys::MAX_VALUE_BYTES;
-use crate::link::{Link, Origin};
-use crate::session::{Core, EtcdSession, Lease};
+use crate::link::{ClientSource, Connection};
+use crate::session::{EtcdSession, Lease, SessionContext};
 use crate::session_key::SessionKey;
-use crate::slots::Slots;
+use crate::slots::KeyPool;
 
 /// What etcd grants at least where its election time-out is the default of 1 s. It grants more than was asked for, rather
 /// than refuse.
@@ -41,7 +41,7 @@ const MIN_TTL: Duration = Duration::from_secs(2);
 /// ```
 #[derive(Clone)]
 pub struct EtcdBackend {
-    origin: Origin,
+    source: ClientSource,
 }
 
 impl EtcdBackend {
@@ -51,7 +51,7 @@ impl EtcdBackend {
     /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if there is no endpoint, one is none by its form or not reached by TLS as the others
     /// are, the user has no name, or the certificates or the key for TLS cannot be used. Nothing is sent.
     pub fn new(config: EtcdConfig) -> Result<Self, BackendError> {
-        Ok(Self { origin: Origin::new(config)? })
+        Ok(Self { source: ClientSource::new(config)? })
     }
 
     /// From a client that the application has. All sessions use its connections, and these live on the runtime they were made
@@ -59,16 +59,16 @@ impl EtcdBackend {
     /// `with_keep_alive` and, if it has a user, `with_auto_token_refresh`. A time-out that it has for each request (`with_timeout`) also limits the renewals: a service
     /// that takes longer for its answers ends the sessions then.
     pub fn from_client(client: Client) -> Self {
-        Self { origin: Origin::Given(Box::new(client)) }
+        Self { source: ClientSource::Provided(Box::new(client)) }
     }
 }
 
 impl fmt::Debug for EtcdBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = f.debug_struct("EtcdBackend");
-        match &self.origin {
-            Origin::Config(settings) => shown.field("config", &settings.config),
-            Origin::Given(_) => shown.field("client", &format_args!("of the application")),
+        match &self.source {
+            ClientSource::Config(settings) => shown.field("config", &settings.config),
+            ClientSource::Provided(_) => shown.field("client", &format_args!("of the application")),
         };
         shown.finish()
     }
@@ -81,36 +81,37 @@ impl LockBackend for EtcdBackend {
     }
 
     fn endpoint(&self) -> String {
-        self.origin.endpoint()
+        self.source.endpoint()
     }
 
     fn capabilities(&self) -> Capabilities {
         let mut promised = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         promised.direct_requests = false;
-        promised.wire = &[(WireProfile::EtcdV3, Kind::Lock), (WireProfile::EtcdV3, Kind::Election)];
+        promised.client_layouts =
+            &[(ClientLayout::EtcdV3, Kind::Lock), (ClientLayout::EtcdV3, Kind::Election)];
         promised
     }
 
-    async fn examine(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        Ok(examination::examine(&self.origin, limit).await)
+    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        Ok(examination::server_reports(&self.source, limit).await)
     }
 
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let limit = options.connect_timeout;
         let (namespace, clock) = (&options.namespace, &options.clock);
-        let copied = match &self.origin {
-            Origin::Config(settings) => settings.config.copied(),
-            Origin::Given(_) => COPIED,
+        let replica_limit = match &self.source {
+            ClientSource::Config(settings) => settings.config.replica_limit(),
+            ClientSource::Provided(_) => DEFAULT_REPLICA_LIMIT,
         };
         let opened = timeout(limit, async {
-            let link = Link::open(self.origin.clone(), limit, options.request_timeout).await?;
-            let link = Arc::new(link);
-            let (lease, liveness) = Lease::grant(&link, options.ttl, limit, clock).await?;
-            let key = match SessionKey::create(&link, namespace, lease.id, limit).await {
+            let connection = Connection::open(self.source.clone(), limit, options.request_timeout).await?;
+            let connection = Arc::new(connection);
+            let (lease, liveness) = Lease::grant(&connection, options.ttl, limit, clock).await?;
+            let key = match SessionKey::create(&connection, namespace, lease.id, limit).await {
                 Ok(key) => key,
                 Err(refused) => {
                     // Nothing is tied to it. A lease that is not revoked here ends by itself.
-                    lease.revoke(&link).await;
+                    lease.revoke(&connection).await;
                     let remedy = format!(
                         "the user needs to read and write the keys that begin with {}/",
                         namespace.as_str()
@@ -118,17 +119,26 @@ impl LockBackend for EtcdBackend {
                     return Err(refused.with_remedy(BackendErrorKind::PermissionDenied, &remedy));
                 }
             };
-            let slots = Slots::new(key.revision());
-            let (batches, namespace) = (Batches::new(link.clone()), namespace.clone());
-            Ok(Core { link, batches, lease, liveness, key, slots, namespace, copied })
+            let key_pool = KeyPool::new(key.revision());
+            let (batcher, namespace) = (TxnBatcher::new(connection.clone()), namespace.clone());
+            Ok(SessionContext {
+                connection,
+                batcher,
+                lease,
+                liveness,
+                key,
+                key_pool,
+                namespace,
+                replica_limit,
+            })
         });
         let opened = opened.await.unwrap_or_else(|_| {
-            let message = format!("etcd at {} did not answer within {limit:?}", self.origin.endpoint());
+            let message = format!("etcd at {} did not answer within {limit:?}", self.source.endpoint());
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         });
         match opened {
-            Ok(core) => Ok(Arc::new(EtcdSession::start(core))),
-            Err(error) => Err(self.origin.explain("opening of a session", error, limit).await),
+            Ok(context) => Ok(Arc::new(EtcdSession::start(context))),
+            Err(error) => Err(self.source.diagnose_tls("opening of a session", error, limit).await),
         }
     }
 }

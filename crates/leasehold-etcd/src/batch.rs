@@ -5,7 +5,7 @@
 //!
 //! # Implementation
 //!
-//! A transaction goes by itself, at once, as long as few of the session's are under way ([`AT_ONCE`]). Beyond that it waits until one of them is
+//! A transaction goes by itself, at once, as long as few of the session's are under way ([`MAX_IN_FLIGHT`]). Beyond that it waits until one of them is
 //! answered, and goes then with all others that wait: one request, one entry of the servers' log. Each is nested in it with its own
 //! conditions, which decide about it alone, and with its own answer.
 //!
@@ -13,7 +13,7 @@
 //! are no two of one queue: neither would see the other, and two entries would have the same place. One whose queue is among those that wait goes by
 //! itself at once, so that the queue of a contended lock is never kept waiting by itself. A transaction depends on no queue but its own, so all have the same outcome as one after the other. Those of registers, which may depend on a queue, do not wait.
 //!
-//! **Who sends.** [`UnderWay`] counts what was sent, and whoever drops the last or one of the last starts a task that sends those that wait. Nobody
+//! **Who sends.** [`InFlight`] counts what was sent, and whoever drops the last or one of the last starts a task that sends those that wait. Nobody
 //! waits unless so many are under way, which is looked at under one lock, so each that waits is sent by the end of another.
 //!
 //! **At each await.** Who is dropped while he waits is not sent, if that shows in time; later it may be applied, as any request that was
@@ -33,43 +33,43 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::error::{Effect, corrupt};
-use crate::link::Link;
+use crate::error::{Idempotency, corrupt};
+use crate::link::Connection;
 
 /// So many requests are under way before others wait to go together.
-const AT_ONCE: usize = 8;
+const MAX_IN_FLIGHT: usize = 8;
 
 /// How many go together at most: with what each has in it, etcd's limit of 128 operations is kept.
-const TOGETHER: usize = 64;
+const MAX_BATCH_SIZE: usize = 64;
 
 const WHAT: &str = "transactions of several queues";
 
 /// The transactions of a session.
-pub(crate) struct Batches {
-    link: Arc<Link>,
+pub(crate) struct TxnBatcher {
+    connection: Arc<Connection>,
     runtime: Handle,
-    state: Mutex<State>,
+    state: Mutex<BatcherState>,
 }
 
 #[derive(Default)]
-struct State {
-    under_way: usize,
-    waiting: VecDeque<Waiting>,
+struct BatcherState {
+    in_flight: usize,
+    queued: VecDeque<QueuedTxn>,
     /// Of those that wait.
     queues: HashSet<String>,
 }
 
-struct Waiting {
+struct QueuedTxn {
     what: &'static str,
     queue: String,
     txn: Txn,
-    answer: oneshot::Sender<Result<Answer, BackendError>>,
+    response: oneshot::Sender<Result<TxnOutcome, BackendError>>,
 }
 
-impl Batches {
+impl TxnBatcher {
     /// Within the runtime that the session lives on.
-    pub(crate) fn new(link: Arc<Link>) -> Arc<Self> {
-        Arc::new(Self { link, runtime: Handle::current(), state: Mutex::default() })
+    pub(crate) fn new(connection: Arc<Connection>) -> Arc<Self> {
+        Arc::new(Self { connection, runtime: Handle::current(), state: Mutex::default() })
     }
 
     /// Carries out a transaction that concerns this queue alone; without a queue it goes by itself.
@@ -78,85 +78,87 @@ impl Batches {
         what: &'static str,
         queue: Option<&str>,
         txn: Txn,
-    ) -> Result<Answer, BackendError> {
+    ) -> Result<TxnOutcome, BackendError> {
         // Queues are written to until there is an answer, by attempts that the service knows.
-        let effect = if queue.is_some() { Effect::RepeatedWrite } else { Effect::Write };
-        let answer = match self.depart(what, queue, txn) {
-            Departure::Now(txn, _under_way) => return transact(&self.link, what, effect, &txn).await,
-            Departure::Later(answer) => answer,
+        let effect = if queue.is_some() { Idempotency::Idempotent } else { Idempotency::AtMostOnce };
+        let response = match self.submit(what, queue, txn) {
+            Dispatch::Immediate(txn, _in_flight) => {
+                return transact(&self.connection, what, effect, &txn).await;
+            }
+            Dispatch::Queued(response) => response,
         };
-        let limit = self.link.request_timeout();
-        match timeout(limit, answer).await {
-            Ok(Ok(answer)) => answer,
+        let limit = self.connection.request_timeout();
+        match timeout(limit, response).await {
+            Ok(Ok(response)) => response,
             _ => {
-                let endpoint = self.link.endpoint();
+                let endpoint = self.connection.endpoint();
                 let message = format!("{what}: etcd at {endpoint} did not answer within {limit:?}");
-                Err(BackendError::new(effect.unanswered(), message))
+                Err(BackendError::new(effect.no_response_kind(), message))
             }
         }
     }
 
-    fn depart(self: &Arc<Self>, what: &'static str, queue: Option<&str>, txn: Txn) -> Departure {
+    fn submit(self: &Arc<Self>, what: &'static str, queue: Option<&str>, txn: Txn) -> Dispatch {
         let mut state = self.state.lock();
         match queue {
-            Some(queue) if state.under_way >= AT_ONCE && state.queues.insert(queue.to_owned()) => {
-                let (answer, answered) = oneshot::channel();
-                state.waiting.push_back(Waiting { what, queue: queue.to_owned(), txn, answer });
-                Departure::Later(answered)
+            Some(queue) if state.in_flight >= MAX_IN_FLIGHT && state.queues.insert(queue.to_owned()) => {
+                let (response, answered) = oneshot::channel();
+                state.queued.push_back(QueuedTxn { what, queue: queue.to_owned(), txn, response });
+                Dispatch::Queued(answered)
             }
             _ => {
-                state.under_way += 1;
-                Departure::Now(txn, UnderWay(self.clone()))
+                state.in_flight += 1;
+                Dispatch::Immediate(txn, InFlight(self.clone()))
             }
         }
     }
 
     /// A request has ended; answers those that go in the next one.
-    fn arrived(&self) -> Vec<Waiting> {
+    fn on_complete(&self) -> Vec<QueuedTxn> {
         let mut state = self.state.lock();
         let mut next = Vec::new();
-        while next.len() < TOGETHER
-            && let Some(first) = state.waiting.pop_front()
+        while next.len() < MAX_BATCH_SIZE
+            && let Some(first) = state.queued.pop_front()
         {
             state.queues.remove(&first.queue);
-            if !first.answer.is_closed() {
+            if !first.response.is_closed() {
                 next.push(first);
             }
         }
         if next.is_empty() {
-            state.under_way -= 1;
+            state.in_flight -= 1;
         }
         next
     }
 
-    async fn send(&self, batch: Vec<Waiting>) {
-        let alone = if batch.len() > 1 { self.send_together(batch).await } else { batch };
+    async fn send(&self, batch: Vec<QueuedTxn>) {
+        let alone = if batch.len() > 1 { self.send_as_one_txn(batch).await } else { batch };
         let sent = alone.into_iter().map(async |one| {
-            let answer = transact(&self.link, one.what, Effect::RepeatedWrite, &one.txn).await;
+            let response = transact(&self.connection, one.what, Idempotency::Idempotent, &one.txn).await;
             // Whoever asked may have gone.
-            let _ = one.answer.send(answer);
+            let _ = one.response.send(response);
         });
         join_all(sent).await;
     }
 
     /// Gives them back if the request was refused for what one of them is.
-    async fn send_together(&self, batch: Vec<Waiting>) -> Vec<Waiting> {
+    async fn send_as_one_txn(&self, batch: Vec<QueuedTxn>) -> Vec<QueuedTxn> {
         let nested: Vec<_> = batch.iter().map(|one| TxnOp::txn(one.txn.clone())).collect();
-        match transact(&self.link, WHAT, Effect::RepeatedWrite, &Txn::new().and_then(nested)).await {
+        match transact(&self.connection, WHAT, Idempotency::Idempotent, &Txn::new().and_then(nested)).await {
             Ok(whole) => {
-                let mut answers = whole.responses.iter();
+                let mut responses = whole.responses.iter();
                 for one in batch {
-                    let answer = match answers.next() {
-                        Some(TxnOpResponse::Txn(own)) => Ok(Answer::nested(own, whole.revision)),
+                    let response = match responses.next() {
+                        Some(TxnOpResponse::Txn(own)) => Ok(TxnOutcome::nested(own, whole.revision)),
                         _ => Err(corrupt(one.what)),
                     };
-                    let _ = one.answer.send(answer);
+                    let _ = one.response.send(response);
                 }
             }
             Err(error) if error.is_transient() || error.kind() == BackendErrorKind::SessionLost => {
                 for one in batch {
                     let _ = one
-                        .answer
+                        .response
                         .send(Err(BackendError::new(error.kind(), format!("{}: {error}", one.what))));
                 }
             }
@@ -167,29 +169,29 @@ impl Batches {
 }
 
 /// When a transaction is sent.
-enum Departure {
-    Now(Txn, UnderWay),
-    Later(oneshot::Receiver<Result<Answer, BackendError>>),
+enum Dispatch {
+    Immediate(Txn, InFlight),
+    Queued(oneshot::Receiver<Result<TxnOutcome, BackendError>>),
 }
 
 /// A request that is under way; when it ends, those that wait go.
-struct UnderWay(Arc<Batches>);
+struct InFlight(Arc<TxnBatcher>);
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
-        let next = self.0.arrived();
+        let next = self.0.on_complete();
         if !next.is_empty() {
-            let (batches, under_way) = (self.0.clone(), UnderWay(self.0.clone()));
+            let (batcher, in_flight) = (self.0.clone(), InFlight(self.0.clone()));
             self.0.runtime.spawn(async move {
-                batches.send(next).await;
-                drop(under_way);
+                batcher.send(next).await;
+                drop(in_flight);
             });
         }
     }
 }
 
 /// What came of a transaction.
-pub(crate) struct Answer {
+pub(crate) struct TxnOutcome {
     /// Its conditions held.
     pub(crate) succeeded: bool,
     /// That of what it wrote; or the newest, if it wrote nothing.
@@ -197,26 +199,26 @@ pub(crate) struct Answer {
     pub(crate) responses: Vec<TxnOpResponse>,
 }
 
-impl Answer {
+impl TxnOutcome {
     /// One that was nested in a transaction has the revision of that.
     pub(crate) fn nested(response: &TxnResponse, revision: i64) -> Self {
         Self { succeeded: response.succeeded(), revision, responses: response.op_responses() }
     }
 }
 
-/// Makes the request, as [`Link::call`].
+/// Makes the request, as [`Connection::call`].
 pub(crate) async fn transact(
-    link: &Link,
+    connection: &Connection,
     what: &str,
-    effect: Effect,
+    effect: Idempotency,
     txn: &Txn,
-) -> Result<Answer, BackendError> {
-    let response = link
-        .call(what, effect, |connection| {
-            let (mut kv, txn) = (connection.kv.clone(), txn.clone());
+) -> Result<TxnOutcome, BackendError> {
+    let response = connection
+        .call(what, effect, |server| {
+            let (mut kv, txn) = (server.kv.clone(), txn.clone());
             async move { kv.txn(txn).await }
         })
         .await?;
     let revision = response.header().ok_or_else(|| corrupt(what))?.revision();
-    Ok(Answer::nested(&response, revision))
+    Ok(TxnOutcome::nested(&response, revision))
 }

@@ -16,7 +16,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(6);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// See [`EtcdConfig::copies_up_to`].
-pub(crate) const COPIED: usize = 4;
+pub(crate) const DEFAULT_REPLICA_LIMIT: usize = 4;
 
 /// Where etcd is, and who we are there.
 ///
@@ -34,7 +34,7 @@ pub(crate) const COPIED: usize = 4;
 pub struct EtcdConfig {
     endpoints: Vec<String>,
     user: Option<(String, Secret)>,
-    copied: usize,
+    replica_limit: usize,
     /// Whether a member without a leader refuses all requests.
     needs_leader: bool,
     #[cfg(feature = "tls")]
@@ -48,7 +48,7 @@ impl EtcdConfig {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
             user: None,
-            copied: COPIED,
+            replica_limit: DEFAULT_REPLICA_LIMIT,
             needs_leader: true,
             #[cfg(feature = "tls")]
             tls: None,
@@ -67,12 +67,12 @@ impl EtcdConfig {
     /// being told an operation more. Who waits to be told finds out up to half a second later that an entry is gone without a release: that of
     /// somebody ahead who has died, or its own, removed by hand.
     pub fn copies_up_to(mut self, entries: usize) -> Self {
-        self.copied = entries;
+        self.replica_limit = entries;
         self
     }
 
-    pub(crate) fn copied(&self) -> usize {
-        self.copied
+    pub(crate) fn replica_limit(&self) -> usize {
+        self.replica_limit
     }
 
     /// Has all connections secured by TLS. A server that asks for a certificate takes its common name for our user, unless
@@ -85,7 +85,7 @@ impl EtcdConfig {
 
     /// The settings of TLS, if connections are secured.
     #[cfg(feature = "tls")]
-    pub(crate) fn secured(&self) -> Option<Tls> {
+    pub(crate) fn tls_config(&self) -> Option<Tls> {
         let by_scheme = || self.endpoints.iter().any(|endpoint| endpoint.starts_with(SECURE));
         self.tls.clone().or_else(|| by_scheme().then(Tls::new))
     }
@@ -100,7 +100,7 @@ impl EtcdConfig {
     }
 
     /// The same for each member by itself.
-    pub(crate) fn one_by_one(&self) -> impl Iterator<Item = Self> {
+    pub(crate) fn per_endpoint(&self) -> impl Iterator<Item = Self> {
         self.endpoints.iter().map(|endpoint| Self { endpoints: vec![endpoint.clone()], ..self.clone() })
     }
 
@@ -122,7 +122,7 @@ impl EtcdConfig {
         }
         #[cfg(feature = "tls")]
         if let Some(plain) = self.endpoints.iter().find(|endpoint| endpoint.starts_with(PLAIN))
-            && self.secured().is_some()
+            && self.tls_config().is_some()
         {
             return invalid(format!("{plain:?} is not reached by TLS, as the others are to be"));
         }
@@ -145,8 +145,8 @@ impl EtcdConfig {
             .with_connect_timeout(connect_timeout.min(request_timeout) / 2)
     }
 
-    /// The user that requests are made for. [`Connection`](crate::connection::Connection) authenticates it.
-    pub(crate) fn user_of_requests(&self) -> User {
+    /// The user that requests are made for. [`ServerConnection`](crate::connection::ServerConnection) authenticates it.
+    pub(crate) fn request_user(&self) -> User {
         match &self.user {
             Some((name, password)) => User::Named(name.clone(), password.clone()),
             None => User::None,
@@ -234,15 +234,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_reached_by_tls_is_said_once() {
+    fn tls_applies_to_all_endpoints_or_none() {
         let valid = |endpoints: &[&str]| EtcdConfig::new(endpoints.iter().copied()).validate().is_ok();
         assert_eq!(valid(&["https://a:1", "b:1"]), cfg!(feature = "tls"));
         #[cfg(feature = "tls")]
         {
             assert!(!valid(&["https://a:1", "http://b:1"]));
             let plain = EtcdConfig::new(["http://a:1"]);
-            assert!(plain.secured().is_none() && plain.tls(Tls::new()).validate().is_err());
-            assert!(EtcdConfig::new(["https://a:1"]).secured().is_some());
+            assert!(plain.tls_config().is_none() && plain.tls(Tls::new()).validate().is_err());
+            assert!(EtcdConfig::new(["https://a:1"]).tls_config().is_some());
             assert_eq!(host_and_port("https://[::1]:7"), Some(("::1", 7)));
             assert_eq!(host_and_port("a:1"), Some(("a", 1)));
         }

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use etcd_client::{GetOptions, KeyValue};
 use futures_util::StreamExt;
-use leasehold_core::mirror::FeedEvent;
+use leasehold_core::mirror::WatchEvent;
 use leasehold_core::{BackendError, Backoff};
 use tokio::time::sleep;
 
-use crate::error::Effect;
+use crate::error::Idempotency;
 use crate::hub::KeyRange;
 use crate::keys;
-use crate::link::Link;
-use crate::mirror::Means;
+use crate::link::Connection;
+use crate::mirror::ReplicaContext;
 
 const WHAT: &str = "watch over an entry";
 
@@ -25,34 +25,35 @@ const WHAT: &str = "watch over an entry";
 ///
 /// # Errors
 /// The session is over, or the service refuses.
-pub(crate) async fn gone(
-    means: &Means,
+pub(crate) async fn wait_deleted(
+    replica_context: &ReplicaContext,
     key: &str,
     order: u64,
-    mut tell: impl FnMut(u64),
+    mut on_version: impl FnMut(u64),
 ) -> Result<(), BackendError> {
-    let mut feed = means.hub.watch(KeyRange { from: key.to_owned(), to: None, what_was: false });
+    let mut subscription =
+        replica_context.watch_mux.watch(KeyRange { from: key.to_owned(), to: None, with_previous: false });
     let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
     loop {
-        match feed.next().await {
-            Some(FeedEvent::Opened) => loop {
-                match version(&means.link, key, order).await {
+        match subscription.next().await {
+            Some(WatchEvent::Resync) => loop {
+                match read_version(&replica_context.connection, key, order).await {
                     Ok(None) => return Ok(()),
-                    Ok(Some(version)) => break tell(version),
+                    Ok(Some(version)) => break on_version(version),
                     Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
                     Err(error) => return Err(error),
                 }
             },
-            Some(FeedEvent::Changed(answer)) => {
-                for kv in answer.events().iter().filter_map(|event| event.kv()) {
+            Some(WatchEvent::Changed(response)) => {
+                for kv in response.events().iter().filter_map(|event| event.kv()) {
                     match version_of(kv, order) {
-                        Some(version) => tell(version),
+                        Some(version) => on_version(version),
                         None => return Ok(()),
                     }
                 }
             }
-            Some(FeedEvent::Refused(error)) => return Err(error),
-            None => return Err(BackendError::session_over(WHAT)),
+            Some(WatchEvent::Denied(error)) => return Err(error),
+            None => return Err(BackendError::session_ended(WHAT)),
         }
     }
 }
@@ -63,12 +64,12 @@ fn version_of(kv: &KeyValue, order: u64) -> Option<u64> {
     keys::revision(kv.mod_revision()).filter(|_| is_it)
 }
 
-async fn version(link: &Link, key: &str, order: u64) -> Result<Option<u64>, BackendError> {
-    let answer = link
-        .call(WHAT, Effect::Read, |connection| {
-            let mut kv = connection.kv.clone();
+async fn read_version(connection: &Connection, key: &str, order: u64) -> Result<Option<u64>, BackendError> {
+    let response = connection
+        .call(WHAT, Idempotency::ReadOnly, |server| {
+            let mut kv = server.kv.clone();
             async move { kv.get(key, Some(GetOptions::new().with_keys_only())).await }
         })
         .await?;
-    Ok(answer.kvs().first().and_then(|kv| version_of(kv, order)))
+    Ok(response.kvs().first().and_then(|kv| version_of(kv, order)))
 }

@@ -7,26 +7,26 @@
 use std::error::Error as StdError;
 
 use etcd_client::Error;
-pub(crate) use leasehold_core::Effect;
+pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
 use tonic::{Code, ConnectError, Status};
 
-use crate::connection::Failed;
+use crate::connection::RequestFailure;
 
 /// What an error of the client says about the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum ErrorClass {
     /// There was no connection to send it over.
     NotSent,
     /// This server cannot serve it: it is a learner, or it has no leader. Another server may.
-    Elsewhere,
+    WrongServer,
     /// The server refused it for its token, which is over, or older than a change of users or roles. It says nothing of the user: a
     /// new token helps, and a user that may not have one is told so.
     BadToken,
     /// The server refused it because it has no token, and authentication is enabled.
     NoToken,
     /// The server gives no token, because authentication is not enabled.
-    NoAuthentication,
+    AuthDisabled,
     /// The server refused it.
     Refused(BackendErrorKind),
     /// The server has no space for it left. It may have been applied all the same.
@@ -35,34 +35,36 @@ pub(crate) enum Meaning {
     Unanswered,
 }
 
-impl Meaning {
+impl ErrorClass {
     pub(crate) fn of(error: &Error) -> Self {
         use BackendErrorKind as Kind;
         match error {
             Error::GRpcStatus(status) => Self::of_status(status),
             // Made before anything is sent, from what we were configured with.
             Error::InvalidArgs(_) | Error::InvalidUri(_) | Error::TransportError(_) => {
-                Meaning::Refused(Kind::InvalidConfig)
+                ErrorClass::Refused(Kind::InvalidConfig)
             }
             // The client could not tell its own channel of the endpoints.
-            Error::EndpointError(_) | Error::EndpointsNotManaged | Error::Internal(_) => Meaning::NotSent,
+            Error::EndpointError(_) | Error::EndpointsNotManaged | Error::Internal(_) => ErrorClass::NotSent,
             Error::Utf8Error(_) | Error::InvalidMetadataValue(_) | Error::ElectError(_) => {
-                Meaning::Refused(Kind::Corrupt)
+                ErrorClass::Refused(Kind::Corrupt)
             }
             // A stream that ended.
-            Error::IoError(_) | Error::WatchError(_) | Error::LeaseKeepAliveError(_) => Meaning::Unanswered,
+            Error::IoError(_) | Error::WatchError(_) | Error::LeaseKeepAliveError(_) => {
+                ErrorClass::Unanswered
+            }
             // The client has one more variant if somebody else in the build asks it for OpenSSL.
             #[allow(unreachable_patterns)]
-            _ => Meaning::Refused(Kind::InvalidConfig),
+            _ => ErrorClass::Refused(Kind::InvalidConfig),
         }
     }
 
     fn of_status(status: &Status) -> Self {
         if sources(status).any(|source| source.is::<ConnectError>()) {
-            return Meaning::NotSent;
+            return ErrorClass::NotSent;
         }
         if status.source().is_some() {
-            return Meaning::Unanswered;
+            return ErrorClass::Unanswered;
         }
         Self::of_message(status.message()).unwrap_or_else(|| Self::of_code(status.code()))
     }
@@ -72,36 +74,36 @@ impl Meaning {
         use BackendErrorKind as Kind;
         // The server's own limit, checked before it looks at the request.
         if message.starts_with("grpc: received message larger than max") {
-            return Some(Meaning::Refused(Kind::TooLarge));
+            return Some(ErrorClass::Refused(Kind::TooLarge));
         }
         // A leader that could not prove in time that it still leads has not renewed the lease (issue 21671).
         if message == "not a primary lessor" {
-            return Some(Meaning::Elsewhere);
+            return Some(ErrorClass::WrongServer);
         }
         Some(match message.strip_prefix("etcdserver: ")? {
-            "requested lease not found" => Meaning::Refused(Kind::SessionLost),
-            "request is too large" => Meaning::Refused(Kind::TooLarge),
+            "requested lease not found" => ErrorClass::Refused(Kind::SessionLost),
+            "request is too large" => ErrorClass::Refused(Kind::TooLarge),
             // Refused before it was proposed; they pass.
-            "no leader" | "not capable" | "rpc not supported for learner" => Meaning::Elsewhere,
+            "no leader" | "not capable" | "rpc not supported for learner" => ErrorClass::WrongServer,
             // The leader has not renewed the lease: it waits only 1 s for its applied index. A follower repeats the request to the leader until its
             // own time-out.
-            "request timed out, waiting for the applied index took too long" => Meaning::Elsewhere,
-            "too many requests" => Meaning::Refused(Kind::Unavailable),
+            "request timed out, waiting for the applied index took too long" => ErrorClass::WrongServer,
+            "too many requests" => ErrorClass::Refused(Kind::Unavailable),
             // Also the answer to the transaction that has used up the space.
-            "mvcc: database space exceeded" => Meaning::NoSpace,
+            "mvcc: database space exceeded" => ErrorClass::NoSpace,
             // Of a listing in several pages; it starts anew.
             "mvcc: required revision has been compacted" | "mvcc: required revision is a future revision" => {
-                Meaning::Refused(Kind::Unavailable)
+                ErrorClass::Refused(Kind::Unavailable)
             }
-            "user name is empty" => Meaning::NoToken,
+            "user name is empty" => ErrorClass::NoToken,
             "authentication failed, invalid user ID or password" | "invalid auth management" => {
-                Meaning::Refused(Kind::Unauthenticated)
+                ErrorClass::Refused(Kind::Unauthenticated)
             }
-            "invalid auth token" | "revision of auth store is old" => Meaning::BadToken,
-            "permission denied" => Meaning::Refused(Kind::PermissionDenied),
-            "authentication is not enabled" => Meaning::NoAuthentication,
-            "too large lease TTL" => Meaning::Refused(Kind::InvalidConfig),
-            "corrupt cluster" => Meaning::Refused(Kind::Corrupt),
+            "invalid auth token" | "revision of auth store is old" => ErrorClass::BadToken,
+            "permission denied" => ErrorClass::Refused(Kind::PermissionDenied),
+            "authentication is not enabled" => ErrorClass::AuthDisabled,
+            "too large lease TTL" => ErrorClass::Refused(Kind::InvalidConfig),
+            "corrupt cluster" => ErrorClass::Refused(Kind::Corrupt),
             _ => return None,
         })
     }
@@ -109,9 +111,9 @@ impl Meaning {
     fn of_code(code: Code) -> Self {
         use BackendErrorKind as Kind;
         match code {
-            Code::Unauthenticated => Meaning::Refused(Kind::Unauthenticated),
-            Code::PermissionDenied => Meaning::Refused(Kind::PermissionDenied),
-            Code::Unimplemented => Meaning::Refused(Kind::Unsupported),
+            Code::Unauthenticated => ErrorClass::Refused(Kind::Unauthenticated),
+            Code::PermissionDenied => ErrorClass::Refused(Kind::PermissionDenied),
+            Code::Unimplemented => ErrorClass::Refused(Kind::Unsupported),
             // Refusals that our requests do not provoke, or answers that cannot be decoded.
             Code::InvalidArgument
             | Code::NotFound
@@ -119,7 +121,7 @@ impl Meaning {
             | Code::FailedPrecondition
             | Code::OutOfRange
             | Code::DataLoss
-            | Code::Ok => Meaning::Refused(Kind::Corrupt),
+            | Code::Ok => ErrorClass::Refused(Kind::Corrupt),
             // Among them: time-outs of the server's own, a stop, a change of leader after the proposal.
             Code::Unavailable
             | Code::Unknown
@@ -127,51 +129,57 @@ impl Meaning {
             | Code::Cancelled
             | Code::DeadlineExceeded
             | Code::Aborted
-            | Code::ResourceExhausted => Meaning::Unanswered,
+            | Code::ResourceExhausted => ErrorClass::Unanswered,
         }
     }
 
     /// Whether it depends on the user, or on the token that stands for it.
-    pub(crate) fn is_about_the_user(self) -> bool {
+    pub(crate) fn is_auth_error(self) -> bool {
         use BackendErrorKind as Kind;
         matches!(
             self,
-            Meaning::BadToken
-                | Meaning::NoToken
-                | Meaning::Refused(Kind::Unauthenticated | Kind::PermissionDenied)
+            ErrorClass::BadToken
+                | ErrorClass::NoToken
+                | ErrorClass::Refused(Kind::Unauthenticated | Kind::PermissionDenied)
         )
     }
 
-    pub(crate) fn kind(self, effect: Effect) -> BackendErrorKind {
+    pub(crate) fn kind(self, effect: Idempotency) -> BackendErrorKind {
         match self {
-            Meaning::NotSent | Meaning::Elsewhere | Meaning::BadToken | Meaning::NoAuthentication => {
-                BackendErrorKind::Unavailable
-            }
-            Meaning::NoToken => BackendErrorKind::Unauthenticated,
-            Meaning::Refused(kind) => kind,
-            Meaning::NoSpace | Meaning::Unanswered => effect.unanswered(),
+            ErrorClass::NotSent
+            | ErrorClass::WrongServer
+            | ErrorClass::BadToken
+            | ErrorClass::AuthDisabled => BackendErrorKind::Unavailable,
+            ErrorClass::NoToken => BackendErrorKind::Unauthenticated,
+            ErrorClass::Refused(kind) => kind,
+            ErrorClass::NoSpace | ErrorClass::Unanswered => effect.no_response_kind(),
         }
     }
 }
 
 /// What it means that a watch was not created, for a reason in the words of `etcd`, which may stand behind those of gRPC.
-pub(crate) fn refusal(reason: &str) -> Meaning {
+pub(crate) fn classify_watch_refusal(reason: &str) -> ErrorClass {
     let own_words = reason.find("etcdserver: ").map_or(reason, |at| &reason[at..]);
-    Meaning::of_message(own_words).unwrap_or(Meaning::Refused(BackendErrorKind::Corrupt))
+    ErrorClass::of_message(own_words).unwrap_or(ErrorClass::Refused(BackendErrorKind::Corrupt))
 }
 
 /// The error of a request that `what` describes.
-pub(crate) fn backend_error(what: &str, endpoint: &str, failed: Failed, effect: Effect) -> BackendError {
-    let Failed { meaning, error } = failed;
-    let kind = meaning.kind(effect);
+pub(crate) fn backend_error(
+    what: &str,
+    endpoint: &str,
+    failed: RequestFailure,
+    effect: Idempotency,
+) -> BackendError {
+    let RequestFailure { class, error } = failed;
+    let kind = class.kind(effect);
     let explained = BackendError::new(kind, format!("{what}: etcd at {endpoint}: {}", detail(&error)));
-    let explained = match meaning {
-        Meaning::NoToken => explained.with_remedy(kind, "name a user: etcd://USER:PASSWORD@HOST"),
-        Meaning::NoSpace => explained.with_remedy(
+    let explained = match class {
+        ErrorClass::NoToken => explained.with_remedy(kind, "name a user: etcd://USER:PASSWORD@HOST"),
+        ErrorClass::NoSpace => explained.with_remedy(
             kind,
             "delete keys or raise the quota, run etcdctl compact and defrag, then etcdctl alarm disarm",
         ),
-        Meaning::Elsewhere => {
+        ErrorClass::WrongServer => {
             explained.with_remedy(kind, "see that a majority of the members runs and is connected, and that the leader's disk is fast enough")
         }
         _ => explained,
@@ -352,35 +360,35 @@ mod tests {
             (Error::ElectError("?".into()), Kind::Corrupt, Kind::Corrupt),
         ];
         for (error, write, read) in table {
-            assert_eq!(Meaning::of(&error).kind(Effect::Write), write, "write: {error:?}");
-            assert_eq!(Meaning::of(&error).kind(Effect::Read), read, "read: {error:?}");
+            assert_eq!(ErrorClass::of(&error).kind(Idempotency::AtMostOnce), write, "write: {error:?}");
+            assert_eq!(ErrorClass::of(&error).kind(Idempotency::ReadOnly), read, "read: {error:?}");
         }
     }
 
     #[test]
-    fn refusals_of_watches_are_told_apart() {
-        for (reason, meaning, is_about_the_user) in [
+    fn watch_refusals_are_classified() {
+        for (reason, class, is_auth_error) in [
             (
                 "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
-                Meaning::Refused(Kind::PermissionDenied),
+                ErrorClass::Refused(Kind::PermissionDenied),
                 true,
             ),
-            ("etcdserver: permission denied", Meaning::Refused(Kind::PermissionDenied), true),
+            ("etcdserver: permission denied", ErrorClass::Refused(Kind::PermissionDenied), true),
             (
                 "rpc error: code = InvalidArgument desc = etcdserver: user name is empty",
-                Meaning::NoToken,
+                ErrorClass::NoToken,
                 true,
             ),
             (
                 "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token",
-                Meaning::BadToken,
+                ErrorClass::BadToken,
                 true,
             ),
-            ("etcdserver: no leader", Meaning::Elsewhere, false),
-            ("", Meaning::Refused(Kind::Corrupt), false),
+            ("etcdserver: no leader", ErrorClass::WrongServer, false),
+            ("", ErrorClass::Refused(Kind::Corrupt), false),
         ] {
-            assert_eq!(refusal(reason), meaning, "{reason}");
-            assert_eq!(meaning.is_about_the_user(), is_about_the_user, "{reason}");
+            assert_eq!(classify_watch_refusal(reason), class, "{reason}");
+            assert_eq!(class.is_auth_error(), is_auth_error, "{reason}");
         }
     }
 
@@ -392,7 +400,7 @@ mod tests {
             "opening of a session",
             "a:1",
             by_transport(Code::Unavailable, refused).into(),
-            Effect::Write,
+            Idempotency::AtMostOnce,
         );
         assert_eq!(error.to_string(), "opening of a session: etcd at a:1: connection refused");
     }

@@ -6,14 +6,14 @@ use etcd_client::{ResponseHeader, StatusResponse};
 use futures_util::future::join_all;
 use leasehold_core::{Finding, ServerReport, Severity};
 
-use crate::error::Effect;
-use crate::link::{Link, Origin};
+use crate::error::Idempotency;
+use crate::link::{ClientSource, Connection};
 
 const WHAT: &str = "look at the members";
 
 /// Asks each member by itself, and the application's client once.
-pub(crate) async fn examine(origin: &Origin, limit: Duration) -> Vec<ServerReport> {
-    let asked = origin.one_by_one().into_iter().map(|member| ask(member, limit));
+pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Vec<ServerReport> {
+    let asked = source.per_endpoint().into_iter().map(|member| server_report(member, limit));
     let (mut reports, clusters): (Vec<_>, Vec<_>) = join_all(asked).await.into_iter().unzip();
     let seen: Vec<u64> = clusters.iter().flatten().copied().collect();
     if seen.iter().any(|cluster| *cluster != seen[0]) {
@@ -30,31 +30,32 @@ pub(crate) async fn examine(origin: &Origin, limit: Duration) -> Vec<ServerRepor
 }
 
 /// What a member says of itself, and its cluster.
-async fn ask(member: Origin, limit: Duration) -> (ServerReport, Option<u64>) {
+async fn server_report(member: ClientSource, limit: Duration) -> (ServerReport, Option<u64>) {
     let endpoint = member.endpoint();
     let status = async {
-        let link = Link::open(member.clone().without_leader(), limit, limit).await?;
-        link.call(WHAT, Effect::Read, |connection| {
-            let mut maintenance = connection.maintenance();
-            async move { maintenance.status().await }
-        })
-        .await
+        let connection = Connection::open(member.clone().without_leader(), limit, limit).await?;
+        connection
+            .call(WHAT, Idempotency::ReadOnly, |server| {
+                let mut maintenance = server.maintenance();
+                async move { maintenance.status().await }
+            })
+            .await
     };
     let mut report = ServerReport::new(endpoint);
     match status.await {
         Ok(status) => {
-            read(&status, &mut report);
+            read_status(&status, &mut report);
             (report, status.header().map(ResponseHeader::cluster_id))
         }
         Err(error) => {
-            let error = member.explain(WHAT, error, limit).await;
-            report.findings.push(Finding::unanswered(error));
+            let error = member.diagnose_tls(WHAT, error, limit).await;
+            report.findings.push(Finding::from_error(error));
             (report, None)
         }
     }
 }
 
-fn read(status: &StatusResponse, report: &mut ServerReport) {
+fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     report.version = Some(status.version().to_owned());
     let member = status.header().map_or(0, etcd_client::ResponseHeader::member_id);
     let role = match status.leader() {
@@ -87,44 +88,44 @@ fn read(status: &StatusResponse, report: &mut ServerReport) {
 }
 
 /// A bug of some versions that takes away what is promised over etcd.
-struct Bug {
-    has: fn((u32, u32, u32)) -> bool,
+struct KnownBug {
+    affects: fn((u32, u32, u32)) -> bool,
     severity: Severity,
-    what: &'static str,
+    description: &'static str,
     remedy: &'static str,
 }
 
-const BUGS: [Bug; 4] = [
-    Bug {
-        has: |version| version < (3, 4, 31) || ((3, 5, 0)..(3, 5, 13)).contains(&version),
+const KNOWN_BUGS: [KnownBug; 4] = [
+    KnownBug {
+        affects: |version| version < (3, 4, 31) || ((3, 5, 0)..(3, 5, 13)).contains(&version),
         severity: Severity::Warning,
-        what: "after a change of leaders it may revoke a lease that is renewed (etcd issue 15247): a holder's lock can be given away before its deadline",
+        description: "after a change of leaders it may revoke a lease that is renewed (etcd issue 15247): a holder's lock can be given away before its deadline",
         remedy: "update to 3.4.31 or 3.5.13 or later; until then only fencing protects data",
     },
-    Bug {
-        has: |version| {
+    KnownBug {
+        affects: |version| {
             version < (3, 4, 38)
                 || ((3, 5, 0)..(3, 5, 23)).contains(&version)
                 || ((3, 6, 0)..(3, 6, 5)).contains(&version)
         },
         severity: Severity::Warning,
-        what: "it may answer that a lease is renewed which was revoked (etcd issue 20590): a holder whose lease was revoked is told by the watch on its entry alone",
+        description: "it may answer that a lease is renewed which was revoked (etcd issue 20590): a holder whose lease was revoked is told by the watch on its entry alone",
         remedy: "update to 3.4.38, 3.5.23 or 3.6.5 or later",
     },
-    Bug {
-        has: |version| ((3, 5, 0)..(3, 5, 3)).contains(&version),
+    KnownBug {
+        affects: |version| ((3, 5, 0)..(3, 5, 3)).contains(&version),
         severity: Severity::Problem,
-        what: "a member that was killed may have other data afterwards than the others (etcd 3.5.0 to 3.5.2)",
+        description: "a member that was killed may have other data afterwards than the others (etcd 3.5.0 to 3.5.2)",
         remedy: "update to 3.5.3 or later, and compare the members by etcdctl endpoint hashkv",
     },
-    Bug {
-        has: |version| {
+    KnownBug {
+        affects: |version| {
             version < (3, 4, 42)
                 || ((3, 5, 0)..(3, 5, 28)).contains(&version)
                 || ((3, 6, 0)..(3, 6, 9)).contains(&version)
         },
         severity: Severity::Warning,
-        what: "after a change of leaders a member may answer a linearizable read with old data (etcd issue 20418)",
+        description: "after a change of leaders a member may answer a linearizable read with old data (etcd issue 20418)",
         remedy: "update to 3.4.42, 3.5.28 or 3.6.9 or later",
     },
 ];
@@ -133,8 +134,9 @@ fn bugs_of(version: &str) -> impl Iterator<Item = Finding> {
     let mut numbers = version.split(['.', '-', '+']).map_while(|number| number.parse::<u32>().ok());
     let version = (|| Some((numbers.next()?, numbers.next()?, numbers.next()?)))();
     // Of a version that cannot be read nothing is known.
-    let bugs = version.into_iter().flat_map(|version| BUGS.iter().filter(move |bug| (bug.has)(version)));
-    bugs.map(|bug| Finding::new(bug.severity, bug.what, bug.remedy))
+    let bugs =
+        version.into_iter().flat_map(|version| KNOWN_BUGS.iter().filter(move |bug| (bug.affects)(version)));
+    bugs.map(|bug| Finding::new(bug.severity, bug.description, bug.remedy))
 }
 
 #[cfg(test)]
@@ -152,7 +154,7 @@ mod tests {
             (&["3.4.42", "3.5.28", "3.6.9", "3.7.0", "4.0.0", "", "unknown", "3.5"], &[]),
         ] {
             for version in versions {
-                let found: Vec<_> = bugs_of(version).map(|finding| finding.what).collect();
+                let found: Vec<_> = bugs_of(version).map(|finding| finding.description).collect();
                 assert_eq!(found.len(), bugs.len(), "{version}: {found:?}");
                 assert!(found.iter().zip(bugs).all(|(what, bug)| what.contains(bug)), "{version}: {found:?}");
             }

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! One task a session runs [`HubTask::run`]; it owns the stream, and a table of the watches that somebody wants. Others talk to it
-//! over an unbounded channel of commands, and each has a [`Feed`], an unbounded channel of its own for what its
+//! One task a session runs [`WatchTask::run`]; it owns the stream, and a table of the watches that somebody wants. Others talk to it
+//! over an unbounded channel of commands, and each has a [`WatchSubscription`], an unbounded channel of its own for what its
 //! watch tells. The task never waits for a reader.
 //!
 //! A watch is *wanted*, then *asked for*, then *open*:
@@ -11,13 +11,13 @@
 //! - Creations are made one after another: etcd answers a creation that failed without the watch's number, and its gRPC proxy answers each with
 //!   a number of its own. So the next answer to a creation is the one to the last.
 //! - A watch begins at the time of its creation, never in the past: etcd serves watches that lag only every 100 ms. So
-//!   what was before is to be listed by the owner of the feed whenever it reads [`FeedEvent::Opened`].
+//!   what was before is to be listed by the owner of the feed whenever it reads [`WatchEvent::Resync`].
 //! - The stream breaks (error, end, another connection chosen): all watches become wanted again, and a new
 //!   stream is opened, with a backoff if the last one was short-lived. Compaction does that to one watch.
-//! - A silent server breaks no stream. The [`Link`] finds it and chooses another connection.
+//! - A silent server breaks no stream. The [`Connection`] finds it and chooses another connection.
 //! - A token is fixed in the stream's headers, and may be over when a watch is created. So whether a refusal is meant, the user that
 //!   may not read these keys, is told by reading them: what is permitted is the same, and a request gets a new token by itself.
-//!   If it is meant, it is the owner's to know: [`FeedEvent::Refused`]. If not, a new stream is opened, at once, while the token is new.
+//!   If it is meant, it is the owner's to know: [`WatchEvent::Denied`]. If not, a new stream is opened, at once, while the token is new.
 //!
 //! Dropping a feed cancels its watch. Dropping the task, or the last handle of the hub, ends all feeds. Without any
 //! wanted watch no stream is opened; once opened it stays.
@@ -35,11 +35,11 @@ use leasehold_core::{BackendError, Backoff};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::error::{Effect, Meaning, refusal};
-use crate::link::{Chosen, Link};
+use crate::error::{ErrorClass, Idempotency, classify_watch_refusal};
+use crate::link::{ActiveServer, Connection};
 
 /// A stream that lived that long ends the backoff.
-const SETTLED: Duration = Duration::from_secs(2);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(2);
 
 /// The keys of a watch.
 #[derive(Debug, Clone)]
@@ -48,162 +48,162 @@ pub(crate) struct KeyRange {
     /// Exclusive; one key if there is none.
     pub(crate) to: Option<String>,
     /// Whether the events show what was before them, as far as etcd has that.
-    pub(crate) what_was: bool,
+    pub(crate) with_previous: bool,
 }
 
 /// What a watch tells: changes, in the order of their revisions.
-type FeedEvent = leasehold_core::mirror::FeedEvent<WatchResponse>;
+type WatchEvent = leasehold_core::mirror::WatchEvent<WatchResponse>;
 
 /// What comes of one watch.
 #[derive(Debug)]
-pub(crate) struct Feed {
+pub(crate) struct WatchSubscription {
     id: u64,
-    events: mpsc::UnboundedReceiver<FeedEvent>,
+    events: mpsc::UnboundedReceiver<WatchEvent>,
     commands: mpsc::UnboundedSender<Command>,
 }
 
 /// It ends once the hub is gone.
-impl Stream for Feed {
-    type Item = FeedEvent;
+impl Stream for WatchSubscription {
+    type Item = WatchEvent;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FeedEvent>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<WatchEvent>> {
         self.events.poll_recv(cx)
     }
 }
 
-impl Drop for Feed {
+impl Drop for WatchSubscription {
     fn drop(&mut self) {
         // Without a hub there is no watch.
-        let _ = self.commands.send(Command::Forget(self.id));
+        let _ = self.commands.send(Command::Unsubscribe(self.id));
     }
 }
 
 #[derive(Debug)]
 enum Command {
-    Want { range: KeyRange, events: mpsc::UnboundedSender<FeedEvent>, id: u64 },
-    Forget(u64),
+    Subscribe { range: KeyRange, events: mpsc::UnboundedSender<WatchEvent>, id: u64 },
+    Unsubscribe(u64),
 }
 
 /// The handle of the hub.
 #[derive(Debug, Clone)]
-pub(crate) struct Hub {
+pub(crate) struct WatchMux {
     commands: mpsc::UnboundedSender<Command>,
     next_id: Arc<AtomicU64>,
 }
 
-impl Hub {
+impl WatchMux {
     /// The handle, and the task to be run.
-    pub(crate) fn new(link: Arc<Link>) -> (Self, HubTask) {
+    pub(crate) fn new(connection: Arc<Connection>) -> (Self, WatchTask) {
         let (commands, received) = mpsc::unbounded_channel();
-        let task = HubTask {
-            link,
+        let task = WatchTask {
+            connection,
             commands: received,
             watches: HashMap::new(),
-            numbers: HashMap::new(),
-            wanted: VecDeque::new(),
-            asked: None,
+            by_server_id: HashMap::new(),
+            to_create: VecDeque::new(),
+            pending: None,
         };
         (Self { commands, next_id: Arc::default() }, task)
     }
 
     /// Watches `range`.
-    pub(crate) fn watch(&self, range: KeyRange) -> Feed {
+    pub(crate) fn watch(&self, range: KeyRange) -> WatchSubscription {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, events) = mpsc::unbounded_channel();
         // Without a hub the feed's sender is dropped here, and the feed ends.
-        let _ = self.commands.send(Command::Want { range, events: sender, id });
-        Feed { id, events, commands: self.commands.clone() }
+        let _ = self.commands.send(Command::Subscribe { range, events: sender, id });
+        WatchSubscription { id, events, commands: self.commands.clone() }
     }
 }
 
 struct Watch {
     range: KeyRange,
-    events: mpsc::UnboundedSender<FeedEvent>,
+    events: mpsc::UnboundedSender<WatchEvent>,
     /// The server's number of it, while it is open.
-    number: Option<i64>,
+    server_id: Option<i64>,
 }
 
 /// The creation that is under way.
-struct Asked {
+struct PendingWatch {
     id: u64,
     /// Never, where no clock reaches it.
-    until: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
 /// Why a stream is given up.
-enum Broken {
+enum StreamEnd {
     /// Open another one.
-    Again,
+    Reopen,
     /// Open another one at another endpoint.
-    Elsewhere,
+    SwitchServer,
     /// This watch was refused, for its user or for the token.
     Refused(u64),
     /// Nobody is left who could want anything.
-    HubGone,
+    MuxDropped,
 }
 
-impl Broken {
-    fn by(meaning: Meaning) -> Self {
-        match meaning {
-            Meaning::NotSent | Meaning::Elsewhere => Broken::Elsewhere,
-            _ => Broken::Again,
+impl StreamEnd {
+    fn from_class(class: ErrorClass) -> Self {
+        match class {
+            ErrorClass::NotSent | ErrorClass::WrongServer => StreamEnd::SwitchServer,
+            _ => StreamEnd::Reopen,
         }
     }
 }
 
-pub(crate) struct HubTask {
-    link: Arc<Link>,
+pub(crate) struct WatchTask {
+    connection: Arc<Connection>,
     commands: mpsc::UnboundedReceiver<Command>,
     watches: HashMap<u64, Watch>,
-    numbers: HashMap<i64, u64>,
-    wanted: VecDeque<u64>,
-    asked: Option<Asked>,
+    by_server_id: HashMap<i64, u64>,
+    to_create: VecDeque<u64>,
+    pending: Option<PendingWatch>,
 }
 
-impl HubTask {
+impl WatchTask {
     pub(crate) async fn run(mut self) {
-        let link = self.link.clone();
-        let mut choices = link.chosen();
+        let connection = self.connection.clone();
+        let mut choices = connection.watch_active();
         let new_backoff = || Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
         let mut backoff = new_backoff();
         loop {
-            while !self.watches_are_wanted() {
+            while !self.needs_stream() {
                 match self.commands.recv().await {
-                    Some(command) => self.take(command),
+                    Some(command) => self.handle_command(command),
                     None => return,
                 }
             }
-            let chosen = choices.borrow_and_update().clone();
+            let active = choices.borrow_and_update().clone();
             let opened_at = Instant::now();
-            let broken = tokio::select! {
-                broken = self.open_and_serve(&chosen) => broken,
+            let stream_end = tokio::select! {
+                stream_end = self.open_and_serve(&active) => stream_end,
                 // The link is the sender, and it is ours.
-                _ = choices.changed() => Broken::Again,
-                never = link.watch_over_streams() => match never {},
+                _ = choices.changed() => StreamEnd::Reopen,
+                never = connection.run_health_checks() => match never {},
             };
-            self.want_all_again();
-            if opened_at.elapsed() >= SETTLED {
+            self.resubscribe_all();
+            if opened_at.elapsed() >= BACKOFF_RESET_AFTER {
                 backoff = new_backoff();
             }
-            match broken {
-                Broken::HubGone => return,
-                Broken::Elsewhere => {
-                    link.pass_over(&chosen).await;
+            match stream_end {
+                StreamEnd::MuxDropped => return,
+                StreamEnd::SwitchServer => {
+                    connection.fail_over(&active).await;
                 }
-                Broken::Again | Broken::Refused(_) => {}
+                StreamEnd::Reopen | StreamEnd::Refused(_) => {}
             }
             sleep(backoff.next_delay()).await;
-            if let Broken::Refused(id) = broken {
-                self.see_whether_it_is_meant(id).await;
+            if let StreamEnd::Refused(id) = stream_end {
+                self.confirm_permission_denied(id).await;
             }
         }
     }
 
     /// Tells the owner of a watch that was refused if its keys may not be read.
-    async fn see_whether_it_is_meant(&mut self, id: u64) {
+    async fn confirm_permission_denied(&mut self, id: u64) {
         let Some(Watch { range, .. }) = self.watches.get(&id) else { return };
-        let read = self.link.call("watch", Effect::Read, |connection| {
-            let (mut kv, from) = (connection.kv.clone(), range.from.as_str());
+        let read = self.connection.call("watch", Idempotency::ReadOnly, |server| {
+            let (mut kv, from) = (server.kv.clone(), range.from.as_str());
             let mut options = GetOptions::new().with_keys_only().with_limit(1);
             if let Some(to) = &range.to {
                 options = options.with_range(to.as_str());
@@ -213,85 +213,88 @@ impl HubTask {
         if let Err(error) = read.await
             && !error.is_transient()
         {
-            self.refuse(id, error);
+            self.fail_watch(id, error);
         }
     }
 
-    fn refuse(&mut self, id: u64, error: BackendError) {
+    fn fail_watch(&mut self, id: u64, error: BackendError) {
         if let Some(watch) = self.watches.remove(&id) {
-            let _ = watch.events.send(FeedEvent::Refused(error));
+            let _ = watch.events.send(WatchEvent::Denied(error));
         }
     }
 
-    fn watches_are_wanted(&mut self) -> bool {
-        while let Some(id) = self.wanted.front() {
+    fn needs_stream(&mut self) -> bool {
+        while let Some(id) = self.to_create.front() {
             if self.watches.contains_key(id) {
                 return true;
             }
-            self.wanted.pop_front();
+            self.to_create.pop_front();
         }
         false
     }
 
-    fn take(&mut self, command: Command) {
+    fn handle_command(&mut self, command: Command) {
         match command {
-            Command::Want { range, events, id } => {
-                self.watches.insert(id, Watch { range, events, number: None });
-                self.wanted.push_back(id);
+            Command::Subscribe { range, events, id } => {
+                self.watches.insert(id, Watch { range, events, server_id: None });
+                self.to_create.push_back(id);
             }
-            Command::Forget(id) => {
+            Command::Unsubscribe(id) => {
                 self.watches.remove(&id);
             }
         }
     }
 
-    fn want_all_again(&mut self) {
-        self.asked = None;
-        self.numbers.clear();
-        self.wanted.clear();
+    fn resubscribe_all(&mut self) {
+        self.pending = None;
+        self.by_server_id.clear();
+        self.to_create.clear();
         for (id, watch) in &mut self.watches {
-            watch.number = None;
-            self.wanted.push_back(*id);
+            watch.server_id = None;
+            self.to_create.push_back(*id);
         }
     }
 
     /// The next wanted watch, and what to ask for.
-    fn ask(&mut self) -> Option<(u64, String, WatchOptions)> {
+    fn next_create_request(&mut self) -> Option<(u64, String, WatchOptions)> {
         loop {
-            let id = self.wanted.pop_front()?;
+            let id = self.to_create.pop_front()?;
             let Some(watch) = self.watches.get_mut(&id) else { continue };
-            let until = Instant::now().checked_add(self.link.request_timeout());
-            self.asked = Some(Asked { id, until });
+            let until = Instant::now().checked_add(self.connection.request_timeout());
+            self.pending = Some(PendingWatch { id, deadline: until });
             let mut options = WatchOptions::new();
             if let Some(to) = &watch.range.to {
                 options = options.with_range(to.as_str());
             }
-            if watch.range.what_was {
+            if watch.range.with_previous {
                 options = options.with_prev_key();
             }
             return Some((id, watch.range.from.clone(), options));
         }
     }
 
-    async fn open_and_serve(&mut self, chosen: &Chosen) -> Broken {
-        match self.open(chosen).await {
-            Ok((mut requests, mut answers)) => self.serve(&mut requests, &mut answers).await,
-            Err(broken) => broken,
+    async fn open_and_serve(&mut self, active: &ActiveServer) -> StreamEnd {
+        match self.open(active).await {
+            Ok((mut requests, mut responses)) => self.serve(&mut requests, &mut responses).await,
+            Err(stream_end) => stream_end,
         }
     }
 
     /// Opens a stream with the first wanted watch.
-    async fn open(&mut self, chosen: &Chosen) -> Result<(WatchRequestSender, WatchResponseStream), Broken> {
-        let Some((id, key, options)) = self.ask() else { return Err(Broken::Again) };
-        let opened = chosen.connection.ask(|connection| {
-            let (mut client, key, options) = (connection.watch.clone(), key.as_str(), options.clone());
+    async fn open(
+        &mut self,
+        active: &ActiveServer,
+    ) -> Result<(WatchRequestSender, WatchResponseStream), StreamEnd> {
+        let Some((id, key, options)) = self.next_create_request() else { return Err(StreamEnd::Reopen) };
+        let opened = active.server.request(|server| {
+            let (mut client, key, options) = (server.watch.clone(), key.as_str(), options.clone());
             async move { client.watch(key, Some(options)).await }
         });
-        match timeout(self.link.request_timeout(), opened).await {
+        match timeout(self.connection.request_timeout(), opened).await {
             Ok(Ok(stream)) => Ok(stream.split()),
-            Ok(Err(failed)) if failed.meaning.is_about_the_user() => Err(Broken::Refused(id)),
-            Ok(Err(failed)) => Err(Broken::by(failed.meaning)),
-            Err(_) => Err(Broken::Again),
+            Ok(Err(failed)) if failed.class.is_auth_error() => Err(StreamEnd::Refused(id)),
+            Ok(Err(failed)) => Err(StreamEnd::from_class(failed.class)),
+            Err(_) => Err(StreamEnd::Reopen),
         }
     }
 
@@ -299,116 +302,116 @@ impl HubTask {
     async fn serve(
         &mut self,
         requests: &mut WatchRequestSender,
-        answers: &mut WatchResponseStream,
-    ) -> Broken {
+        responses: &mut WatchResponseStream,
+    ) -> StreamEnd {
         loop {
-            if self.asked.is_none()
-                && let Some((_, key, options)) = self.ask()
+            if self.pending.is_none()
+                && let Some((_, key, options)) = self.next_create_request()
             {
-                match timeout(self.link.request_timeout(), requests.watch(key, Some(options))).await {
+                match timeout(self.connection.request_timeout(), requests.watch(key, Some(options))).await {
                     Ok(Ok(())) => {}
-                    _ => return Broken::Again,
+                    _ => return StreamEnd::Reopen,
                 }
             }
-            let overdue = self.asked.as_ref().and_then(|asked| asked.until);
+            let overdue = self.pending.as_ref().and_then(|pending| pending.deadline);
             tokio::select! {
-                answer = answers.message() => match answer {
-                    Ok(Some(answer)) => {
-                        if let Err(broken) = self.answered(answer, requests).await {
-                            return broken;
+                response = responses.message() => match response {
+                    Ok(Some(response)) => {
+                        if let Err(stream_end) = self.handle_response(response, requests).await {
+                            return stream_end;
                         }
                     }
-                    Ok(None) => return Broken::Again,
-                    Err(error) => return Broken::by(Meaning::of(&error)),
+                    Ok(None) => return StreamEnd::Reopen,
+                    Err(error) => return StreamEnd::from_class(ErrorClass::of(&error)),
                 },
                 command = self.commands.recv() => match command {
-                    Some(Command::Forget(id)) => {
-                        let number = self.watches.remove(&id).and_then(|watch| watch.number);
+                    Some(Command::Unsubscribe(id)) => {
+                        let server_id = self.watches.remove(&id).and_then(|watch| watch.server_id);
                         // One that is still being created is cancelled when that is done.
-                        if let Some(number) = number && self.cancel(number, requests).await.is_err() {
-                            return Broken::Again;
+                        if let Some(server_id) = server_id && self.cancel(server_id, requests).await.is_err() {
+                            return StreamEnd::Reopen;
                         }
                     }
-                    Some(command) => self.take(command),
-                    None => return Broken::HubGone,
+                    Some(command) => self.handle_command(command),
+                    None => return StreamEnd::MuxDropped,
                 },
                 () = async { sleep_until(overdue.unwrap_or_else(Instant::now)).await }, if overdue.is_some() => {
-                    return Broken::Again;
+                    return StreamEnd::Reopen;
                 }
             }
         }
     }
 
-    async fn answered(
+    async fn handle_response(
         &mut self,
-        answer: WatchResponse,
+        response: WatchResponse,
         requests: &mut WatchRequestSender,
-    ) -> Result<(), Broken> {
-        if !self.link.is_ours(answer.header()) {
-            return Err(Broken::Elsewhere);
+    ) -> Result<(), StreamEnd> {
+        if !self.connection.matches_cluster(response.header()) {
+            return Err(StreamEnd::SwitchServer);
         }
-        if answer.created() {
-            return self.created(answer, requests).await;
+        if response.created() {
+            return self.handle_created(response, requests).await;
         }
-        let number = answer.watch_id();
-        if answer.canceled() {
+        let server_id = response.watch_id();
+        if response.canceled() {
             // Without an owner it is the answer to our own cancellation.
-            let Some(id) = self.numbers.remove(&number) else { return Ok(()) };
+            let Some(id) = self.by_server_id.remove(&server_id) else { return Ok(()) };
             let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
-            watch.number = None;
-            if answer.compact_revision() == 0 {
-                return Err(Broken::Again);
+            watch.server_id = None;
+            if response.compact_revision() == 0 {
+                return Err(StreamEnd::Reopen);
             }
-            self.wanted.push_back(id);
+            self.to_create.push_back(id);
             return Ok(());
         }
-        let watch = self.numbers.get(&number).and_then(|id| self.watches.get(id));
+        let watch = self.by_server_id.get(&server_id).and_then(|id| self.watches.get(id));
         if let Some(watch) = watch
-            && !answer.events().is_empty()
+            && !response.events().is_empty()
         {
             // A feed that was just dropped has a command under way.
-            let _ = watch.events.send(FeedEvent::Changed(answer));
+            let _ = watch.events.send(WatchEvent::Changed(response));
         }
         Ok(())
     }
 
     /// The answer to the creation that is under way.
-    async fn created(
+    async fn handle_created(
         &mut self,
-        answer: WatchResponse,
+        response: WatchResponse,
         requests: &mut WatchRequestSender,
-    ) -> Result<(), Broken> {
-        let Some(asked) = self.asked.take() else { return Err(Broken::Again) };
-        let number = answer.watch_id();
-        let Some(watch) = self.watches.get_mut(&asked.id) else {
-            return if answer.canceled() { Ok(()) } else { self.cancel(number, requests).await };
+    ) -> Result<(), StreamEnd> {
+        let Some(pending) = self.pending.take() else { return Err(StreamEnd::Reopen) };
+        let server_id = response.watch_id();
+        let Some(watch) = self.watches.get_mut(&pending.id) else {
+            return if response.canceled() { Ok(()) } else { self.cancel(server_id, requests).await };
         };
-        if answer.canceled() {
-            let why = answer.cancel_reason();
-            let meaning = refusal(why);
-            if meaning.is_about_the_user() {
-                return Err(Broken::Refused(asked.id));
+        if response.canceled() {
+            let why = response.cancel_reason();
+            let class = classify_watch_refusal(why);
+            if class.is_auth_error() {
+                return Err(StreamEnd::Refused(pending.id));
             }
-            let message = format!("watch: etcd at {}: {why}", self.link.endpoint());
-            let error = BackendError::new(meaning.kind(Effect::Read), message);
+            let message = format!("watch: etcd at {}: {why}", self.connection.endpoint());
+            let error = BackendError::new(class.kind(Idempotency::ReadOnly), message);
             if error.is_transient() {
-                return Err(Broken::by(meaning));
+                return Err(StreamEnd::from_class(class));
             }
-            self.refuse(asked.id, error);
+            self.fail_watch(pending.id, error);
             return Ok(());
         }
-        watch.number = Some(number);
-        self.numbers.insert(number, asked.id);
+        watch.server_id = Some(server_id);
+        self.by_server_id.insert(server_id, pending.id);
         // A feed that was just dropped has a command under way.
-        let _ = watch.events.send(FeedEvent::Opened);
+        let _ = watch.events.send(WatchEvent::Resync);
         Ok(())
     }
 
-    async fn cancel(&mut self, number: i64, requests: &mut WatchRequestSender) -> Result<(), Broken> {
-        self.numbers.remove(&number);
-        match timeout(self.link.request_timeout(), requests.cancel(number)).await {
+    async fn cancel(&mut self, server_id: i64, requests: &mut WatchRequestSender) -> Result<(), StreamEnd> {
+        self.by_server_id.remove(&server_id);
+        match timeout(self.connection.request_timeout(), requests.cancel(server_id)).await {
             Ok(Ok(())) => Ok(()),
-            _ => Err(Broken::Again),
+            _ => Err(StreamEnd::Reopen),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The entries of one queue are laid out as ours, or as etcd's own client in Go does it.
 //!
-//! | | ours | [`EtcdV3`](leasehold_core::WireProfile::EtcdV3) |
+//! | | ours | [`EtcdV3`](leasehold_core::ClientLayout::EtcdV3) |
 //! |---|---|---|
 //! | an entry | `<path>/<slot>`, a key that its session [uses again](crate::slots) | `<path>/<lease>-<attempt>`, the lease in hexadecimal digits |
 //! | its value | the attempt and the mode, a line feed, the value | the value |
@@ -18,55 +18,55 @@ use etcd_client::KeyValue;
 use leasehold_core::{AttemptId, KeyPath, Kind, Mode, Namespace};
 
 use crate::listing::Listing;
-use crate::slots::Slot;
+use crate::slots::KeySlot;
 
 /// etcd's default limit for a request is 1.5 MiB; what else there is in one takes little.
 pub(crate) const MAX_VALUE_BYTES: usize = 1_500_000;
 
 /// What all entries of a queue begin with.
-pub(crate) fn entries(queue: &KeyPath) -> String {
+pub(crate) fn entry_prefix(queue: &KeyPath) -> String {
     format!("{queue}/")
 }
 
 /// The key of an entry in a queue whose entries begin with `prefix`.
-pub(crate) fn entry(prefix: &str, slot: Slot) -> String {
+pub(crate) fn entry_key(prefix: &str, slot: KeySlot) -> String {
     format!("{prefix}{slot}")
 }
 
 /// What the tombstones of a queue begin with. `!` occurs in no [`KeyPath`] of ours, so none is another queue's key.
-pub(crate) fn tombstones(queue: &KeyPath) -> String {
+pub(crate) fn tombstone_prefix(queue: &KeyPath) -> String {
     format!("{queue}!")
 }
 
 /// What the tombstones of all queues in other clients' layouts begin with.
-pub(crate) fn withdrawn(namespace: &Namespace) -> String {
+pub(crate) fn foreign_tombstone_prefix(namespace: &Namespace) -> String {
     format!("{}/!withdrawn/", namespace.as_str())
 }
 
 /// What tells that somebody waits in a queue for its turn alone, given what the queue's tombstones begin with.
-pub(crate) fn mark(tombstones: &str) -> String {
+pub(crate) fn notify_flag_key(tombstones: &str) -> String {
     format!("{tombstones}near")
 }
 
 /// What tells the session of that nonce that it is the turn of one of its entries, given the same.
-pub(crate) fn turn(tombstones: &str, nonce: u64) -> String {
+pub(crate) fn notification_key(tombstones: &str, nonce: u64) -> String {
     format!("{tombstones}turn-{nonce:016x}")
 }
 
 /// Returns the key of a session. `!` keeps it apart from every [`KeyPath`].
-pub(crate) fn session(namespace: &Namespace, lease: i64) -> String {
+pub(crate) fn session_key(namespace: &Namespace, lease: i64) -> String {
     format!("{}/!sessions/{lease:x}", namespace.as_str())
 }
 
 /// The end of the range of keys that begin with `prefix`, which ends with a slash.
-pub(crate) fn end_of(prefix: &str) -> String {
+pub(crate) fn prefix_end(prefix: &str) -> String {
     let mut end = prefix.strip_suffix('/').unwrap_or(prefix).to_owned();
     end.push('0'); // what comes after '/'
     end
 }
 
 /// The slot that `key` has below `prefix`, if an entry can have that key.
-pub(crate) fn slot_of(prefix: &str, key: &[u8]) -> Option<Slot> {
+pub(crate) fn slot_of(prefix: &str, key: &[u8]) -> Option<KeySlot> {
     std::str::from_utf8(key.strip_prefix(prefix.as_bytes())?).ok()?.parse().ok()
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn revision(revision: i64) -> Option<u64> {
 pub(crate) struct StoredEntry<'a> {
     pub(crate) attempt: AttemptId,
     /// `None` in other clients' layouts.
-    pub(crate) slot: Option<Slot>,
+    pub(crate) slot: Option<KeySlot>,
     pub(crate) mode: Mode,
     pub(crate) created: u64,
     pub(crate) modified: u64,
@@ -113,20 +113,21 @@ pub(crate) struct StoredEntry<'a> {
 pub(crate) struct Layout {
     /// What all keys of the queue begin with.
     prefix: String,
-    tombstones: String,
-    is_wire: bool,
+    tombstone_prefix: String,
+    is_foreign: bool,
 }
 
 impl Layout {
     pub(crate) fn of(namespace: &Namespace, queue: &KeyPath) -> Self {
-        let is_wire = queue.wire().is_some();
+        let is_foreign = queue.foreign_layout().is_some();
         // An attempt withdraws from one queue alone, so that they can lie together.
-        let tombstones = if is_wire { withdrawn(namespace) } else { tombstones(queue) };
-        Self { prefix: entries(queue), tombstones, is_wire }
+        let tombstones =
+            if is_foreign { foreign_tombstone_prefix(namespace) } else { tombstone_prefix(queue) };
+        Self { prefix: entry_prefix(queue), tombstone_prefix: tombstones, is_foreign }
     }
 
-    pub(crate) fn is_wire(&self) -> bool {
-        self.is_wire
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.is_foreign
     }
 
     pub(crate) fn prefix(&self) -> &str {
@@ -134,44 +135,44 @@ impl Layout {
     }
 
     /// The key of the entry that has this slot.
-    pub(crate) fn entry(&self, slot: Slot) -> String {
-        entry(&self.prefix, slot)
+    pub(crate) fn entry_key(&self, slot: KeySlot) -> String {
+        entry_key(&self.prefix, slot)
     }
 
     /// In the other clients' layout, the key of an attempt of the session with this lease.
-    pub(crate) fn wire_entry(&self, lease: i64, attempt: AttemptId) -> String {
+    pub(crate) fn foreign_entry_key(&self, lease: i64, attempt: AttemptId) -> String {
         format!("{}{lease:x}-{attempt}", self.prefix)
     }
 
-    pub(crate) fn tombstone(&self, attempt: AttemptId) -> String {
-        format!("{}{attempt}", self.tombstones)
+    pub(crate) fn tombstone_key(&self, attempt: AttemptId) -> String {
+        format!("{}{attempt}", self.tombstone_prefix)
     }
 
-    /// See [`mark`]. Other clients tell nobody, so there is none in their layouts.
-    pub(crate) fn mark(&self) -> String {
-        mark(&self.tombstones)
+    /// See [`notify_flag_key`]. Other clients tell nobody, so there is none in their layouts.
+    pub(crate) fn notify_flag_key(&self) -> String {
+        notify_flag_key(&self.tombstone_prefix)
     }
 
-    /// See [`turn`].
-    pub(crate) fn turn(&self, nonce: u64) -> String {
-        turn(&self.tombstones, nonce)
+    /// See [`notification_key`].
+    pub(crate) fn notification_key(&self, nonce: u64) -> String {
+        notification_key(&self.tombstone_prefix, nonce)
     }
 
     /// The value of an entry's key.
     pub(crate) fn encode(&self, attempt: AttemptId, mode: Mode, value: &[u8]) -> Vec<u8> {
-        if self.is_wire { value.to_vec() } else { encode(attempt, mode, value) }
+        if self.is_foreign { value.to_vec() } else { encode(attempt, mode, value) }
     }
 
     /// The attempt whose entry a key is; `None` for keys that are none's. A removed key has to be given as it was.
     pub(crate) fn attempt_of(&self, kv: &KeyValue) -> Option<AttemptId> {
-        if self.is_wire {
-            self.wire_attempt(kv.key(), kv.create_revision())
+        if self.is_foreign {
+            self.foreign_attempt(kv.key(), kv.create_revision())
         } else {
             Some(self.read(kv)?.attempt)
         }
     }
 
-    fn wire_attempt(&self, key: &[u8], created: i64) -> Option<AttemptId> {
+    fn foreign_attempt(&self, key: &[u8], created: i64) -> Option<AttemptId> {
         let below = key.strip_prefix(self.prefix.as_bytes())?;
         let own = || {
             let (lease, attempt) = std::str::from_utf8(below).ok()?.split_once('-')?;
@@ -180,7 +181,7 @@ impl Layout {
             if format!("{number:x}") == lease { attempt.parse().ok() } else { None }
         };
         let created = revision(created)?;
-        Some(own().unwrap_or_else(|| AttemptId::of_stranger(key, created)))
+        Some(own().unwrap_or_else(|| AttemptId::for_foreign_entry(key, created)))
     }
 
     /// The entries of a listing, in order.
@@ -192,8 +193,8 @@ impl Layout {
 
     /// `None` for keys that are no entries.
     pub(crate) fn read<'a>(&self, kv: &'a KeyValue) -> Option<StoredEntry<'a>> {
-        let (slot, (attempt, mode, value)) = if self.is_wire {
-            let attempt = self.wire_attempt(kv.key(), kv.create_revision())?;
+        let (slot, (attempt, mode, value)) = if self.is_foreign {
+            let attempt = self.foreign_attempt(kv.key(), kv.create_revision())?;
             (None, (attempt, Mode::Exclusive, kv.value()))
         } else {
             (Some(slot_of(&self.prefix, kv.key())?), decode(kv.value())?)
@@ -213,24 +214,24 @@ impl Layout {
 mod tests {
     use std::collections::HashSet;
 
-    use leasehold_core::{AttemptIds, Kind, WireLayout, WireProfile};
+    use leasehold_core::{AttemptIds, ClientLayout, ForeignQueueLayout, Kind};
 
     use super::*;
 
-    const SLOT: Slot = Slot { session: 0x1f, number: 2 };
+    const SLOT: KeySlot = KeySlot { session: 0x1f, number: 2 };
 
     fn path(name: &str) -> KeyPath {
         KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()
     }
 
     #[test]
-    fn entries_are_told_from_everything_else() {
+    fn only_entry_keys_have_a_slot() {
         let queue = path("a");
-        let prefix = entries(&queue);
-        assert_eq!(slot_of(&prefix, entry(&prefix, SLOT).as_bytes()), Some(SLOT));
+        let prefix = entry_prefix(&queue);
+        assert_eq!(slot_of(&prefix, entry_key(&prefix, SLOT).as_bytes()), Some(SLOT));
         for foreign in [
-            format!("{}{SLOT}", tombstones(&queue)),
-            entry(&entries(&path("ab")), SLOT),
+            format!("{}{SLOT}", tombstone_prefix(&queue)),
+            entry_key(&entry_prefix(&path("ab")), SLOT),
             prefix.clone(),
             format!("{prefix}x"),
             format!("{prefix}{SLOT}/x"),
@@ -244,13 +245,16 @@ mod tests {
     #[test]
     fn the_range_of_a_queue_holds_its_entries_alone() {
         let queue = path("a");
-        let prefix = entries(&queue);
-        let end = end_of(&prefix);
+        let prefix = entry_prefix(&queue);
+        let end = prefix_end(&prefix);
         let within = |key: &str| key >= prefix.as_str() && key < end.as_str();
-        assert!(within(&entry(&prefix, SLOT)));
-        assert!(!within(&tombstones(&queue)) && !within(queue.as_str()));
-        assert!(!within(&entry(&entries(&path("a0")), SLOT)) && !within(&entry(&entries(&path("a-")), SLOT)));
-        assert_eq!(end_of("a//"), "a/0", "of a path that ends with a slash itself");
+        assert!(within(&entry_key(&prefix, SLOT)));
+        assert!(!within(&tombstone_prefix(&queue)) && !within(queue.as_str()));
+        assert!(
+            !within(&entry_key(&entry_prefix(&path("a0")), SLOT))
+                && !within(&entry_key(&entry_prefix(&path("a-")), SLOT))
+        );
+        assert_eq!(prefix_end("a//"), "a/0", "of a path that ends with a slash itself");
     }
 
     #[test]
@@ -265,18 +269,19 @@ mod tests {
         }
     }
 
-    fn wire(path: &str) -> Layout {
-        let (namespace, layout) = (Namespace::default(), WireLayout::new(WireProfile::EtcdV3, Kind::Lock));
+    fn foreign_layout(path: &str) -> Layout {
+        let (namespace, layout) =
+            (Namespace::default(), ForeignQueueLayout::new(ClientLayout::EtcdV3, Kind::Lock));
         Layout::of(&namespace, &KeyPath::verbatim(&namespace, layout, path).unwrap())
     }
 
     #[test]
     fn every_key_below_the_path_is_an_entry_and_keeps_its_attempt() {
-        let layout = wire("/app/lock");
+        let layout = foreign_layout("/app/lock");
         let attempt = AttemptIds::new().unwrap().next();
-        let own = layout.wire_entry(0x7f, attempt);
+        let own = layout.foreign_entry_key(0x7f, attempt);
         assert_eq!(own, format!("/app/lock/7f-{attempt}"));
-        let read = |key: &str, created| layout.wire_attempt(key.as_bytes(), created);
+        let read = |key: &str, created| layout.foreign_attempt(key.as_bytes(), created);
         assert_eq!(read(&own, 5), Some(attempt));
         let odd = [format!("/app/lock/7F-{attempt}"), format!("/app/lock/07f-{attempt}"), format!("{own}/x")];
         let others = ["/app/lock/7f", "/app/lock/", "/app/lock/a/b", "/app/lock/7f-"].into_iter();
@@ -288,11 +293,11 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_ours_lies_below_the_path_but_entries() {
+    fn foreign_layout_stores_only_entries_below_the_path() {
         let attempt = AttemptIds::new().unwrap().next();
-        let tombstone = wire("/app/lock").tombstone(attempt);
+        let tombstone = foreign_layout("/app/lock").tombstone_key(attempt);
         assert_eq!(tombstone, format!("leasehold/!withdrawn/{attempt}"));
-        assert_eq!(wire("/app/lock").encode(attempt, Mode::Exclusive, b""), b"");
-        assert_eq!(wire("a//").prefix(), "a///");
+        assert_eq!(foreign_layout("/app/lock").encode(attempt, Mode::Exclusive, b""), b"");
+        assert_eq!(foreign_layout("a//").prefix(), "a///");
     }
 }

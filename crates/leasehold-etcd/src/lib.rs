@@ -24,7 +24,7 @@
 //!
 //! Mutexes and elections can lie at a path of a program that uses etcd's client in Go (its package `concurrency`), `etcdctl lock` or `elect`,
 //! or the server's lock and election calls: [`Coordinator::at`](leasehold_core::Coordinator::at) with
-//! [`WireProfile::EtcdV3`](leasehold_core::WireProfile::EtcdV3). Such a path `<path>` has
+//! [`ClientLayout::EtcdV3`](leasehold_core::ClientLayout::EtcdV3). Such a path `<path>` has
 //!
 //! | key | value | lease | is |
 //! |---|---|---|---|
@@ -107,5 +107,5 @@ mod turn;
 pub use backend::EtcdBackend;
 pub use config::EtcdConfig;
 #[cfg(feature = "tls")]
-pub use leasehold_tls::{Tls, TlsFault};
+pub use leasehold_tls::{Tls, TlsErrorKind};
 pub use scheme::EtcdScheme;

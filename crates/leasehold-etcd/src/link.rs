@@ -2,27 +2,27 @@
 //!
 //! # Implementation
 //!
-//! A [`Link`] sends all requests and streams of a session over one connection to one endpoint, the [`Chosen`] one. It chooses another one
+//! A [`Connection`] sends all requests and streams of a session over one connection to one endpoint, the [`ActiveServer`] one. It chooses another one
 //!
-//! 1. when the chosen endpoint refuses a request for what it is, or cannot be reached, and another one serves ([`Link::pass_over`]);
-//! 2. when the chosen endpoint is silent and another one is not ([`Link::look_out`]). A request that has waited for [`PATIENCE`] makes this look, one at a
+//! 1. when the chosen endpoint refuses a request for what it is, or cannot be reached, and another one serves ([`Connection::fail_over`]);
+//! 2. when the chosen endpoint is silent and another one is not ([`Connection::fail_over_when_silent`]). A request that has waited for [`FAILOVER_CHECK_DELAY`] makes this look, one at a
 //!    time in a session. The chosen endpoint is asked alone first, and has as much time again as the other one took: a slow machine or a slow
 //!    cluster changes nothing. With one endpoint, the other one is the same endpoint over a new connection.
 //!
 //! `chosen` has one writer at a time, and its number rises with each change. A change tells the owners of streams to move. It concerns the
-//! requests that are under way, by their [`Effect`]:
+//! requests that are under way, by their [`Idempotency`]:
 //!
 //! - A read is made again. The earlier one stays open: the first answer counts, so a read that takes long everywhere ends too. One with a
-//!   [limit of its own](Link::call_within) is made again from time to time, also without another choice.
+//!   [limit of its own](Connection::call_within) is made again from time to time, also without another choice.
 //! - A write that the caller repeats ends, in doubt.
 //! - Any other write waits on: nothing is gained by an earlier doubt.
 //!
 //! The application's client is never replaced. Another choice only makes requests and streams begin anew, which the client may send to another endpoint.
 //!
-//! A stream that tells nothing does not show that its server is silent. So as long as a caller [listens](Link::listen) for changes, the chosen endpoint is
-//! asked something every [`LOOK_EVERY`].
+//! A stream that tells nothing does not show that its server is silent. So as long as a caller [listens](Connection::register_listener) for changes, the chosen endpoint is
+//! asked something every [`HEALTH_CHECK_INTERVAL`].
 //!
-//! **At each await.** [`Link::call`] may be dropped at any time; the request may have been sent then. A look that is dropped leaves the lock to the next one.
+//! **At each await.** [`Connection::call`] may be dropped at any time; the request may have been sent then. A look that is dropped leaves the lock to the next one.
 
 use std::convert::Infallible;
 use std::future::{Future, pending};
@@ -41,58 +41,58 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::EtcdConfig;
-use crate::connection::{self, Answer, Cluster, Connection, Failed, User};
-use crate::error::{Effect, Meaning, backend_error};
+use crate::connection::{self, ClusterId, HasHeader, RequestFailure, ServerConnection, User};
+use crate::error::{ErrorClass, Idempotency, backend_error};
 #[cfg(feature = "tls")]
-use crate::secured::Secured;
+use crate::secured::TlsSettings;
 
 /// How long a request waits before the link checks whether another endpoint answers; and the pause between two such checks.
-const PATIENCE: Duration = Duration::from_millis(500);
+const FAILOVER_CHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// The least time that the chosen endpoint has to answer after another one did.
-const GRACE: Duration = Duration::from_millis(100);
+const FAILOVER_GRACE: Duration = Duration::from_millis(100);
 
 /// How often the chosen endpoint is asked something while a caller listens.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where a session's clients come from.
 #[derive(Clone)]
-pub(crate) enum Origin {
-    Config(Box<Settings>),
-    Given(Box<Client>),
+pub(crate) enum ClientSource {
+    Config(Box<ValidatedConfig>),
+    Provided(Box<Client>),
 }
 
 /// A configuration that was checked.
 #[derive(Clone)]
-pub(crate) struct Settings {
+pub(crate) struct ValidatedConfig {
     pub(crate) config: EtcdConfig,
     #[cfg(feature = "tls")]
-    secured: Option<Secured>,
+    tls_settings: Option<TlsSettings>,
 }
 
-impl Origin {
+impl ClientSource {
     /// # Errors
     /// `InvalidConfig` if the configuration cannot work.
     pub(crate) fn new(config: EtcdConfig) -> Result<Self, BackendError> {
         config.validate()?;
-        Ok(Self::Config(Box::new(Settings {
+        Ok(Self::Config(Box::new(ValidatedConfig {
             #[cfg(feature = "tls")]
-            secured: config.secured().map(|tls| Secured::new(&tls)).transpose()?,
+            tls_settings: config.tls_config().map(|tls| TlsSettings::new(&tls)).transpose()?,
             config,
         })))
     }
 
     /// The same for each member by itself; the application's client is one.
-    pub(crate) fn one_by_one(&self) -> Vec<Self> {
+    pub(crate) fn per_endpoint(&self) -> Vec<Self> {
         match self {
-            Origin::Given(_) => vec![self.clone()],
-            Origin::Config(settings) => settings
+            ClientSource::Provided(_) => vec![self.clone()],
+            ClientSource::Config(settings) => settings
                 .config
-                .one_by_one()
+                .per_endpoint()
                 .map(|config| {
                     let mut one = settings.clone();
                     one.config = config;
-                    Origin::Config(one)
+                    ClientSource::Config(one)
                 })
                 .collect(),
         }
@@ -100,7 +100,7 @@ impl Origin {
 
     /// The same for questions that a member without a leader is to answer too.
     pub(crate) fn without_leader(mut self) -> Self {
-        if let Origin::Config(settings) = &mut self {
+        if let ClientSource::Config(settings) = &mut self {
             settings.config = settings.config.clone().without_leader();
         }
         self
@@ -108,13 +108,18 @@ impl Origin {
 
     /// The error of an opening, or why a connection could not be secured, if that is behind it.
     #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "there is nothing to look at"))]
-    pub(crate) async fn explain(&self, what: &str, error: BackendError, limit: Duration) -> BackendError {
+    pub(crate) async fn diagnose_tls(
+        &self,
+        what: &str,
+        error: BackendError,
+        limit: Duration,
+    ) -> BackendError {
         #[cfg(feature = "tls")]
-        if let Origin::Config(settings) = self
-            && let Some(secured) = &settings.secured
+        if let ClientSource::Config(settings) = self
+            && let Some(tls_settings) = &settings.tls_settings
             && error.kind() == BackendErrorKind::Unavailable
         {
-            let explained = secured.explain(what, settings.config.endpoints(), limit).await;
+            let explained = tls_settings.diagnose(what, settings.config.endpoints(), limit).await;
             return explained.unwrap_or(error);
         }
         #[cfg(not(feature = "tls"))]
@@ -125,29 +130,33 @@ impl Origin {
     /// For people, without secrets.
     pub(crate) fn endpoint(&self) -> String {
         match self {
-            Origin::Config(settings) => settings.config.endpoints().join(","),
-            Origin::Given(_) => "the application's client".to_owned(),
+            ClientSource::Config(settings) => settings.config.endpoints().join(","),
+            ClientSource::Provided(_) => "the application's client".to_owned(),
         }
     }
 
     /// Makes the clients of a connection to the only endpoint. This sends nothing.
-    pub(crate) async fn connect(&self, timeouts: Timeouts, cluster: &Cluster) -> Result<Connection, Error> {
+    pub(crate) async fn connect(
+        &self,
+        timeouts: Timeouts,
+        cluster: &ClusterId,
+    ) -> Result<ServerConnection, Error> {
         let settings = match self {
-            Origin::Given(client) => {
-                let (client, user) = ((**client).clone(), User::OfTheClient);
-                return Ok(Connection::new(client, user, cluster.clone(), timeouts.request));
+            ClientSource::Provided(client) => {
+                let (client, user) = ((**client).clone(), User::FromClient);
+                return Ok(ServerConnection::new(client, user, cluster.clone(), timeouts.request));
             }
-            Origin::Config(settings) => settings,
+            ClientSource::Config(settings) => settings,
         };
         let options = settings.config.connect_options(timeouts.connect, timeouts.request);
         #[cfg(feature = "tls")]
-        let options = match &settings.secured {
-            Some(secured) => options.with_tls(secured.options()),
+        let options = match &settings.tls_settings {
+            Some(tls_settings) => options.with_tls(tls_settings.options()),
             None => options,
         };
         let client = Client::connect(settings.config.endpoints(), Some(options)).await?;
-        let user = settings.config.user_of_requests();
-        Ok(Connection::new(client, user, cluster.clone(), timeouts.request))
+        let user = settings.config.request_user();
+        Ok(ServerConnection::new(client, user, cluster.clone(), timeouts.request))
     }
 }
 
@@ -158,60 +167,60 @@ pub(crate) struct Timeouts {
 }
 
 /// The connection that requests go over.
-pub(crate) struct Chosen {
-    pub(crate) connection: Connection,
+pub(crate) struct ActiveServer {
+    pub(crate) server: ServerConnection,
     /// Its place among the endpoints.
-    place: usize,
-    number: u64,
+    index: usize,
+    generation: u64,
 }
 
-pub(crate) struct Link {
-    endpoints: Vec<Origin>,
+pub(crate) struct Connection {
+    endpoints: Vec<ClientSource>,
     /// All of them, for people.
     endpoint: String,
     timeouts: Timeouts,
-    cluster: Cluster,
-    chosen: watch::Sender<Arc<Chosen>>,
+    cluster: ClusterId,
+    active: watch::Sender<Arc<ActiveServer>>,
     /// When the last look ended.
-    looked: Mutex<Option<Instant>>,
+    last_check: Mutex<Option<Instant>>,
     listeners: AtomicUsize,
 }
 
-/// See [`Link::listen`].
-pub(crate) struct Listening<'a>(&'a Link);
+/// See [`Connection::register_listener`].
+pub(crate) struct ListenerGuard<'a>(&'a Connection);
 
-impl Drop for Listening<'_> {
+impl Drop for ListenerGuard<'_> {
     fn drop(&mut self) {
         self.0.listeners.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Link {
+impl Connection {
     /// Chooses an endpoint that answers, if there are several.
     pub(crate) async fn open(
-        origin: Origin,
+        source: ClientSource,
         connect_timeout: Duration,
         request_timeout: Duration,
     ) -> Result<Self, BackendError> {
-        let endpoint = origin.endpoint();
+        let endpoint = source.endpoint();
         let timeouts = Timeouts { connect: connect_timeout, request: request_timeout };
-        let endpoints = origin.one_by_one();
-        let cluster = Cluster::default();
-        let place = match endpoints.len() {
+        let endpoints = source.per_endpoint();
+        let cluster = ClusterId::default();
+        let index = match endpoints.len() {
             1 => 0,
-            _ => connection::survey(&endpoints, timeouts, &cluster).await?.unwrap_or_default(),
+            _ => connection::choose_endpoint(&endpoints, timeouts, &cluster).await?.unwrap_or_default(),
         };
-        let connected = endpoints[place].connect(timeouts, &cluster).await;
-        let connection =
-            connected.map_err(|error| backend_error("connection", &endpoint, error.into(), Effect::Read))?;
-        let chosen = watch::Sender::new(Arc::new(Chosen { connection, place, number: 0 }));
+        let connected = endpoints[index].connect(timeouts, &cluster).await;
+        let server = connected
+            .map_err(|error| backend_error("connection", &endpoint, error.into(), Idempotency::ReadOnly))?;
+        let active = watch::Sender::new(Arc::new(ActiveServer { server, index, generation: 0 }));
         Ok(Self {
             endpoints,
             endpoint,
             timeouts,
             cluster,
-            chosen,
-            looked: Mutex::default(),
+            active,
+            last_check: Mutex::default(),
             listeners: AtomicUsize::new(0),
         })
     }
@@ -225,32 +234,32 @@ impl Link {
     }
 
     /// Whether a message of a stream is one of the session's cluster.
-    pub(crate) fn is_ours(&self, message: Option<&ResponseHeader>) -> bool {
-        connection::is_of(&self.cluster, message)
+    pub(crate) fn matches_cluster(&self, message: Option<&ResponseHeader>) -> bool {
+        connection::matches_or_sets_cluster(&self.cluster, message)
     }
 
     /// Shows the chosen connection, and when it changes.
-    pub(crate) fn chosen(&self) -> watch::Receiver<Arc<Chosen>> {
-        self.chosen.subscribe()
+    pub(crate) fn watch_active(&self) -> watch::Receiver<Arc<ActiveServer>> {
+        self.active.subscribe()
     }
 
     /// Says that the caller waits for what the streams tell, as long as the answer exists.
-    pub(crate) fn listen(&self) -> Listening<'_> {
+    pub(crate) fn register_listener(&self) -> ListenerGuard<'_> {
         self.listeners.fetch_add(1, Ordering::Relaxed);
-        Listening(self)
+        ListenerGuard(self)
     }
 
     /// Finds out that the chosen endpoint is silent while callers listen.
-    pub(crate) async fn watch_over_streams(&self) -> Infallible {
+    pub(crate) async fn run_health_checks(&self) -> Infallible {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(HEALTH_CHECK_INTERVAL).await;
             if self.listeners.load(Ordering::Relaxed) > 0 {
-                let asked = self.call("status", Effect::Read, |connection| {
-                    let mut maintenance = connection.maintenance();
+                let in_flight = self.call("status", Idempotency::ReadOnly, |server| {
+                    let mut maintenance = server.maintenance();
                     async move { maintenance.status().await }
                 });
                 // What matters is what the link does if there is no answer.
-                let _ = asked.await;
+                let _ = in_flight.await;
             }
         }
     }
@@ -259,11 +268,11 @@ impl Link {
     pub(crate) async fn call<T, F>(
         &self,
         what: &str,
-        effect: Effect,
-        request: impl Fn(&Connection) -> F,
+        effect: Idempotency,
+        request: impl Fn(&ServerConnection) -> F,
     ) -> Result<T, BackendError>
     where
-        T: Answer,
+        T: HasHeader,
         F: Future<Output = Result<T, Error>>,
     {
         self.exchange(self.timeouts.request, None, what, effect, request).await
@@ -275,34 +284,34 @@ impl Link {
         &self,
         limit: Duration,
         what: &str,
-        request: impl Fn(&Connection) -> F,
+        request: impl Fn(&ServerConnection) -> F,
     ) -> Result<T, BackendError>
     where
-        T: Answer,
+        T: HasHeader,
         F: Future<Output = Result<T, Error>>,
     {
-        let again = self.timeouts.request.min(limit / 3);
-        self.exchange(limit, Some(again), what, Effect::Read, request).await
+        let resend_after = self.timeouts.request.min(limit / 3);
+        self.exchange(limit, Some(resend_after), what, Idempotency::ReadOnly, request).await
     }
 
     async fn exchange<T, F>(
         &self,
         limit: Duration,
-        again: Option<Duration>,
+        resend_after: Option<Duration>,
         what: &str,
-        effect: Effect,
-        request: impl Fn(&Connection) -> F,
+        effect: Idempotency,
+        request: impl Fn(&ServerConnection) -> F,
     ) -> Result<T, BackendError>
     where
-        T: Answer,
+        T: HasHeader,
         F: Future<Output = Result<T, Error>>,
     {
         let unanswered = |why: String| {
             let message = format!("{what}: etcd at {} {why}", self.endpoint);
-            Err(BackendError::new(effect.unanswered(), message))
+            Err(BackendError::new(effect.no_response_kind(), message))
         };
-        match timeout(limit, self.answer(effect, again, &request)).await {
-            Ok(Ok(answer)) => Ok(answer),
+        match timeout(limit, self.request_with_failover(effect, resend_after, &request)).await {
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(Some(failed))) => Err(backend_error(what, &self.endpoint, failed, effect)),
             Ok(Err(None)) => unanswered("was given up before it answered".to_owned()),
             Err(_) => unanswered(format!("did not answer within {limit:?}")),
@@ -310,79 +319,83 @@ impl Link {
     }
 
     /// Without an error, the endpoint was given up while it owed the answer.
-    async fn answer<T, F>(
+    async fn request_with_failover<T, F>(
         &self,
-        effect: Effect,
-        again: Option<Duration>,
-        request: &impl Fn(&Connection) -> F,
-    ) -> Result<T, Option<Failed>>
+        effect: Idempotency,
+        resend_after: Option<Duration>,
+        request: &impl Fn(&ServerConnection) -> F,
+    ) -> Result<T, Option<RequestFailure>>
     where
-        T: Answer,
+        T: HasHeader,
         F: Future<Output = Result<T, Error>>,
     {
-        let mut choices = self.chosen.subscribe();
-        let mut asked = FuturesUnordered::new();
-        let mut left = self.endpoints.len() - 1;
+        let mut choices = self.active.subscribe();
+        let mut in_flight = FuturesUnordered::new();
+        let mut retries_left = self.endpoints.len() - 1;
         loop {
-            let chosen = choices.borrow_and_update().clone();
-            asked.push(ask(chosen.clone(), request));
+            let active = choices.borrow_and_update().clone();
+            in_flight.push(request_on(active.clone(), request));
             let failed = {
-                let mut looked_out = pin!(self.look_out(&chosen));
-                let mut due_again = pin!(sleep(again.unwrap_or_default()));
+                let mut failover = pin!(self.fail_over_when_silent(&active));
+                let mut due_again = pin!(sleep(resend_after.unwrap_or_default()));
                 // How many requests are open over the chosen connection.
                 let mut open = 1;
                 loop {
                     tokio::select! {
                         biased;
-                        Some((by, answer)) = asked.next() => match answer {
-                            Ok(answer) => return Ok(answer),
+                        Some((by, response)) = in_flight.next() => match response {
+                            Ok(response) => return Ok(response),
                             // The request was made again over the chosen connection.
-                            Err(_) if by.number != chosen.number => {}
+                            Err(_) if by.generation != active.generation => {}
                             Err(failed) => {
                                 open -= 1;
-                                if open == 0 || failed.meaning != Meaning::Unanswered {
+                                if open == 0 || failed.class != ErrorClass::Unanswered {
                                     break Some(failed);
                                 }
                             }
                         },
-                        Ok(()) = choices.changed(), if effect != Effect::Write => match effect {
-                            Effect::Read => break None,
+                        Ok(()) = choices.changed(), if effect != Idempotency::AtMostOnce => match effect {
+                            Idempotency::ReadOnly => break None,
                             _ => return Err(None),
                         },
-                        () = &mut due_again, if again.is_some() => {
-                            asked.push(ask(chosen.clone(), request));
+                        () = &mut due_again, if resend_after.is_some() => {
+                            in_flight.push(request_on(active.clone(), request));
                             open += 1;
-                            due_again.as_mut().reset(Instant::now() + again.unwrap_or_default());
+                            due_again.as_mut().reset(Instant::now() + resend_after.unwrap_or_default());
                         }
-                        never = &mut looked_out => match never {},
+                        never = &mut failover => match never {},
                     }
                 }
             };
-            // The look has ended here. It may have held the lock that `pass_over` takes.
+            // The look has ended here. It may have held the lock that `fail_over` takes.
             let Some(failed) = failed else { continue };
-            let may_be_repeated = match failed.meaning {
-                Meaning::NotSent | Meaning::Elsewhere => left > 0 && self.pass_over(&chosen).await,
-                Meaning::Unanswered => left > 0 && effect == Effect::Read,
+            let may_be_repeated = match failed.class {
+                ErrorClass::NotSent | ErrorClass::WrongServer => {
+                    retries_left > 0 && self.fail_over(&active).await
+                }
+                ErrorClass::Unanswered => retries_left > 0 && effect == Idempotency::ReadOnly,
                 _ => false,
             };
             if !may_be_repeated {
                 return Err(Some(failed));
             }
-            left -= 1;
+            retries_left -= 1;
         }
     }
 
     /// Chooses another endpoint that serves, unless another one has been chosen since. Answers whether there is one.
-    pub(crate) async fn pass_over(&self, refused: &Chosen) -> bool {
-        let _one = self.looked.lock().await;
-        if !self.is_chosen(refused) {
+    pub(crate) async fn fail_over(&self, refused: &ActiveServer) -> bool {
+        let _one = self.last_check.lock().await;
+        if !self.is_active(refused) {
             return true;
         }
-        let mut others: FuturesUnordered<_> =
-            self.others(refused).map(|place| self.connected(place, Connection::serves)).collect();
+        let mut others: FuturesUnordered<_> = self
+            .other_endpoints(refused)
+            .map(|index| self.connect_and_probe(index, ServerConnection::probe))
+            .collect();
         while let Some(other) = others.next().await {
-            if let Some((place, connection)) = other {
-                self.choose(refused, place, connection);
+            if let Some((index, server)) = other {
+                self.set_active(refused, index, server);
                 return true;
             }
         }
@@ -390,96 +403,96 @@ impl Link {
     }
 
     /// Chooses another connection when this one is silent and the other one answers. Otherwise this goes on.
-    pub(crate) async fn look_out(&self, chosen: &Chosen) -> Infallible {
-        let patience = PATIENCE.min(self.timeouts.request / 4);
+    pub(crate) async fn fail_over_when_silent(&self, active: &ActiveServer) -> Infallible {
+        let check_delay = FAILOVER_CHECK_DELAY.min(self.timeouts.request / 4);
         loop {
-            sleep(patience).await;
-            if !self.look(chosen).await {
+            sleep(check_delay).await;
+            if !self.check_active(active).await {
                 return pending().await;
             }
         }
     }
 
     /// Looks once; answers whether this connection is still the chosen one.
-    async fn look(&self, chosen: &Chosen) -> bool {
-        let mut looked = self.looked.lock().await;
-        if !self.is_chosen(chosen) {
+    async fn check_active(&self, active: &ActiveServer) -> bool {
+        let mut last_check = self.last_check.lock().await;
+        if !self.is_active(active) {
             return false;
         }
-        if looked.is_some_and(|looked| looked.elapsed() < PATIENCE) {
+        if last_check.is_some_and(|last_check| last_check.elapsed() < FAILOVER_CHECK_DELAY) {
             return true;
         }
-        let is_chosen = self.compare(chosen).await;
-        *looked = Some(Instant::now());
-        is_chosen
+        let is_active = self.race_endpoints(active).await;
+        *last_check = Some(Instant::now());
+        is_active
     }
 
-    async fn compare(&self, chosen: &Chosen) -> bool {
-        let mut serves = pin!(chosen.connection.until_it_serves());
-        if timeout(GRACE, &mut serves).await.is_ok() {
+    async fn race_endpoints(&self, active: &ActiveServer) -> bool {
+        let mut serves = pin!(active.server.wait_until_serving());
+        if timeout(FAILOVER_GRACE, &mut serves).await.is_ok() {
             return true;
         }
         let begun = Instant::now();
-        let places: Vec<usize> = match self.endpoints.len() {
-            1 => vec![chosen.place],
-            _ => self.others(chosen).collect(),
+        let indexes: Vec<usize> = match self.endpoints.len() {
+            1 => vec![active.index],
+            _ => self.other_endpoints(active).collect(),
         };
-        let until_it_serves = async |connection: &Connection| {
-            connection.until_it_serves().await;
+        let until_it_serves = async |server: &ServerConnection| {
+            server.wait_until_serving().await;
             true
         };
         let mut others: FuturesUnordered<_> =
-            places.into_iter().map(|place| self.connected(place, until_it_serves)).collect();
+            indexes.into_iter().map(|index| self.connect_and_probe(index, until_it_serves)).collect();
         let other = tokio::select! {
             biased;
             () = &mut serves => return true,
             Some(Some(other)) = others.next() => other,
         };
-        if timeout(begun.elapsed().max(GRACE), serves).await.is_ok() {
+        if timeout(begun.elapsed().max(FAILOVER_GRACE), serves).await.is_ok() {
             return true;
         }
-        let (place, connection) = other;
-        self.choose(chosen, place, connection);
+        let (index, server) = other;
+        self.set_active(active, index, server);
         false
     }
 
-    fn others(&self, chosen: &Chosen) -> impl Iterator<Item = usize> {
-        (0..self.endpoints.len()).filter(move |place| *place != chosen.place)
+    fn other_endpoints(&self, active: &ActiveServer) -> impl Iterator<Item = usize> {
+        (0..self.endpoints.len()).filter(move |index| *index != active.index)
     }
 
     /// A new connection to an endpoint, if it passes a test.
-    async fn connected(
+    async fn connect_and_probe(
         &self,
-        place: usize,
-        test: impl AsyncFn(&Connection) -> bool,
-    ) -> Option<(usize, Connection)> {
-        let connection = self.endpoints[place].connect(self.timeouts, &self.cluster).await.ok()?;
-        test(&connection).await.then_some((place, connection))
+        index: usize,
+        test: impl AsyncFn(&ServerConnection) -> bool,
+    ) -> Option<(usize, ServerConnection)> {
+        let server = self.endpoints[index].connect(self.timeouts, &self.cluster).await.ok()?;
+        test(&server).await.then_some((index, server))
     }
 
-    fn is_chosen(&self, chosen: &Chosen) -> bool {
-        self.chosen.borrow().number == chosen.number
+    fn is_active(&self, active: &ActiveServer) -> bool {
+        self.active.borrow().generation == active.generation
     }
 
-    fn choose(&self, instead_of: &Chosen, place: usize, connection: Connection) {
-        self.chosen.send_if_modified(|chosen| {
-            let is_chosen = chosen.number == instead_of.number;
-            if is_chosen {
-                *chosen = Arc::new(Chosen { connection, place, number: instead_of.number + 1 });
+    fn set_active(&self, instead_of: &ActiveServer, index: usize, server: ServerConnection) {
+        self.active.send_if_modified(|active| {
+            let is_active = active.generation == instead_of.generation;
+            if is_active {
+                *active = Arc::new(ActiveServer { server, index, generation: instead_of.generation + 1 });
             }
-            is_chosen
+            is_active
         });
     }
 }
 
-async fn ask<T, F>(
-    chosen: Arc<Chosen>,
-    request: &impl Fn(&Connection) -> F,
-) -> (Arc<Chosen>, Result<T, Failed>)
+async fn request_on<T, F>(
+    active: Arc<ActiveServer>,
+    request: &impl Fn(&ServerConnection) -> F,
+) -> (Arc<ActiveServer>, Result<T, RequestFailure>)
 where
-    T: Answer,
+    T: HasHeader,
     F: Future<Output = Result<T, Error>>,
 {
-    let answer = chosen.connection.ask(request).await;
-    (chosen, answer)
+    let response = active.server.request(request).await;
+    (active, response)
 }

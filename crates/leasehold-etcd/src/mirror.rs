@@ -5,50 +5,50 @@ use std::sync::Arc;
 use etcd_client::{Event, EventType, GetOptions, WatchResponse};
 use futures_util::{Stream, StreamExt};
 use leasehold_core::mirror::{
-    EntryChange, FeedEvent, Listed, Mirror, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState,
-    Source,
+    EntryChange, ListedEntry, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
+    ReplicaTask, WatchEvent,
 };
 use leasehold_core::{BackendError, Contender};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::{Effect, corrupt};
-use crate::hub::{Hub, KeyRange};
+use crate::error::{Idempotency, corrupt};
+use crate::hub::{KeyRange, WatchMux};
 use crate::keys::{self, Layout, StoredEntry};
-use crate::link::Link;
+use crate::link::Connection;
 use crate::listing;
 
-pub(crate) type QueueMirror = Mirror<Entries>;
-pub(crate) type RegisterMirror = Mirror<Register>;
+pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
+pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 
 /// What all copies of a session come over.
 #[derive(Clone)]
-pub(crate) struct Means {
-    pub(crate) link: Arc<Link>,
-    pub(crate) hub: Hub,
+pub(crate) struct ReplicaContext {
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) watch_mux: WatchMux,
     /// The session closes.
     pub(crate) closing: CancellationToken,
 }
 
-impl Means {
-    pub(crate) fn queue(&self, layout: Layout) -> QueueMirror {
-        let entries = Entries { means: self.clone(), layout };
-        Mirror::new(entries, self.closing.clone())
+impl ReplicaContext {
+    pub(crate) fn queue(&self, layout: Layout) -> QueueReplicaTask {
+        let entries = QueueSource { replica_context: self.clone(), layout };
+        ReplicaTask::new(entries, self.closing.clone())
     }
 
     /// The mirror of a register, or of a session's key.
-    pub(crate) fn register(&self, key: &str) -> RegisterMirror {
-        let register = Register { means: self.clone(), key: key.to_owned() };
-        Mirror::new(register, self.closing.clone())
+    pub(crate) fn register(&self, key: &str) -> RegisterReplicaTask {
+        let register = RegisterSource { replica_context: self.clone(), key: key.to_owned() };
+        ReplicaTask::new(register, self.closing.clone())
     }
 }
 
 /// The entries of one queue.
-pub(crate) struct Entries {
-    means: Means,
+pub(crate) struct QueueSource {
+    replica_context: ReplicaContext,
     layout: Layout,
 }
 
-impl Entries {
+impl QueueSource {
     /// How the queue is laid out.
     pub(crate) fn layout(&self) -> &Layout {
         &self.layout
@@ -56,19 +56,19 @@ impl Entries {
 
     /// The changes of these events. Where a key was removed and nobody knows any more whose it was, because the history was compacted
     /// meanwhile, they are as good as a gap, after which the queue is listed anew.
-    fn changes(&self, events: &[Event]) -> FeedEvent<Vec<EntryChange>> {
+    fn changes(&self, events: &[Event]) -> WatchEvent<Vec<EntryChange>> {
         let mut changes = Vec::new();
         for event in events {
             match self.change(event) {
                 Ok(change) => changes.extend(change),
-                Err(Forgotten) => return FeedEvent::Opened,
+                Err(KeyHistoryLost) => return WatchEvent::Resync,
             }
         }
-        FeedEvent::Changed(changes)
+        WatchEvent::Changed(changes)
     }
 
     /// `None` if it is none of an entry.
-    fn change(&self, event: &Event) -> Result<Option<EntryChange>, Forgotten> {
+    fn change(&self, event: &Event) -> Result<Option<EntryChange>, KeyHistoryLost> {
         let Some(kv) = event.kv() else { return Ok(None) };
         if event.event_type() == EventType::Put
             && let Some(entry) = self.layout.read(kv)
@@ -80,7 +80,7 @@ impl Entries {
             Some(before) => before,
             // Somebody else's, that was not there before.
             None if kv.version() == 1 => return Ok(None),
-            None => return Err(Forgotten),
+            None => return Err(KeyHistoryLost),
         };
         let removed = self.layout.attempt_of(gone).zip(keys::revision(kv.mod_revision()));
         Ok(removed.map(|(attempt, revision)| EntryChange::Removed { attempt, revision }))
@@ -88,29 +88,32 @@ impl Entries {
 }
 
 /// A removal of which nothing is left but the key.
-struct Forgotten;
+struct KeyHistoryLost;
 
-impl Source for Entries {
+impl ReplicaSource for QueueSource {
     type Replica = QueueReplica;
 
-    fn watch(&self) -> impl Stream<Item = FeedEvent<Vec<EntryChange>>> + Send {
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
         let prefix = self.layout.prefix();
-        let range = KeyRange { from: prefix.to_owned(), to: Some(keys::end_of(prefix)), what_was: true };
-        self.means.hub.watch(range).map(move |event| match event {
-            FeedEvent::Changed(answer) => self.changes(answer.events()),
+        let range =
+            KeyRange { from: prefix.to_owned(), to: Some(keys::prefix_end(prefix)), with_previous: true };
+        self.replica_context.watch_mux.watch(range).map(move |event| match event {
+            WatchEvent::Changed(response) => self.changes(response.events()),
             event => event.map(|_| Vec::new()),
         })
     }
 
     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
-        let listing = listing::list(&self.means.link, "listing of a queue", self.layout.prefix()).await?;
+        let listing =
+            listing::list(&self.replica_context.connection, "listing of a queue", self.layout.prefix())
+                .await?;
         let stored = listing.kvs.iter().filter_map(|kv| self.layout.read(kv));
-        let entries = stored.map(Listed::from).collect();
+        let entries = stored.map(ListedEntry::from).collect();
         Ok(QueueSnapshot { revision: keys::revision(listing.revision).unwrap_or_default(), entries })
     }
 }
 
-impl From<StoredEntry<'_>> for Listed {
+impl From<StoredEntry<'_>> for ListedEntry {
     fn from(entry: StoredEntry<'_>) -> Self {
         let StoredEntry { attempt, mode, created, modified, .. } = entry;
         Self { contender: Contender { attempt, position: created, mode }, version: modified }
@@ -118,34 +121,35 @@ impl From<StoredEntry<'_>> for Listed {
 }
 
 /// The version of one key.
-pub(crate) struct Register {
-    means: Means,
+pub(crate) struct RegisterSource {
+    replica_context: ReplicaContext,
     key: String,
 }
 
-impl Source for Register {
+impl ReplicaSource for RegisterSource {
     type Replica = RegisterReplica;
 
-    fn watch(&self) -> impl Stream<Item = FeedEvent<Vec<RegisterState>>> + Send {
-        let changes = |answer: WatchResponse| answer.events().iter().filter_map(register_change).collect();
-        let range = KeyRange { from: self.key.clone(), to: None, what_was: false };
-        self.means.hub.watch(range).map(move |event| event.map(changes))
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        let changes =
+            |response: WatchResponse| response.events().iter().filter_map(register_change).collect();
+        let range = KeyRange { from: self.key.clone(), to: None, with_previous: false };
+        self.replica_context.watch_mux.watch(range).map(move |event| event.map(changes))
     }
 
     async fn load(&self) -> Result<RegisterState, BackendError> {
         const WHAT: &str = "read of a register";
-        let answer = self
-            .means
-            .link
-            .call(WHAT, Effect::Read, |connection| {
-                let mut kv = connection.kv.clone();
+        let response = self
+            .replica_context
+            .connection
+            .call(WHAT, Idempotency::ReadOnly, |server| {
+                let mut kv = server.kv.clone();
                 let key = self.key.as_str();
                 async move { kv.get(key, Some(GetOptions::new().with_keys_only())).await }
             })
             .await?;
-        let revision = answer.header().and_then(|header| keys::revision(header.revision()));
+        let revision = response.header().and_then(|header| keys::revision(header.revision()));
         let revision = revision.ok_or_else(|| corrupt(WHAT))?;
-        let version = answer.kvs().first().and_then(|kv| keys::revision(kv.mod_revision())).unwrap_or(0);
+        let version = response.kvs().first().and_then(|kv| keys::revision(kv.mod_revision())).unwrap_or(0);
         Ok(RegisterState { version, revision })
     }
 }

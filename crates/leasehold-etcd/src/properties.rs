@@ -13,12 +13,12 @@ fn queue() -> KeyPath {
 /// A key, or what comes after the path of a queue in one.
 fn entry_key(bytes: &[u8]) -> bool {
     let queue = queue();
-    let prefix = keys::entries(&queue);
+    let prefix = keys::entry_prefix(&queue);
     let below = [prefix.as_bytes(), bytes].concat();
     [&below[..], bytes].into_iter().any(|key| {
         let slot = keys::slot_of(&prefix, key);
         if let Some(slot) = slot {
-            assert_eq!(keys::entry(&prefix, slot).as_bytes(), key);
+            assert_eq!(keys::entry_key(&prefix, slot).as_bytes(), key);
         }
         slot.is_some()
     })
@@ -35,22 +35,22 @@ fn entry_value(bytes: &[u8]) -> bool {
 fn listed_key(bytes: &[u8]) -> bool {
     let (namespace, kind) = (Namespace::default(), Kind::Lock);
     let Some(path) = keys::queue_of(&namespace, kind, bytes) else { return false };
-    let prefix = keys::entries(&path);
+    let prefix = keys::entry_prefix(&path);
     assert!(bytes.starts_with(prefix.as_bytes()), "{path}");
     assert!(prefix.starts_with(&KeyPath::prefix(&namespace, kind)));
     true
 }
 
 /// What a session is told of its turn.
-fn turn(bytes: &[u8]) -> bool {
-    let Some(turn) = turn::decode(bytes) else { return false };
-    assert_eq!(turn::encode(turn.of, &turn.behind), bytes);
+fn head_notification(bytes: &[u8]) -> bool {
+    let Some(notification) = turn::decode(bytes) else { return false };
+    assert_eq!(turn::encode(notification.head, &notification.successors), bytes);
     true
 }
 
 /// Gives the bytes to each decoder.
 pub fn check(bytes: &[u8]) {
-    for check in [entry_key, entry_value, listed_key, turn] {
+    for check in [entry_key, entry_value, listed_key, head_notification] {
         check(bytes);
     }
 }
@@ -61,7 +61,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::slots::Slot;
+    use crate::slots::KeySlot;
 
     fn modes() -> impl Strategy<Value = Mode> {
         let permits = (1..=u32::MAX, any::<bool>()).prop_flat_map(|(limit, granted)| {
@@ -74,13 +74,13 @@ mod tests {
         any::<u128>().prop_map(|id| format!("{id:032x}").parse().expect("an attempt's text"))
     }
 
-    fn slots() -> impl Strategy<Value = Slot> {
-        any::<(u64, u64)>().prop_map(|(session, number)| Slot { session, number })
+    fn slots() -> impl Strategy<Value = KeySlot> {
+        any::<(u64, u64)>().prop_map(|(session, number)| KeySlot { session, number })
     }
 
     proptest! {
         #[test]
-        fn whatever_the_service_holds(bytes: Vec<u8>, text in "[-/!0-9a-z%]{0,80}") {
+        fn decoders_handle_arbitrary_input(bytes: Vec<u8>, text in "[-/!0-9a-z%]{0,80}") {
             check(&bytes);
             check(text.as_bytes());
         }
@@ -90,17 +90,17 @@ mod tests {
             attempt in attempts(), slot in slots(), mode in modes(), value: Vec<u8>, other in "[a-z]{1,9}",
         ) {
             let queue = queue();
-            let prefix = keys::entries(&queue);
-            let key = keys::entry(&prefix, slot);
+            let prefix = keys::entry_prefix(&queue);
+            let key = keys::entry_key(&prefix, slot);
             prop_assert_eq!(keys::slot_of(&prefix, key.as_bytes()), Some(slot));
-            prop_assert!(key.as_str() >= prefix.as_str() && key < keys::end_of(&prefix));
+            prop_assert!(key.as_str() >= prefix.as_str() && key < keys::prefix_end(&prefix));
             let encoded = keys::encode(attempt, mode, &value);
             prop_assert_eq!(keys::decode(&encoded), Some((attempt, mode, &value[..])));
             prop_assert!(entry_key(key.as_bytes()) && listed_key(key.as_bytes()));
             // Of another queue, or a tombstone.
             let namespace = Namespace::default();
             let other = KeyPath::new(&namespace, Kind::Lock, &format!("a{other}")).unwrap();
-            for foreign in [keys::entry(&keys::entries(&other), slot), format!("{}{slot}", keys::tombstones(&queue))] {
+            for foreign in [keys::entry_key(&keys::entry_prefix(&other), slot), format!("{}{slot}", keys::tombstone_prefix(&queue))] {
                 prop_assert_eq!(keys::slot_of(&prefix, foreign.as_bytes()), None);
             }
             prop_assert_eq!(keys::queue_of(&namespace, Kind::Lock, key.as_bytes()), Some(queue));

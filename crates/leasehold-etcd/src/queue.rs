@@ -7,26 +7,26 @@ use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, TxnOp, TxnOpResponse};
 use leasehold_core::sync::Mutex;
 use leasehold_core::{
-    AttemptId, BackendError, BackendErrorKind, Certainty, Enqueued, Entry, Interest, Look, Mode, NewEntry,
-    Publish, Published, Queue, Withdrawn,
+    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, Mode, NewEntry, Queue,
+    UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use tokio::time::timeout;
 
-use crate::batch::Answer;
-use crate::error::{Effect, corrupt};
+use crate::batch::TxnOutcome;
+use crate::error::{Idempotency, corrupt};
 use crate::keys::{self, Layout, MAX_VALUE_BYTES, StoredEntry};
-use crate::mirror::QueueMirror;
-use crate::near::{Near, Seen};
-use crate::removal::{self, Removed, WHAT as WITHDRAW};
-use crate::session::Core;
+use crate::mirror::QueueReplicaTask;
+use crate::near::{HeadWaiters, ObservedEntry};
+use crate::removal::{self, DeleteOutcome, WHAT as WITHDRAW};
+use crate::session::SessionContext;
 use crate::{enqueue, listing, turn};
 
 pub(crate) struct EtcdQueue {
-    pub(crate) core: Arc<Core>,
+    pub(crate) context: Arc<SessionContext>,
     /// All handles of the queue share it, and the next one.
-    pub(crate) mirror: Arc<QueueMirror>,
-    pub(crate) near: Arc<Near>,
-    made: Mutex<Made>,
+    pub(crate) replica_task: Arc<QueueReplicaTask>,
+    pub(crate) head_waiters: Arc<HeadWaiters>,
+    wait_mode: Mutex<WaitMode>,
     _handle: Arc<()>,
 }
 
@@ -43,167 +43,187 @@ impl EntryKey {
     }
 
     /// Says that the entry is there.
-    pub(crate) fn stands(&self) -> Compare {
+    pub(crate) fn exists(&self) -> Compare {
         match self.created {
-            Some(created) => turn::created(self.key.as_slice(), created),
+            Some(created) => turn::created_at(self.key.as_slice(), created),
             None => Compare::create_revision(self.key.as_slice(), CompareOp::Greater, 0),
         }
     }
 
     /// Whether that is the entry, by what was found under its key.
-    pub(crate) fn is(&self, found: &KeyValue) -> bool {
+    pub(crate) fn matches(&self, found: &KeyValue) -> bool {
         self.created.is_none() || self.created == keys::revision(found.create_revision())
     }
 }
 
 /// What a handle has made entries of. One has one entry in its life, but for tests.
 #[derive(Debug, Clone, Copy, Default)]
-enum Made {
+enum WaitMode {
     #[default]
-    Nothing,
+    Undecided,
     /// One, which waits for its turn alone.
-    Waiter(AttemptId),
+    Notification(AttemptId),
     /// Others, which are seen in the copy.
-    Others,
+    Replica,
 }
 
 impl EtcdQueue {
-    pub(crate) fn new(core: Arc<Core>, mirror: Arc<QueueMirror>, near: Arc<Near>) -> Self {
-        Self { core, mirror, made: Mutex::default(), _handle: near.handle(), near }
+    pub(crate) fn new(
+        context: Arc<SessionContext>,
+        replica_task: Arc<QueueReplicaTask>,
+        head_waiters: Arc<HeadWaiters>,
+    ) -> Self {
+        Self {
+            context,
+            replica_task,
+            wait_mode: Mutex::default(),
+            _handle: head_waiters.handle(),
+            head_waiters,
+        }
     }
 
     pub(crate) fn layout(&self) -> &Layout {
-        self.mirror.source().layout()
+        self.replica_task.source().layout()
     }
 
     /// The key of an attempt, given that this session makes its entry.
     pub(crate) fn new_key(&self, attempt: AttemptId) -> String {
-        match self.layout().is_wire() {
-            true => self.layout().wire_entry(self.core.lease.id, attempt),
-            false => self.layout().entry(self.core.slots.take(attempt)),
+        match self.layout().is_foreign() {
+            true => self.layout().foreign_entry_key(self.context.lease.id, attempt),
+            false => self.layout().entry_key(self.context.key_pool.allocate(attempt)),
         }
     }
 
     /// Whether an entry of that attempt can wait for its turn alone.
-    pub(crate) fn may_wait(&self, attempt: AttemptId, mode: Mode) -> bool {
-        let mut made = self.made.lock();
-        let may_wait = match *made {
-            Made::Nothing => true,
-            Made::Waiter(other) => other == attempt,
-            Made::Others => false,
+    pub(crate) fn try_use_notification(&self, attempt: AttemptId, mode: Mode) -> bool {
+        let mut wait_mode = self.wait_mode.lock();
+        let may_wait = match *wait_mode {
+            WaitMode::Undecided => true,
+            WaitMode::Notification(other) => other == attempt,
+            WaitMode::Replica => false,
         };
-        let may_wait = may_wait && mode == Mode::Exclusive && !self.layout().is_wire();
-        *made = if may_wait { Made::Waiter(attempt) } else { Made::Others };
+        let may_wait = may_wait && mode == Mode::Exclusive && !self.layout().is_foreign();
+        *wait_mode = if may_wait { WaitMode::Notification(attempt) } else { WaitMode::Replica };
         may_wait
     }
 
     /// Its entry does not wait for its turn alone.
-    pub(crate) fn relies_on_the_copy(&self) {
-        *self.made.lock() = Made::Others;
+    pub(crate) fn use_replica(&self) {
+        *self.wait_mode.lock() = WaitMode::Replica;
     }
 
     /// How many entries of the queue are copied rather than waited in.
-    pub(crate) fn copied(&self) -> usize {
+    pub(crate) fn replica_limit(&self) -> usize {
         // All handles of this session share the copy.
-        self.core.copied.saturating_mul(self.near.handles())
+        self.context.replica_limit.saturating_mul(self.head_waiters.handle_count())
     }
 
-    fn waiter(&self) -> Option<AttemptId> {
-        match *self.made.lock() {
-            Made::Waiter(attempt) => Some(attempt),
-            Made::Nothing | Made::Others => None,
+    fn notified_attempt(&self) -> Option<AttemptId> {
+        match *self.wait_mode.lock() {
+            WaitMode::Notification(attempt) => Some(attempt),
+            WaitMode::Undecided | WaitMode::Replica => None,
         }
     }
 
-    /// See [`Core::txn`].
+    /// See [`SessionContext::txn`].
     pub(crate) async fn txn(
         &self,
         what: &'static str,
         conditions: Vec<Compare>,
         then: Vec<TxnOp>,
         otherwise: Vec<TxnOp>,
-    ) -> Result<Answer, BackendError> {
-        self.core.txn(what, Some(self.layout().prefix()), conditions, then, otherwise).await
+    ) -> Result<TxnOutcome, BackendError> {
+        self.context.txn(what, Some(self.layout().prefix()), conditions, then, otherwise).await
     }
 
     /// The error of what was to be done to an entry that is not there.
-    fn no_entry(&self, what: &str, attempt: AttemptId) -> BackendError {
-        self.mirror.replica().is_gone(attempt);
+    fn on_missing_entry(&self, what: &str, attempt: AttemptId) -> BackendError {
+        self.replica_task.replica().remove_entry(attempt);
         BackendError::new(BackendErrorKind::NoEntry, format!("{what}: there is none"))
     }
 
     /// A look, within the time that a request has.
-    async fn look(&self, look: impl Future<Output = Result<(), BackendError>>) -> Result<(), BackendError> {
-        let limit = self.core.link.request_timeout();
+    async fn read_with_timeout(
+        &self,
+        look: impl Future<Output = Result<(), BackendError>>,
+    ) -> Result<(), BackendError> {
+        let limit = self.context.connection.request_timeout();
         timeout(limit, look).await.unwrap_or_else(|_| {
-            let endpoint = self.core.link.endpoint();
+            let endpoint = self.context.connection.endpoint();
             let message = format!("look at a queue: etcd at {endpoint} did not show it within {limit:?}");
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })
     }
 
     /// Removes the entry.
-    async fn delete(&self, attempt: AttemptId) -> Result<Removed, BackendError> {
-        if let Some(own) = own(&self.core, self.layout(), attempt) {
+    async fn delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
+        if let Some(own) = own_entry_key(&self.context, self.layout(), attempt) {
             // As long as the attempt is known, the key is its alone.
             let own = EntryKey { created: None, ..own };
-            let removed = removal::remove(self, attempt, own, &[]).await?;
-            if removed.0 || !self.layout().is_wire() {
+            let removed = removal::delete_entry(self, attempt, own, &[]).await?;
+            if removed.0 || !self.layout().is_foreign() {
                 return Ok(removed);
             }
         }
-        self.delete_found(attempt).await
+        self.find_and_delete(attempt).await
     }
 
     /// Removes an entry that this session did not make.
-    async fn delete_found(&self, attempt: AttemptId) -> Result<Removed, BackendError> {
-        match find(&self.core, self.layout(), WITHDRAW, attempt).await? {
-            Some(other) => removal::remove(self, attempt, EntryKey::of(&other), &[]).await,
+    async fn find_and_delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
+        match find_entry(&self.context, self.layout(), WITHDRAW, attempt).await? {
+            Some(other) => removal::delete_entry(self, attempt, EntryKey::of(&other), &[]).await,
             None => Ok((false, None)),
         }
     }
 
     /// Removes the entry and leaves a tombstone that the attempt's enqueue looks for. If the lease is gone, etcd refuses the
     /// transaction, and the enqueue too.
-    async fn bury(&self, attempt: AttemptId, is_own: bool) -> Result<Removed, BackendError> {
-        let lease = PutOptions::new().with_lease(self.core.lease.id);
-        let tombstone = TxnOp::put(self.layout().tombstone(attempt), "", Some(lease));
+    async fn delete_with_tombstone(
+        &self,
+        attempt: AttemptId,
+        is_own: bool,
+    ) -> Result<DeleteOutcome, BackendError> {
+        let lease = PutOptions::new().with_lease(self.context.lease.id);
+        let tombstone = TxnOp::put(self.layout().tombstone_key(attempt), "", Some(lease));
         let key = EntryKey { key: self.new_key(attempt).into(), created: None };
-        let removed = removal::remove(self, attempt, key, &[tombstone]).await?;
-        if removed.0 || is_own { Ok(removed) } else { self.delete_found(attempt).await }
+        let removed = removal::delete_entry(self, attempt, key, &[tombstone]).await?;
+        if removed.0 || is_own { Ok(removed) } else { self.find_and_delete(attempt).await }
     }
 }
 
 /// Where the entry of an attempt is, if this session made it; in other clients' layouts, if it did.
-fn own(core: &Core, layout: &Layout, attempt: AttemptId) -> Option<EntryKey> {
-    if layout.is_wire() {
-        return Some(EntryKey { key: layout.wire_entry(core.lease.id, attempt).into(), created: None });
+fn own_entry_key(context: &SessionContext, layout: &Layout, attempt: AttemptId) -> Option<EntryKey> {
+    if layout.is_foreign() {
+        return Some(EntryKey {
+            key: layout.foreign_entry_key(context.lease.id, attempt).into(),
+            created: None,
+        });
     }
-    let (slot, created) = core.slots.of(attempt)?;
-    Some(EntryKey { key: layout.entry(slot).into(), created })
+    let (slot, created) = context.key_pool.get(attempt)?;
+    Some(EntryKey { key: layout.entry_key(slot).into(), created })
 }
 
 /// The entry of an attempt, by a look at the queue.
-async fn find(
-    core: &Core,
+async fn find_entry(
+    context: &SessionContext,
     layout: &Layout,
     what: &'static str,
     attempt: AttemptId,
 ) -> Result<Option<KeyValue>, BackendError> {
-    let listing = listing::list(&core.link, what, layout.prefix()).await?;
+    let listing = listing::list(&context.connection, what, layout.prefix()).await?;
     Ok(listing.kvs.into_iter().find(|kv| layout.attempt_of(kv) == Some(attempt)))
 }
 
 /// Where the entry of an attempt is; `None` if there is none.
-pub(crate) async fn locate(
-    core: &Core,
+pub(crate) async fn locate_entry(
+    context: &SessionContext,
     layout: &Layout,
     what: &'static str,
     attempt: AttemptId,
 ) -> Result<Option<EntryKey>, BackendError> {
-    match own(core, layout, attempt) {
+    match own_entry_key(context, layout, attempt) {
         Some(own) => Ok(Some(own)),
-        None => Ok(find(core, layout, what, attempt).await?.as_ref().map(EntryKey::of)),
+        None => Ok(find_entry(context, layout, what, attempt).await?.as_ref().map(EntryKey::of)),
     }
 }
 
@@ -219,50 +239,53 @@ fn as_entry(stored: StoredEntry<'_>) -> Entry {
 
 #[async_trait]
 impl Queue for EtcdQueue {
-    async fn enqueue(&self, entry: NewEntry) -> Result<Enqueued, BackendError> {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         enqueue::enqueue(self, entry).await
     }
 
-    async fn contenders(&self, look: Look<'_>) -> Result<(), BackendError> {
-        self.look(self.mirror.using().look(look)).await
+    async fn contenders(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.read_with_timeout(self.replica_task.handle().visit_contenders(look)).await
     }
 
-    async fn changed(&self, interest: Interest) -> Result<(), BackendError> {
+    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
         // A holder that watches its own entry can hear of its end later.
-        let is_own =
-            matches!(interest, Interest::Entry { attempt, .. } if self.core.slots.of(attempt).is_some());
-        let _listening = (!is_own).then(|| self.core.link.listen());
-        self.mirror.using().changed(interest).await
+        let is_own = matches!(interest, WatchTarget::Entry { attempt, .. } if self.context.key_pool.get(attempt).is_some());
+        let _listening = (!is_own).then(|| self.context.connection.register_listener());
+        self.replica_task.handle().changed(interest).await
     }
 
-    async fn near(&self, look: Look<'_>) -> Result<(), BackendError> {
-        match self.waiter() {
-            Some(attempt) => self.look(self.near.look(attempt, look)).await,
+    async fn predecessor(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
+        match self.notified_attempt() {
+            Some(attempt) => self.read_with_timeout(self.head_waiters.visit_contenders(attempt, look)).await,
             None => self.contenders(look).await,
         }
     }
 
-    async fn near_changed(&self, interest: Interest) -> Result<(), BackendError> {
-        match (self.waiter(), interest) {
-            (Some(own), Interest::Entry { attempt, mode, version }) => {
-                let _listening = (attempt != own).then(|| self.core.link.listen());
-                self.near.changed(own, Seen { attempt, mode, version }).await
+    async fn predecessor_changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+        match (self.notified_attempt(), interest) {
+            (Some(own), WatchTarget::Entry { attempt, mode, version }) => {
+                let _listening = (attempt != own).then(|| self.context.connection.register_listener());
+                self.head_waiters.changed(own, ObservedEntry { attempt, mode, version }).await
             }
             _ => self.changed(interest).await,
         }
     }
 
-    async fn withdraw(&self, attempt: AttemptId, certainty: Certainty) -> Result<Withdrawn, BackendError> {
-        let limit = self.core.link.request_timeout();
-        let is_own = own(&self.core, self.layout(), attempt).is_some();
-        if certainty == Certainty::Ambiguous {
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        let limit = self.context.connection.request_timeout();
+        let is_own = own_entry_key(&self.context, self.layout(), attempt).is_some();
+        if certainty == EnqueueStatus::Unknown {
             // Whose enqueue may come yet has a key by now.
             self.new_key(attempt);
         }
         let removed = timeout(limit, async {
             match certainty {
-                Certainty::Placed => self.delete(attempt).await,
-                Certainty::Ambiguous => self.bury(attempt, is_own).await,
+                EnqueueStatus::Confirmed => self.delete(attempt).await,
+                EnqueueStatus::Unknown => self.delete_with_tombstone(attempt, is_own).await,
             }
         });
         // Whatever was under way may have been applied.
@@ -270,25 +293,25 @@ impl Queue for EtcdQueue {
             BackendError::new(BackendErrorKind::Indeterminate, format!("{WITHDRAW}: not within {limit:?}"))
         };
         let removed = async { removed.await.unwrap_or_else(|_| Err(late())) };
-        let (deleted, revision) = self.core.slots.ask(attempt, removed).await?;
-        self.core.slots.gone(attempt);
-        self.near.forget(attempt);
+        let (deleted, revision) = self.context.key_pool.track_request(attempt, removed).await?;
+        self.context.key_pool.release(attempt);
+        self.head_waiters.forget(attempt);
         match (deleted, revision) {
-            (true, Some(revision)) => self.mirror.replica().at_least(revision),
-            _ => self.mirror.replica().is_gone(attempt),
+            (true, Some(revision)) => self.replica_task.replica().require_revision(revision),
+            _ => self.replica_task.replica().remove_entry(attempt),
         }
-        Ok(if deleted { Withdrawn::Removed } else { Withdrawn::WasGone })
+        Ok(if deleted { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
     }
 
-    async fn publish(&self, change: Publish) -> Result<Published, BackendError> {
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
         const WHAT: &str = "change of an entry";
-        self.core.liveness.check_alive(WHAT)?;
+        self.context.liveness.check_alive(WHAT)?;
         BackendError::check_size(WHAT, &change.value, MAX_VALUE_BYTES)?;
         let layout = self.layout();
-        let Some(key) = locate(&self.core, layout, WHAT, change.attempt).await? else {
-            return Err(self.no_entry(WHAT, change.attempt));
+        let Some(key) = locate_entry(&self.context, layout, WHAT, change.attempt).await? else {
+            return Err(self.on_missing_entry(WHAT, change.attempt));
         };
-        let mut conditions = vec![key.stands()];
+        let mut conditions = vec![key.exists()];
         if let Some(version) = change.if_version {
             // A version beyond etcd's numbers is no entry's.
             let version = i64::try_from(version).unwrap_or(-1);
@@ -297,23 +320,25 @@ impl Queue for EtcdQueue {
         let value = layout.encode(change.attempt, change.mode, &change.value);
         let then = vec![TxnOp::put(key.key.as_slice(), value, Some(PutOptions::new().with_ignore_lease()))];
         let otherwise = vec![TxnOp::get(key.key.as_slice(), Some(GetOptions::new().with_keys_only()))];
-        let answer = self.txn(WHAT, conditions, then, otherwise).await?;
-        if answer.succeeded {
-            let version = keys::revision(answer.revision).ok_or_else(|| corrupt(WHAT))?;
-            self.mirror.replica().at_least(version);
-            self.near.published(change.attempt, version, change.mode);
-            return Ok(Published::Done { version });
+        let response = self.txn(WHAT, conditions, then, otherwise).await?;
+        if response.succeeded {
+            let version = keys::revision(response.revision).ok_or_else(|| corrupt(WHAT))?;
+            self.replica_task.replica().require_revision(version);
+            self.head_waiters.on_entry_updated(change.attempt, version, change.mode);
+            return Ok(UpdateEntryOutcome::Done { version });
         }
-        match answer.responses.first() {
+        match response.responses.first() {
             Some(TxnOpResponse::Get(entry)) => {
-                if entry.kvs().iter().any(|kv| key.is(kv)) {
-                    return Ok(Published::VersionDiffers);
+                if entry.kvs().iter().any(|kv| key.matches(kv)) {
+                    return Ok(UpdateEntryOutcome::VersionDiffers);
                 }
-                if layout.is_wire() && find(&self.core, layout, WHAT, change.attempt).await?.is_some() {
+                if layout.is_foreign()
+                    && find_entry(&self.context, layout, WHAT, change.attempt).await?.is_some()
+                {
                     let message = format!("{WHAT}: in another client's layout only its maker changes it");
                     return Err(BackendError::new(BackendErrorKind::Unsupported, message));
                 }
-                Err(self.no_entry(WHAT, change.attempt))
+                Err(self.on_missing_entry(WHAT, change.attempt))
             }
             _ => Err(corrupt(WHAT)),
         }
@@ -321,14 +346,14 @@ impl Queue for EtcdQueue {
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         const WHAT: &str = "read of an entry";
-        let (core, layout) = (&self.core, self.layout());
-        let own = own(core, layout, attempt);
-        let is_own = own.is_some() && !layout.is_wire();
+        let (context, layout) = (&self.context, self.layout());
+        let own = own_entry_key(context, layout, attempt);
+        let is_own = own.is_some() && !layout.is_foreign();
         let mut found = match own {
-            Some(EntryKey { key, .. }) => core
-                .link
-                .call(WHAT, Effect::Read, |connection| {
-                    let (mut kv, key) = (connection.kv.clone(), key.clone());
+            Some(EntryKey { key, .. }) => context
+                .connection
+                .call(WHAT, Idempotency::ReadOnly, |server| {
+                    let (mut kv, key) = (server.kv.clone(), key.clone());
                     async move { kv.get(key, None).await }
                 })
                 .await?
@@ -338,22 +363,22 @@ impl Queue for EtcdQueue {
             None => None,
         };
         if found.is_none() && !is_own {
-            found = find(core, layout, WHAT, attempt).await?;
+            found = find_entry(context, layout, WHAT, attempt).await?;
         }
         let entry = found.as_ref().and_then(|kv| layout.read(kv)).map(as_entry);
         match &entry {
-            Some(entry) => self.mirror.replica().at_least(entry.version),
-            None => self.mirror.replica().is_gone(attempt),
+            Some(entry) => self.replica_task.replica().require_revision(entry.version),
+            None => self.replica_task.replica().remove_entry(attempt),
         }
         Ok(entry)
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let layout = self.layout();
-        let listing = listing::list(&self.core.link, "listing of entries", layout.prefix()).await?;
+        let listing = listing::list(&self.context.connection, "listing of entries", layout.prefix()).await?;
         let entries: Vec<Entry> = layout.entries(&listing).into_iter().map(as_entry).collect();
         if let Some(newest) = entries.iter().map(|entry| entry.version).max() {
-            self.mirror.replica().at_least(newest);
+            self.replica_task.replica().require_revision(newest);
         }
         Ok(entries)
     }

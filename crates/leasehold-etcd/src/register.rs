@@ -1,42 +1,45 @@
 //! Versioned registers: one key each.
 
 use etcd_client::{Compare, CompareOp, GetOptions, TxnOp, TxnOpResponse};
-use leasehold_core::{BackendError, KeyPath, RegisterWrite, RegisterWritten, Versioned};
+use leasehold_core::{BackendError, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue};
 
-use crate::error::{Effect, corrupt};
+use crate::error::{Idempotency, corrupt};
 use crate::keys::{self, Layout, MAX_VALUE_BYTES};
-use crate::link::Link;
-use crate::queue::{EntryKey, locate};
-use crate::session::Core;
+use crate::link::Connection;
+use crate::queue::{EntryKey, locate_entry};
+use crate::session::SessionContext;
 
-pub(crate) async fn read(link: &Link, register: &KeyPath) -> Result<Option<Versioned>, BackendError> {
+pub(crate) async fn read(
+    connection: &Connection,
+    register: &KeyPath,
+) -> Result<Option<VersionedValue>, BackendError> {
     const WHAT: &str = "read of a register";
-    let answer = link
-        .call(WHAT, Effect::Read, |connection| {
-            let mut kv = connection.kv.clone();
+    let response = connection
+        .call(WHAT, Idempotency::ReadOnly, |server| {
+            let mut kv = server.kv.clone();
             async move { kv.get(register.as_str(), None).await }
         })
         .await?;
-    let Some(kv) = answer.kvs().first() else { return Ok(None) };
+    let Some(kv) = response.kvs().first() else { return Ok(None) };
     let version = keys::revision(kv.mod_revision()).ok_or_else(|| corrupt(WHAT))?;
-    Ok(Some(Versioned { value: kv.value().to_vec().into(), version }))
+    Ok(Some(VersionedValue { value: kv.value().to_vec().into(), version }))
 }
 
 pub(crate) async fn write(
-    core: &Core,
+    context: &SessionContext,
     register: &KeyPath,
     write: RegisterWrite,
-) -> Result<RegisterWritten, BackendError> {
+) -> Result<RegisterWriteOutcome, BackendError> {
     const WHAT: &str = "write of a register";
     BackendError::check_size(WHAT, &write.value, MAX_VALUE_BYTES)?;
     let key = register.as_str();
     let held = match &write.if_held {
         None => None,
         Some((queue, attempt)) => {
-            let layout = Layout::of(&core.namespace, queue);
-            match locate(core, &layout, WHAT, *attempt).await? {
+            let layout = Layout::of(&context.namespace, queue);
+            match locate_entry(context, &layout, WHAT, *attempt).await? {
                 Some(entry) => Some(entry),
-                None => return Ok(RegisterWritten::NotHeld),
+                None => return Ok(RegisterWriteOutcome::NotHeld),
             }
         }
     };
@@ -50,19 +53,19 @@ pub(crate) async fn write(
             conditions.push(Compare::mod_revision(key, CompareOp::Equal, version));
         }
     }
-    conditions.extend(held.iter().map(EntryKey::stands));
+    conditions.extend(held.iter().map(EntryKey::exists));
     let keys_only = || Some(GetOptions::new().with_keys_only());
     let then = vec![TxnOp::put(key, write.value, None)];
     let otherwise = held.iter().map(|entry| TxnOp::get(entry.key.as_slice(), keys_only())).collect();
-    let answer = core.txn(WHAT, None, conditions, then, otherwise).await?;
-    if answer.succeeded {
-        let version = keys::revision(answer.revision).ok_or_else(|| corrupt(WHAT))?;
-        return Ok(RegisterWritten::Written { version });
+    let response = context.txn(WHAT, None, conditions, then, otherwise).await?;
+    if response.succeeded {
+        let version = keys::revision(response.revision).ok_or_else(|| corrupt(WHAT))?;
+        return Ok(RegisterWriteOutcome::Written { version });
     }
-    match (&held, answer.responses.first()) {
-        (Some(entry), Some(TxnOpResponse::Get(got))) if !got.kvs().iter().any(|kv| entry.is(kv)) => {
-            Ok(RegisterWritten::NotHeld)
+    match (&held, response.responses.first()) {
+        (Some(entry), Some(TxnOpResponse::Get(got))) if !got.kvs().iter().any(|kv| entry.matches(kv)) => {
+            Ok(RegisterWriteOutcome::NotHeld)
         }
-        _ => Ok(RegisterWritten::VersionDiffers),
+        _ => Ok(RegisterWriteOutcome::VersionDiffers),
     }
 }

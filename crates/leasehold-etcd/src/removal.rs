@@ -1,6 +1,6 @@
 //! The removal of an entry.
 //!
-//! Whoever leaves the head of a queue in which others wait for their turn alone ([`near`](crate::near)) tells the one who comes next, in the
+//! Whoever leaves the head of a queue in which others wait for their turn alone ([`head_waiters`](crate::near)) tells the one who comes next, in the
 //! transaction that removes his own entry. Who that is he knows from the turn that he was told himself, or he lists the queue.
 //!
 //! Where nobody waits so, which the queue's mark tells, a removal is one transaction, and the copies show it. Whoever waits at the end of
@@ -12,185 +12,193 @@
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse};
 use leasehold_core::{AttemptId, BackendError, BackendErrorKind};
 
-use crate::batch::Answer;
-use crate::error::{Effect, corrupt};
+use crate::batch::TxnOutcome;
+use crate::error::{Idempotency, corrupt};
 use crate::keys;
-use crate::near::Standing;
+use crate::near::QueuePosition;
 use crate::queue::{EntryKey, EtcdQueue};
-use crate::turn::{self, Place};
+use crate::turn::{self, EntryRef};
 
 pub(crate) const WHAT: &str = "withdrawal of an entry";
 
 /// How often the queue is looked at anew that changed between the look and the transaction.
-const ROUNDS: usize = 3;
+const MAX_ROUNDS: usize = 3;
 
 /// How many entries are looked at, the own one among them.
-const LOOKED_AT: i64 = 18;
+const HEAD_LISTING_LIMIT: i64 = 18;
 
 /// Whether the entry was there, and the revision of its removal.
-pub(crate) type Removed = (bool, Option<u64>);
+pub(crate) type DeleteOutcome = (bool, Option<u64>);
 
 /// Removes an entry, which may be anywhere in the queue, and does what else is to be done if that is done.
-pub(crate) async fn remove(
+pub(crate) async fn delete_entry(
     queue: &EtcdQueue,
     attempt: AttemptId,
     key: EntryKey,
-    also: &[TxnOp],
-) -> Result<Removed, BackendError> {
-    let mut removal = Removal { queue, attempt, key, also };
-    if queue.layout().is_wire() {
-        return removal.alone().await;
+    extra_ops: &[TxnOp],
+) -> Result<DeleteOutcome, BackendError> {
+    let mut deletion = EntryDeletion { queue, attempt, key, extra_ops };
+    if queue.layout().is_foreign() {
+        return deletion.delete().await;
     }
     // A server without space refuses to tell and to bury, and still removes. So the entry goes first, and the caller asks again for the rest.
-    if queue.near.was_removal_refused() {
-        removal.also = &[];
-        let removed = removal.alone().await?;
-        if also.is_empty() {
+    if queue.head_waiters.take_delete_failed() {
+        deletion.extra_ops = &[];
+        let removed = deletion.delete().await?;
+        if extra_ops.is_empty() {
             return Ok(removed);
         }
         let message = format!("{WHAT}: its enqueue may still come");
         return Err(BackendError::new(BackendErrorKind::Indeterminate, message));
     }
-    let removed = removal.and_tell().await;
+    let removed = deletion.delete_with_handoff().await;
     if matches!(&removed, Err(error) if error.is_transient()) {
-        queue.near.refused_removal();
+        queue.head_waiters.set_delete_failed();
     }
     removed
 }
 
-struct Removal<'a> {
+struct EntryDeletion<'a> {
     queue: &'a EtcdQueue,
     attempt: AttemptId,
     key: EntryKey,
-    also: &'a [TxnOp],
+    extra_ops: &'a [TxnOp],
 }
 
 /// The first entries of a queue as of a revision.
-struct Look {
-    entries: Vec<Place>,
+struct HeadListing {
+    entries: Vec<EntryRef>,
     revision: i64,
     /// There are no others.
-    is_whole: bool,
+    is_complete: bool,
 }
 
-impl Removal<'_> {
+impl EntryDeletion<'_> {
     /// Tells the one that comes next, if the entry is at the head and others wait for their turn alone.
-    async fn and_tell(&self) -> Result<Removed, BackendError> {
-        match self.queue.near.standing(self.attempt) {
+    async fn delete_with_handoff(&self) -> Result<DeleteOutcome, BackendError> {
+        match self.queue.head_waiters.position(self.attempt) {
             // It is nobody's turn by that.
-            Standing::Waiting => return self.alone().await,
-            Standing::Head(behind) => {
+            QueuePosition::Waiting => return self.delete().await,
+            QueuePosition::Head(behind) => {
                 if let Some((next, behind)) = behind.split_first()
-                    && let Some(removed) = self.telling(*next, behind, None).await?
+                    && let Some(removed) = self.delete_and_notify(*next, behind, None).await?
                 {
                     return Ok(removed);
                 }
             }
-            Standing::Other if !self.queue.near.is_marked() => {
-                if let Some(removed) = self.unmarked().await? {
+            QueuePosition::Untracked if !self.queue.head_waiters.is_flagged() => {
+                if let Some(removed) = self.delete_if_unflagged().await? {
                     return Ok(removed);
                 }
-                self.queue.near.set_marked(true);
+                self.queue.head_waiters.set_flagged(true);
             }
-            Standing::Other => {}
+            QueuePosition::Untracked => {}
         }
-        self.by_a_look().await
+        self.delete_after_listing().await
     }
 
     /// Without telling anybody.
-    async fn alone(&self) -> Result<Removed, BackendError> {
+    async fn delete(&self) -> Result<DeleteOutcome, BackendError> {
         Ok(self.transact(Vec::new(), Vec::new()).await?.map_or((false, None), |(removed, _)| removed))
     }
 
     /// `None` if the queue is marked.
-    async fn unmarked(&self) -> Result<Option<Removed>, BackendError> {
-        let mark = self.queue.layout().mark();
-        let unmarked = Compare::create_revision(mark, CompareOp::Equal, 0);
-        Ok(self.transact(vec![unmarked], Vec::new()).await?.map(|(removed, _)| removed))
+    async fn delete_if_unflagged(&self) -> Result<Option<DeleteOutcome>, BackendError> {
+        let flag = self.queue.layout().notify_flag_key();
+        let unflagged = Compare::create_revision(flag, CompareOp::Equal, 0);
+        Ok(self.transact(vec![unflagged], Vec::new()).await?.map(|(removed, _)| removed))
     }
 
     /// `None` if `next` is not there any more. By a look, the mark may go too.
-    async fn telling(
+    async fn delete_and_notify(
         &self,
-        next: Place,
-        behind: &[Place],
-        look: Option<&Look>,
-    ) -> Result<Option<Removed>, BackendError> {
+        next: EntryRef,
+        behind: &[EntryRef],
+        listing: Option<&HeadListing>,
+    ) -> Result<Option<DeleteOutcome>, BackendError> {
         let layout = self.queue.layout();
-        let stands = turn::stands(layout, next);
-        let mut then = vec![turn::tell(layout, next, behind)];
-        let unmark = look.filter(|look| look.is_whole).map(|look| self.unmark(look));
-        let unmarks = unmark.is_some();
-        then.extend(unmark);
-        Ok(self.transact(vec![stands], then).await?.map(|(removed, unmarked)| {
-            if unmarks && unmarked {
-                self.queue.near.set_marked(false);
+        let exists = turn::entry_exists(layout, next);
+        let mut then = vec![turn::notify_op(layout, next, behind)];
+        let clear_flag =
+            listing.filter(|listing| listing.is_complete).map(|listing| self.clear_flag_op(listing));
+        let clears_flag = clear_flag.is_some();
+        then.extend(clear_flag);
+        Ok(self.transact(vec![exists], then).await?.map(|(removed, unflagged)| {
+            if clears_flag && unflagged {
+                self.queue.head_waiters.set_flagged(false);
             }
             removed
         }))
     }
 
-    async fn by_a_look(&self) -> Result<Removed, BackendError> {
-        for _ in 0..ROUNDS {
-            let look = self.look().await?;
-            let removed = match look.entries.split_first() {
+    async fn delete_after_listing(&self) -> Result<DeleteOutcome, BackendError> {
+        for _ in 0..MAX_ROUNDS {
+            let listing = self.list_head().await?;
+            let removed = match listing.entries.split_first() {
                 Some((first, behind)) if first.attempt == self.attempt => match behind.split_first() {
-                    Some((next, behind)) => self.telling(*next, behind, Some(&look)).await?,
-                    None => self.unmarking(&look).await?,
+                    Some((next, behind)) => self.delete_and_notify(*next, behind, Some(&listing)).await?,
+                    None => self.delete_and_clear_flag(&listing).await?,
                 },
                 // Others are ahead, or it is gone.
-                _ => return self.alone().await,
+                _ => return self.delete().await,
             };
             if let Some(removed) = removed {
                 return Ok(removed);
             }
         }
-        self.alone().await
+        self.delete().await
     }
 
     /// With the mark, where nobody is behind; `None` if somebody has come since the look.
-    async fn unmarking(&self, look: &Look) -> Result<Option<Removed>, BackendError> {
-        let then = vec![TxnOp::delete(self.queue.layout().mark(), None)];
-        let removed = self.transact(vec![self.nobody_new(look)], then).await?;
+    async fn delete_and_clear_flag(
+        &self,
+        listing: &HeadListing,
+    ) -> Result<Option<DeleteOutcome>, BackendError> {
+        let then = vec![TxnOp::delete(self.queue.layout().notify_flag_key(), None)];
+        let removed = self.transact(vec![self.no_new_entries(listing)], then).await?;
         if removed.is_some() {
-            self.queue.near.set_marked(false);
+            self.queue.head_waiters.set_flagged(false);
         }
         Ok(removed.map(|(removed, _)| removed))
     }
 
     /// Removes the mark, if none of those who are there waits for his turn alone.
-    fn unmark(&self, look: &Look) -> TxnOp {
+    fn clear_flag_op(&self, listing: &HeadListing) -> TxnOp {
         let layout = self.queue.layout();
-        let others = look.entries.iter().filter(|entry| entry.attempt != self.attempt);
+        let others = listing.entries.iter().filter(|entry| entry.attempt != self.attempt);
         let copies = others.map(|other| {
-            Compare::create_revision(layout.turn(other.attempt.session_nonce()), CompareOp::Equal, 0)
+            Compare::create_revision(
+                layout.notification_key(other.attempt.session_nonce()),
+                CompareOp::Equal,
+                0,
+            )
         });
-        let conditions: Vec<_> = copies.chain([self.nobody_new(look)]).collect();
-        TxnOp::txn(Txn::new().when(conditions).and_then([TxnOp::delete(layout.mark(), None)]))
+        let conditions: Vec<_> = copies.chain([self.no_new_entries(listing)]).collect();
+        TxnOp::txn(Txn::new().when(conditions).and_then([TxnOp::delete(layout.notify_flag_key(), None)]))
     }
 
-    fn nobody_new(&self, look: &Look) -> Compare {
+    fn no_new_entries(&self, listing: &HeadListing) -> Compare {
         let prefix = self.queue.layout().prefix();
-        let since = look.revision.saturating_add(1);
-        Compare::create_revision(prefix, CompareOp::Less, since).with_range(keys::end_of(prefix))
+        let since = listing.revision.saturating_add(1);
+        Compare::create_revision(prefix, CompareOp::Less, since).with_range(keys::prefix_end(prefix))
     }
 
-    async fn look(&self) -> Result<Look, BackendError> {
-        let (core, layout) = (&self.queue.core, self.queue.layout());
+    async fn list_head(&self) -> Result<HeadListing, BackendError> {
+        let (context, layout) = (&self.queue.context, self.queue.layout());
         let first = GetOptions::new()
-            .with_range(keys::end_of(layout.prefix()))
+            .with_range(keys::prefix_end(layout.prefix()))
             .with_sort(SortTarget::Create, SortOrder::Ascend)
-            .with_limit(LOOKED_AT);
-        let answer = core
-            .link
-            .call(WHAT, Effect::Read, |connection| {
-                let (mut kv, first) = (connection.kv.clone(), first.clone());
+            .with_limit(HEAD_LISTING_LIMIT);
+        let response = context
+            .connection
+            .call(WHAT, Idempotency::ReadOnly, |server| {
+                let (mut kv, first) = (server.kv.clone(), first.clone());
                 async move { kv.get(layout.prefix(), Some(first)).await }
             })
             .await?;
-        let revision = answer.header().ok_or_else(|| corrupt(WHAT))?.revision();
-        let entries = answer.kvs().iter().filter_map(|kv| Place::of(&layout.read(kv)?));
-        Ok(Look { entries: entries.collect(), revision, is_whole: !answer.more() })
+        let revision = response.header().ok_or_else(|| corrupt(WHAT))?.revision();
+        let entries = response.kvs().iter().filter_map(|kv| EntryRef::of(&layout.read(kv)?));
+        Ok(HeadListing { entries: entries.collect(), revision, is_complete: !response.more() })
     }
 
     /// `None` if the conditions do not hold; else also whether the last operation, if it is a transaction, was done.
@@ -198,25 +206,25 @@ impl Removal<'_> {
         &self,
         mut conditions: Vec<Compare>,
         rest: Vec<TxnOp>,
-    ) -> Result<Option<(Removed, bool)>, BackendError> {
+    ) -> Result<Option<(DeleteOutcome, bool)>, BackendError> {
         let EntryKey { key, created } = &self.key;
-        conditions.extend(created.map(|created| turn::created(key.as_slice(), created)));
+        conditions.extend(created.map(|created| turn::created_at(key.as_slice(), created)));
         let mut then = vec![TxnOp::delete(key.as_slice(), None)];
-        then.extend(self.also.iter().cloned().chain(rest));
-        let answer = self.queue.txn(WHAT, conditions, then, Vec::new()).await?;
-        let done = matches!(answer.responses.last(), Some(TxnOpResponse::Txn(last)) if last.succeeded());
-        Ok(removed(&answer)?.map(|removed| (removed, done)))
+        then.extend(self.extra_ops.iter().cloned().chain(rest));
+        let response = self.queue.txn(WHAT, conditions, then, Vec::new()).await?;
+        let done = matches!(response.responses.last(), Some(TxnOpResponse::Txn(last)) if last.succeeded());
+        Ok(delete_outcome(&response)?.map(|removed| (removed, done)))
     }
 }
 
 /// What an answer says of the removal that came first; `None` if the conditions did not hold.
-fn removed(answer: &Answer) -> Result<Option<Removed>, BackendError> {
-    if !answer.succeeded {
+fn delete_outcome(response: &TxnOutcome) -> Result<Option<DeleteOutcome>, BackendError> {
+    if !response.succeeded {
         return Ok(None);
     }
-    match answer.responses.first() {
+    match response.responses.first() {
         Some(TxnOpResponse::Delete(delete)) => {
-            Ok(Some((delete.deleted() > 0, keys::revision(answer.revision))))
+            Ok(Some((delete.deleted() > 0, keys::revision(response.revision))))
         }
         _ => Err(corrupt(WHAT)),
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_client::{Identity, TlsOptions};
 use leasehold_core::BackendError;
-use leasehold_tls::{Handshake, Tls};
+use leasehold_tls::{Tls, TlsClient};
 
 use crate::config::host_and_port;
 
@@ -13,23 +13,23 @@ const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// The settings, checked.
 #[derive(Clone)]
-pub(crate) struct Secured {
-    handshake: Handshake,
+pub(crate) struct TlsSettings {
+    tls_client: TlsClient,
     options: TlsOptions,
 }
 
-impl Secured {
+impl TlsSettings {
     pub(crate) fn new(tls: &Tls) -> Result<Self, BackendError> {
-        let handshake = Handshake::new(tls, &["h2"])?;
+        let tls_client = TlsClient::new(tls, &["h2"])?;
         // The client leaves out in silence what it cannot read of authorities, so it is given what was read.
-        let mut options = TlsOptions::new().trust_anchors(handshake.authorities().iter().cloned());
-        if let Some((certificates, key)) = tls.shown() {
+        let mut options = TlsOptions::new().trust_anchors(tls_client.authorities().iter().cloned());
+        if let Some((certificates, key)) = tls.client_identity() {
             options = options.identity(Identity::from_pem(certificates, key));
         }
-        if let Some(name) = tls.expected_name() {
+        if let Some(name) = tls.expected_server_name() {
             options = options.domain_name(name);
         }
-        Ok(Self { handshake, options })
+        Ok(Self { tls_client, options })
     }
 
     pub(crate) fn options(&self) -> TlsOptions {
@@ -37,7 +37,7 @@ impl Secured {
     }
 
     /// Why no connection could be made, if it is for a reason of TLS: the client does not tell in all cases.
-    pub(crate) async fn explain(
+    pub(crate) async fn diagnose(
         &self,
         what: &str,
         endpoints: &[String],
@@ -46,6 +46,6 @@ impl Secured {
         let named = |endpoint: &'_ String| format!("{what}: etcd at {endpoint}");
         let servers =
             endpoints.iter().filter_map(|endpoint| Some((named(endpoint), host_and_port(endpoint)?)));
-        self.handshake.explain(servers, GREETING, limit).await
+        self.tls_client.diagnose(servers, GREETING, limit).await
     }
 }

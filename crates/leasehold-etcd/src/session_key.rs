@@ -13,10 +13,10 @@ use etcd_client::{
 };
 use leasehold_core::{BackendError, Namespace};
 
-use crate::connection::Connection;
+use crate::connection::ServerConnection;
 use crate::error::corrupt;
 use crate::keys;
-use crate::link::Link;
+use crate::link::Connection;
 
 #[derive(Clone)]
 pub(crate) struct SessionKey {
@@ -27,28 +27,28 @@ pub(crate) struct SessionKey {
 impl SessionKey {
     /// Creates the key of a lease that was just granted.
     pub(crate) async fn create(
-        link: &Link,
+        connection: &Connection,
         namespace: &Namespace,
         lease: i64,
         limit: Duration,
     ) -> Result<Self, BackendError> {
         const WHAT: &str = "opening of a session";
-        let key = keys::session(namespace, lease);
+        let key = keys::session_key(namespace, lease);
         // Created once, also if the request is repeated.
         let txn = Txn::new()
             .when([Compare::create_revision(key.as_str(), CompareOp::Equal, 0)])
             .and_then([TxnOp::put(key.as_str(), "", Some(PutOptions::new().with_lease(lease)))])
             .or_else([TxnOp::get(key.as_str(), None)]);
         // A key whose creation went unanswered ends with the lease.
-        let answer = link
-            .call_within(limit, WHAT, |connection| {
-                let (mut kv, txn) = (connection.kv.clone(), txn.clone());
+        let response = connection
+            .call_within(limit, WHAT, |server| {
+                let (mut kv, txn) = (server.kv.clone(), txn.clone());
                 async move { kv.txn(txn).await }
             })
             .await?;
-        let revision = match answer.op_responses().first() {
+        let revision = match response.op_responses().first() {
             Some(TxnOpResponse::Get(got)) => got.kvs().first().map(KeyValue::create_revision),
-            _ => answer.header().map(|header| header.revision()),
+            _ => response.header().map(|header| header.revision()),
         };
         let revision = revision.and_then(keys::revision).ok_or_else(|| corrupt(WHAT))?;
         Ok(Self { key: key.into(), revision })
@@ -64,7 +64,7 @@ impl SessionKey {
     }
 
     /// Reads the key; the answer has none if the session has ended.
-    pub(crate) async fn read(&self, connection: &Connection) -> Result<GetResponse, Error> {
-        connection.kv.clone().get(&*self.key, Some(GetOptions::new().with_keys_only())).await
+    pub(crate) async fn read(&self, server: &ServerConnection) -> Result<GetResponse, Error> {
+        server.kv.clone().get(&*self.key, Some(GetOptions::new().with_keys_only())).await
     }
 }

@@ -4,28 +4,28 @@ use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use leasehold_core::AttemptId;
 
 use crate::keys::{Layout, StoredEntry};
-use crate::slots::Slot;
+use crate::slots::KeySlot;
 
 /// How many of those who come after it are told at most, so that it stays a small value.
-const TOLD: usize = 16;
+const MAX_SUCCESSORS: usize = 16;
 
 /// An entry of a queue, as others know it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct EntryRef {
     pub(crate) attempt: AttemptId,
-    pub(crate) slot: Slot,
+    pub(crate) slot: KeySlot,
     pub(crate) order: u64,
 }
 
 /// Nobody is ahead of an entry any more.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Turn {
-    pub(crate) of: Place,
+pub(crate) struct HeadNotification {
+    pub(crate) head: EntryRef,
     /// Who came right after it, in order and without a gap. Somebody may have left since, and others have come behind.
-    pub(crate) behind: Vec<Place>,
+    pub(crate) successors: Vec<EntryRef>,
 }
 
-impl Place {
+impl EntryRef {
     /// `None` in other clients' layouts, where nobody is told.
     pub(crate) fn of(entry: &StoredEntry<'_>) -> Option<Self> {
         Some(Self { attempt: entry.attempt, slot: entry.slot?, order: entry.created })
@@ -33,37 +33,37 @@ impl Place {
 }
 
 /// Says that the entry is there.
-pub(crate) fn stands(layout: &Layout, entry: Place) -> Compare {
-    created(layout.entry(entry.slot), entry.order)
+pub(crate) fn entry_exists(layout: &Layout, entry: EntryRef) -> Compare {
+    created_at(layout.entry_key(entry.slot), entry.order)
 }
 
 /// Says that the key was created at that revision, and not removed since.
-pub(crate) fn created(key: impl Into<Vec<u8>>, order: u64) -> Compare {
+pub(crate) fn created_at(key: impl Into<Vec<u8>>, order: u64) -> Compare {
     // A revision beyond etcd's numbers is no entry's.
     Compare::create_revision(key, CompareOp::Equal, i64::try_from(order).unwrap_or(-1))
 }
 
 /// Tells the session of that entry that it is its turn, if the session waits for turns.
-pub(crate) fn tell(layout: &Layout, of: Place, behind: &[Place]) -> TxnOp {
-    let key = layout.turn(of.attempt.session_nonce());
+pub(crate) fn notify_op(layout: &Layout, head: EntryRef, successors: &[EntryRef]) -> TxnOp {
+    let key = layout.notification_key(head.attempt.session_nonce());
     let waits = Compare::create_revision(key.as_str(), CompareOp::Greater, 0);
-    let put = TxnOp::put(key, encode(of, behind), Some(PutOptions::new().with_ignore_lease()));
+    let put = TxnOp::put(key, encode(head, successors), Some(PutOptions::new().with_ignore_lease()));
     TxnOp::txn(Txn::new().when([waits]).and_then([put]))
 }
 
 /// A line for each.
-pub(crate) fn encode(of: Place, behind: &[Place]) -> Vec<u8> {
+pub(crate) fn encode(head: EntryRef, successors: &[EntryRef]) -> Vec<u8> {
     let mut text = String::new();
-    for place in std::iter::once(&of).chain(behind.iter().take(TOLD)) {
-        text.push_str(&format!("{} {} {}\n", place.attempt, place.slot, place.order));
+    for entry in std::iter::once(&head).chain(successors.iter().take(MAX_SUCCESSORS)) {
+        text.push_str(&format!("{} {} {}\n", entry.attempt, entry.slot, entry.order));
     }
     text.into_bytes()
 }
 
 /// Reads back what [`encode`] made.
-pub(crate) fn decode(bytes: &[u8]) -> Option<Turn> {
+pub(crate) fn decode(bytes: &[u8]) -> Option<HeadNotification> {
     let text = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
-    let mut places = text.split('\n').map(|line| {
+    let mut entries = text.split('\n').map(|line| {
         let (attempt, rest) = line.split_once(' ')?;
         let (slot, number) = rest.split_once(' ')?;
         let order: u64 = number.parse().ok()?;
@@ -71,13 +71,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Turn> {
         if order == 0 || order.to_string() != number {
             return None;
         }
-        Some(Place { attempt: attempt.parse().ok()?, slot: slot.parse().ok()?, order })
+        Some(EntryRef { attempt: attempt.parse().ok()?, slot: slot.parse().ok()?, order })
     });
-    let of = places.next()??;
-    let behind: Vec<Place> = places.collect::<Option<_>>()?;
-    let orders = || std::iter::once(of.order).chain(behind.iter().map(|place| place.order));
-    let sound = behind.len() <= TOLD && orders().zip(orders().skip(1)).all(|(one, next)| one < next);
-    sound.then_some(Turn { of, behind })
+    let head = entries.next()??;
+    let successors: Vec<EntryRef> = entries.collect::<Option<_>>()?;
+    let orders = || std::iter::once(head.order).chain(successors.iter().map(|entry| entry.order));
+    let sound =
+        successors.len() <= MAX_SUCCESSORS && orders().zip(orders().skip(1)).all(|(one, next)| one < next);
+    sound.then_some(HeadNotification { head, successors })
 }
 
 #[cfg(test)]
@@ -87,18 +88,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_read_back_and_nothing_else_does() {
+    fn only_valid_notifications_are_decoded() {
         let ids = AttemptIds::new().unwrap();
-        let slot = Slot { session: 7, number: 3 };
-        let places: Vec<Place> = (1..40).map(|order| Place { attempt: ids.next(), slot, order }).collect();
-        for behind in [0, 1, TOLD] {
-            let turn = Turn { of: places[0], behind: places[1..=behind].to_vec() };
-            assert_eq!(decode(&encode(turn.of, &turn.behind)), Some(turn));
+        let slot = KeySlot { session: 7, number: 3 };
+        let entries: Vec<EntryRef> =
+            (1..40).map(|order| EntryRef { attempt: ids.next(), slot, order }).collect();
+        for successors in [0, 1, MAX_SUCCESSORS] {
+            let notification =
+                HeadNotification { head: entries[0], successors: entries[1..=successors].to_vec() };
+            assert_eq!(decode(&encode(notification.head, &notification.successors)), Some(notification));
         }
-        let long = decode(&encode(places[0], &places[1..])).expect("what is too much is left out");
-        assert_eq!(long.behind, places[1..=TOLD]);
-        let attempt = places[0].attempt;
-        let falling = encode(places[1], &places[..1]);
+        let long = decode(&encode(entries[0], &entries[1..])).expect("what is too much is left out");
+        assert_eq!(long.successors, entries[1..=MAX_SUCCESSORS]);
+        let attempt = entries[0].attempt;
+        let falling = encode(entries[1], &entries[..1]);
         for bad in [
             &b""[..],
             b"\n",

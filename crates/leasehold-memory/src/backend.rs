@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, Capabilities, Clock, Gate, LivenessCell, LockBackend, OpenSession, Session,
+    BackendError, Capabilities, Clock, LivenessCell, LockBackend, PollHook, Session, SessionOptions,
 };
 
-use crate::client::{Client, Site};
+use crate::client::{CallContext, Connection};
 use crate::error::unavailable;
 use crate::fault::Operation;
-use crate::link::Link;
-use crate::service::Service;
-use crate::session::{Driver, MemorySession};
-use crate::state::State;
+use crate::link::Network;
+use crate::service::SharedService;
+use crate::session::{MemorySession, RenewalTask};
+use crate::state::ServiceState;
 
 /// The smallest TTL that the service grants; of a smaller one the local deadline's margin would leave too little.
 pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
@@ -29,38 +29,38 @@ pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024;
 /// [`MemoryService::backend`](crate::MemoryService::backend) for a coordinator that shall not be concerned.
 #[derive(Clone)]
 pub struct MemoryBackend {
-    service: Arc<Service>,
-    link: Arc<Link>,
-    gate: Option<Gate>,
+    service: Arc<SharedService>,
+    network: Arc<Network>,
+    poll_hook: Option<PollHook>,
 }
 
 impl MemoryBackend {
-    pub(crate) fn new(service: Arc<Service>) -> Self {
-        let link = service.new_link();
-        Self { service, link, gate: None }
+    pub(crate) fn new(service: Arc<SharedService>) -> Self {
+        let network = service.new_network();
+        Self { service, network, poll_hook: None }
     }
 
     /// The same connection, whose sessions renew themselves and count their deadlines behind that gate: shut together with
-    /// [the coordinator's](leasehold_core::CoordinatorBuilder::gate) it makes a process that is stopped. What is on its way to the service arrives.
-    pub fn behind(self, gate: Gate) -> Self {
-        Self { gate: Some(gate), ..self }
+    /// [the coordinator's](leasehold_core::CoordinatorBuilder::poll_hook) it makes a process that is stopped. What is on its way to the service arrives.
+    pub fn with_poll_hook(self, poll_hook: PollHook) -> Self {
+        Self { poll_hook: Some(poll_hook), ..self }
     }
 
     /// Breaks the connection and refuses new ones. Requests under way are indeterminate, new ones
     /// [`Unavailable`](leasehold_core::BackendErrorKind::Unavailable), sessions suspect at once; waits go on until it is healed.
     pub fn cut(&self) {
-        self.link.cut();
+        self.network.cut();
     }
 
     /// From now on requests arrive and replies are lost, those of renewals included, until it is healed: every request ends
     /// as [`Indeterminate`](leasehold_core::BackendErrorKind::Indeterminate) after the request time-out.
     pub fn cut_replies(&self) {
-        self.link.lose_replies();
+        self.network.lose_replies();
     }
 
     /// Repairs the connection. Sessions renew themselves at once, if they still live.
     pub fn heal(&self) {
-        self.link.heal();
+        self.network.heal();
     }
 }
 
@@ -91,25 +91,26 @@ impl LockBackend for MemoryBackend {
         self.service.clock.clone()
     }
 
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
-        let (connection, sent_at) = (self.link.state(), options.clock.now());
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let (network_state, sent_at) = (self.network.state(), options.clock.now());
         let ttl = options.ttl.max(MIN_TTL);
-        let mut client = Client {
+        let mut connection = Connection {
             service: Arc::clone(&self.service),
-            link: Arc::clone(&self.link),
+            network: Arc::clone(&self.network),
             session: None,
-            patience: options.connect_timeout,
+            timeout: options.connect_timeout,
         };
-        let open = move |state: &mut State, now| Ok(state.open_session(now, ttl));
-        let opened = client.call(Site::new(Operation::OpenSession), open).await;
+        let open = move |state: &mut ServiceState, now| Ok(state.open_session(now, ttl));
+        let opened = connection.call(CallContext::new(Operation::OpenSession), open).await;
         let (session, ended) = opened.map_err(|error| {
             // A session that was opened without our knowing has nothing, and expires.
             if error.is_transient() { unavailable(Operation::OpenSession) } else { error }
         })?;
         self.service.expiry_moved.notify_waiters();
         let liveness = Arc::new(LivenessCell::new(options.clock, sent_at, ttl));
-        (client.session, client.patience) = (Some((session, Arc::clone(&liveness))), options.request_timeout);
-        let driver = Driver { client, session, ttl, ended, connection, liveness };
-        Ok(Arc::new(MemorySession::start(driver, options.namespace, self.gate.clone())))
+        (connection.session, connection.timeout) =
+            (Some((session, Arc::clone(&liveness))), options.request_timeout);
+        let renewal_task = RenewalTask { connection, session, ttl, ended, network_state, liveness };
+        Ok(Arc::new(MemorySession::start(renewal_task, options.namespace, self.poll_hook.clone())))
     }
 }

@@ -8,19 +8,19 @@ use leasehold_core::{AttemptId, KeyPath, Mode};
 /// One change of a queue, as the hook of [`MemoryService::on_change`](crate::MemoryService::on_change) is told of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Change {
+pub struct EntryEvent {
     /// The queue.
     pub path: KeyPath,
     /// Whose entry.
     pub attempt: AttemptId,
     /// What became of it.
-    pub what: Changed,
+    pub kind: EntryEventKind,
 }
 
 /// What became of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Changed {
+pub enum EntryEventKind {
     /// It was created, at the queue's end.
     Created {
         /// Its order.
@@ -31,15 +31,15 @@ pub enum Changed {
         session: u64,
     },
     /// It asks for something else.
-    Mode(Mode),
+    ModeChanged(Mode),
     /// It is gone.
-    Removed(Removal),
+    Removed(RemovalReason),
 }
 
 /// Why an entry is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Removal {
+pub enum RemovalReason {
     /// Its session withdrew it.
     Withdrawn,
     /// Its session expired or was closed.
@@ -48,19 +48,19 @@ pub enum Removal {
     Forced,
 }
 
-type Hook = Arc<dyn Fn(&Change) + Send + Sync>;
+type Hook = Arc<dyn Fn(&EntryEvent) + Send + Sync>;
 
 /// The hook of one service.
 #[derive(Default)]
-pub(crate) struct Tap(Mutex<Option<Hook>>);
+pub(crate) struct EventHook(Mutex<Option<Hook>>);
 
-impl Tap {
+impl EventHook {
     pub(crate) fn set(&self, hook: Hook) {
         *self.0.lock() = Some(hook);
     }
 
     /// Tells the hook, outside of every lock.
-    pub(crate) fn tell(&self, changes: &[Change]) {
+    pub(crate) fn emit(&self, changes: &[EntryEvent]) {
         if changes.is_empty() {
             return;
         }

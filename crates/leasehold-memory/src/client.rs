@@ -10,7 +10,7 @@
 //!
 //! Every transaction of a session checks that the session lives. A letter that arrives late meets the same check, and the tombstone of its attempt.
 //!
-//! A wait ([`Client::until_changed`]) is woken by its [topic](Topic), by the end of the session or not at all. It
+//! A wait ([`Connection::wait_until_changed`]) is woken by its [topic](Topic), by the end of the session or not at all. It
 //! reports nothing while the link or the service is down. Dropped, it takes its registration back.
 
 use std::sync::Arc;
@@ -25,19 +25,19 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::{denied, indeterminate, session_lost, unavailable};
 use crate::fault::{Call, Fault, Operation};
-use crate::link::Link;
-use crate::service::Service;
-use crate::state::{State, Topic};
+use crate::link::Network;
+use crate::service::SharedService;
+use crate::state::{ServiceState, Topic};
 
 /// What a call is about, for the hook and for errors.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Site<'a> {
+pub(crate) struct CallContext<'a> {
     pub(crate) operation: Operation,
     pub(crate) path: Option<&'a KeyPath>,
     pub(crate) attempt: Option<AttemptId>,
 }
 
-impl<'a> Site<'a> {
+impl<'a> CallContext<'a> {
     pub(crate) fn new(operation: Operation) -> Self {
         Self { operation, path: None, attempt: None }
     }
@@ -49,49 +49,49 @@ impl<'a> Site<'a> {
 
 /// How old what a look shows may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Age {
+pub(crate) enum Staleness {
     Newest,
     Oldest,
 }
 
 /// One side of a link.
 #[derive(Clone)]
-pub(crate) struct Client {
-    pub(crate) service: Arc<Service>,
-    pub(crate) link: Arc<Link>,
+pub(crate) struct Connection {
+    pub(crate) service: Arc<SharedService>,
+    pub(crate) network: Arc<Network>,
     pub(crate) session: Option<(u64, Arc<LivenessCell>)>,
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
-impl Client {
+impl Connection {
     /// Calls the service. If the answer is that the session is over, that is told to everybody.
-    pub(crate) async fn call<T, A>(&self, site: Site<'_>, apply: A) -> Result<T, BackendError>
+    pub(crate) async fn call<T, A>(&self, call_context: CallContext<'_>, apply: A) -> Result<T, BackendError>
     where
         T: Send + 'static,
-        A: FnOnce(&mut State, Timestamp) -> Result<T, BackendError> + Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
-        let answer = self.call_with_faults(site, apply).await;
-        self.noticed(answer)
+        let response = self.call_with_faults(call_context, apply).await;
+        self.end_session_if_lost(response)
     }
 
-    fn noticed<T>(&self, answer: Result<T, BackendError>) -> Result<T, BackendError> {
-        if let (Err(error), Some((_, liveness))) = (&answer, &self.session)
+    fn end_session_if_lost<T>(&self, response: Result<T, BackendError>) -> Result<T, BackendError> {
+        if let (Err(error), Some((_, liveness))) = (&response, &self.session)
             && error.kind() == BackendErrorKind::SessionLost
         {
             liveness.end(LossReason::SessionEnded);
         }
-        answer
+        response
     }
 
-    async fn call_with_faults<T, A>(&self, site: Site<'_>, apply: A) -> Result<T, BackendError>
+    async fn call_with_faults<T, A>(&self, call_context: CallContext<'_>, apply: A) -> Result<T, BackendError>
     where
         T: Send + 'static,
-        A: FnOnce(&mut State, Timestamp) -> Result<T, BackendError> + Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
         // Calls that never wait would starve the other tasks of the thread.
         tokio::task::coop::consume_budget().await;
-        let operation = site.operation;
-        match self.fault(site) {
+        let operation = call_context.operation;
+        match self.next_fault(call_context) {
             // The last ones concern others.
             Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => {
                 self.send(operation, apply).await
@@ -105,42 +105,42 @@ impl Client {
                 _ => Err(indeterminate(operation)),
             },
             Fault::DelayReply(time) => {
-                let answer = self.send(operation, apply).await;
-                self.delay_reply(operation, time, answer).await
+                let response = self.send(operation, apply).await;
+                self.delay_reply(operation, time, response).await
             }
             Fault::DeliverLate(time) => {
-                drop(self.post(time, apply));
+                drop(self.spawn_delivery(time, apply));
                 Err(indeterminate(operation))
             }
         }
     }
 
     /// Calls the service with something that cannot leave the caller, so that it is applied here or not at all.
-    pub(crate) async fn call_here<T>(
+    pub(crate) async fn call_inline<T>(
         &self,
-        site: Site<'_>,
-        apply: impl FnOnce(&mut State, Timestamp, Age) -> Result<T, BackendError> + Send,
+        call_context: CallContext<'_>,
+        apply: impl FnOnce(&mut ServiceState, Timestamp, Staleness) -> Result<T, BackendError> + Send,
     ) -> Result<T, BackendError> {
-        let answer = self.call_here_with_faults(site, apply).await;
-        self.noticed(answer)
+        let response = self.call_inline_with_faults(call_context, apply).await;
+        self.end_session_if_lost(response)
     }
 
-    async fn call_here_with_faults<T>(
+    async fn call_inline_with_faults<T>(
         &self,
-        site: Site<'_>,
-        apply: impl FnOnce(&mut State, Timestamp, Age) -> Result<T, BackendError> + Send,
+        call_context: CallContext<'_>,
+        apply: impl FnOnce(&mut ServiceState, Timestamp, Staleness) -> Result<T, BackendError> + Send,
     ) -> Result<T, BackendError> {
         tokio::task::coop::consume_budget().await;
-        let operation = site.operation;
-        let fault = self.fault(site);
-        let age = if fault == Fault::Stale { Age::Oldest } else { Age::Newest };
-        let apply = |state: &mut State, now| apply(state, now, age);
+        let operation = call_context.operation;
+        let fault = self.next_fault(call_context);
+        let staleness = if fault == Fault::Stale { Staleness::Oldest } else { Staleness::Newest };
+        let apply = |state: &mut ServiceState, now| apply(state, now, staleness);
         let delay = match fault {
             Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => Duration::ZERO,
             Fault::Delay(time) => time,
             Fault::DelayReply(time) => {
-                let answer = self.service.transact(apply);
-                return self.delay_reply(operation, time, answer).await;
+                let response = self.service.transact(apply);
+                return self.delay_reply(operation, time, response).await;
             }
             Fault::Refuse => return Err(unavailable(operation)),
             Fault::Deny => return Err(denied(operation)),
@@ -148,25 +148,25 @@ impl Client {
                 return Err(indeterminate(operation));
             }
         };
-        if delay.is_zero() && self.reaches_service() {
+        if delay.is_zero() && self.is_reachable() {
             return self.service.transact(apply);
         }
-        let connection = self.link.state();
-        if connection.is_cut() {
+        let network_state = self.network.state();
+        if network_state.is_cut() {
             return Err(unavailable(operation));
         }
         let answered = async {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
-            self.service.until_running().await;
-            self.link.until(|link| link.carries_replies()).await;
+            self.service.wait_until_running().await;
+            self.network.wait_until(|network| network.carries_replies()).await;
         };
         tokio::select! {
             biased;
             () = answered => self.service.transact(apply),
-            () = self.link.broken(connection) => Err(indeterminate(operation)),
-            () = tokio::time::sleep(self.patience) => Err(indeterminate(operation)),
+            () = self.network.wait_broken(network_state) => Err(indeterminate(operation)),
+            () = tokio::time::sleep(self.timeout) => Err(indeterminate(operation)),
         }
     }
 
@@ -174,18 +174,18 @@ impl Client {
         &self,
         operation: Operation,
         delay: Duration,
-        answer: Result<T, BackendError>,
+        response: Result<T, BackendError>,
     ) -> Result<T, BackendError> {
-        tokio::time::sleep(delay.min(self.patience)).await;
-        if delay < self.patience { answer } else { Err(indeterminate(operation)) }
+        tokio::time::sleep(delay.min(self.timeout)).await;
+        if delay < self.timeout { response } else { Err(indeterminate(operation)) }
     }
 
-    fn fault(&self, site: Site<'_>) -> Fault {
+    fn next_fault(&self, call_context: CallContext<'_>) -> Fault {
         self.service.faults.next(|nth| Call {
-            operation: site.operation,
+            operation: call_context.operation,
             session: self.session.as_ref().map(|(session, _)| session.to_string()),
-            path: site.path.cloned(),
-            attempt: site.attempt,
+            path: call_context.path.cloned(),
+            attempt: call_context.attempt,
             nth,
         })
     }
@@ -193,9 +193,9 @@ impl Client {
     async fn send<T, A>(&self, operation: Operation, apply: A) -> Result<T, BackendError>
     where
         T: Send + 'static,
-        A: FnOnce(&mut State, Timestamp) -> Result<T, BackendError> + Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
-        if self.reaches_service() {
+        if self.is_reachable() {
             return self.service.transact(apply);
         }
         self.exchange(operation, Duration::ZERO, apply).await
@@ -205,45 +205,45 @@ impl Client {
     async fn exchange<T, A>(&self, operation: Operation, delay: Duration, apply: A) -> Result<T, BackendError>
     where
         T: Send + 'static,
-        A: FnOnce(&mut State, Timestamp) -> Result<T, BackendError> + Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
-        let connection = self.link.state();
-        if connection.is_cut() {
+        let network_state = self.network.state();
+        if network_state.is_cut() {
             return Err(unavailable(operation));
         }
-        let letter = self.post(delay, apply);
+        let delivery = self.spawn_delivery(delay, apply);
         let answered = async {
-            match letter.await {
-                Ok(answer) if self.link.state().carries_replies() => answer,
+            match delivery.await {
+                Ok(response) if self.network.state().carries_replies() => response,
                 _ => std::future::pending().await,
             }
         };
         tokio::select! {
             biased;
-            answer = answered => answer,
-            () = self.link.broken(connection) => Err(indeterminate(operation)),
-            () = tokio::time::sleep(self.patience) => Err(indeterminate(operation)),
+            response = answered => response,
+            () = self.network.wait_broken(network_state) => Err(indeterminate(operation)),
+            () = tokio::time::sleep(self.timeout) => Err(indeterminate(operation)),
         }
     }
 
     /// Sends a letter.
-    fn post<T, A>(&self, delay: Duration, apply: A) -> oneshot::Receiver<Result<T, BackendError>>
+    fn spawn_delivery<T, A>(&self, delay: Duration, apply: A) -> oneshot::Receiver<Result<T, BackendError>>
     where
         T: Send + 'static,
-        A: FnOnce(&mut State, Timestamp) -> Result<T, BackendError> + Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
-        let (answer, receiver) = oneshot::channel();
-        let (service, link) = (Arc::clone(&self.service), Arc::clone(&self.link));
+        let (response, receiver) = oneshot::channel();
+        let (service, network) = (Arc::clone(&self.service), Arc::clone(&self.network));
         tokio::spawn(async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
-            service.until_running().await;
+            service.wait_until_running().await;
             // What is answered while replies are lost stays lost, however late somebody looks for it.
-            let carried = link.state().carries_replies();
+            let carried = network.state().carries_replies();
             let given = service.transact(apply);
             if carried {
-                let _ = answer.send(given);
+                let _ = response.send(given);
             }
         });
         receiver
@@ -251,27 +251,27 @@ impl Client {
 
     /// Waits until `differs` says so, which it is asked again at each change of `topic`. Ends with `SessionLost` when
     /// `over` is cancelled.
-    pub(crate) async fn until_changed(
+    pub(crate) async fn wait_until_changed(
         &self,
-        site: Site<'_>,
+        call_context: CallContext<'_>,
         topic: Topic,
-        over: &CancellationToken,
-        differs: impl Fn(&State) -> bool + Send,
+        closing: &CancellationToken,
+        differs: impl Fn(&ServiceState) -> bool + Send,
     ) -> Result<(), BackendError> {
         tokio::task::coop::consume_budget().await;
-        let fault = self.fault(site);
+        let fault = self.next_fault(call_context);
         match fault {
             Fault::Refuse => return Ok(()),
-            Fault::Deny => return Err(denied(site.operation)),
+            Fault::Deny => return Err(denied(call_context.operation)),
             _ => {}
         }
         let reported = async {
-            self.until_different(topic, differs).await;
+            self.wait_until_different(topic, differs).await;
             match fault {
                 Fault::Delay(time) => tokio::time::sleep(time).await,
                 Fault::LoseEvent(time) => {
                     tokio::time::sleep(time).await;
-                    self.link.interrupt();
+                    self.network.interrupt();
                 }
                 _ => {}
             }
@@ -284,48 +284,48 @@ impl Client {
         };
         tokio::select! {
             biased;
-            () = over.cancelled() => Err(session_lost()),
+            () = closing.cancelled() => Err(session_lost()),
             () = reported => Ok(()),
             () = woken => Ok(()),
         }
     }
 
-    async fn until_different(&self, topic: Topic, differs: impl Fn(&State) -> bool + Send) {
+    async fn wait_until_different(&self, topic: Topic, differs: impl Fn(&ServiceState) -> bool + Send) {
         loop {
             let registered = self.service.transact(|state, _| {
                 (!differs(state)).then(|| {
                     let (registration, notified) = state.waiters.register(topic.clone());
-                    (Watching { service: &self.service, registration }, notified)
+                    (WaiterGuard { service: &self.service, registration }, notified)
                 })
             });
             match registered {
                 Some((_watching, notified)) => notified.await,
-                None if self.reaches_service() => return,
-                None => self.until_reached().await,
+                None if self.is_reachable() => return,
+                None => self.wait_until_reachable().await,
             }
         }
     }
 
-    fn reaches_service(&self) -> bool {
-        self.service.is_running() && self.link.state().carries_replies()
+    fn is_reachable(&self) -> bool {
+        self.service.is_running() && self.network.state().carries_replies()
     }
 
     /// Resolves once the service answers over this link.
-    pub(crate) async fn until_reached(&self) {
-        while !self.reaches_service() {
-            self.link.until(|link| link.carries_replies()).await;
-            self.service.until_running().await;
+    pub(crate) async fn wait_until_reachable(&self) {
+        while !self.is_reachable() {
+            self.network.wait_until(|network| network.carries_replies()).await;
+            self.service.wait_until_running().await;
         }
     }
 }
 
 /// Takes the registration back when the wait ends or is dropped.
-struct Watching<'a> {
-    service: &'a Service,
+struct WaiterGuard<'a> {
+    service: &'a SharedService,
     registration: Registration<Topic>,
 }
 
-impl Drop for Watching<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.service.state.lock().waiters.unregister(&self.registration);
     }

@@ -19,14 +19,14 @@ pub enum Operation {
     CloseSession,
     /// `Queue::enqueue`.
     Enqueue,
-    /// `Queue::contenders`, and `Queue::near`, which is the same here.
+    /// `Queue::contenders`, and `Queue::predecessor`, which is the same here.
     Contenders,
-    /// `Queue::changed`, and `Queue::near_changed`, which is the same here.
+    /// `Queue::changed`, and `Queue::predecessor_changed`, which is the same here.
     Changed,
     /// `Queue::withdraw`.
     Withdraw,
-    /// `Queue::publish`.
-    Publish,
+    /// `Queue::update_entry`.
+    UpdateEntry,
     /// `Queue::entries` and `Queue::entry`.
     Entries,
     /// `Session::queues`.
@@ -49,7 +49,7 @@ impl fmt::Display for Operation {
             Operation::Contenders => "contenders",
             Operation::Changed => "changed",
             Operation::Withdraw => "withdraw",
-            Operation::Publish => "publish",
+            Operation::UpdateEntry => "publish",
             Operation::Entries => "entries",
             Operation::Queues => "queues",
             Operation::Read => "read",
@@ -114,9 +114,9 @@ type Hook = Arc<dyn Fn(&Call) -> Fault + Send + Sync>;
 
 /// The hook of one service and its count.
 #[derive(Default)]
-pub(crate) struct Faults(Mutex<Option<(Hook, u64)>>);
+pub(crate) struct FaultHook(Mutex<Option<(Hook, u64)>>);
 
-impl Faults {
+impl FaultHook {
     pub(crate) fn set(&self, hook: Option<Hook>) {
         *self.0.lock() = hook.map(|hook| (hook, 0));
     }

@@ -65,7 +65,7 @@ mod session;
 mod state;
 
 pub use backend::MemoryBackend;
-pub use change::{Change, Changed, Removal};
+pub use change::{EntryEvent, EntryEventKind, RemovalReason};
 pub use fault::{Call, Fault, Operation};
 pub use memory_service::MemoryService;
 pub use scheme::MemoryScheme;

@@ -3,60 +3,62 @@
 use tokio::sync::watch;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wire {
+enum Connectivity {
     Open,
     RepliesLost,
     Cut,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LinkState {
-    wire: Wire,
+pub(crate) struct NetworkState {
+    connectivity: Connectivity,
     /// How often the connections were broken. Whoever waits for a reply over a broken connection waits in vain.
     breaks: u64,
 }
 
-impl LinkState {
+impl NetworkState {
     pub(crate) fn is_cut(self) -> bool {
-        self.wire == Wire::Cut
+        self.connectivity == Connectivity::Cut
     }
 
     pub(crate) fn carries_replies(self) -> bool {
-        self.wire == Wire::Open
+        self.connectivity == Connectivity::Open
     }
 
-    pub(crate) fn broken_since(self, earlier: LinkState) -> bool {
+    pub(crate) fn broken_since(self, earlier: NetworkState) -> bool {
         self.breaks != earlier.breaks
     }
 }
 
 /// One connection; every clone of a backend and every session of it uses the same.
 #[derive(Debug)]
-pub(crate) struct Link(watch::Sender<LinkState>);
+pub(crate) struct Network(watch::Sender<NetworkState>);
 
-impl Link {
+impl Network {
     pub(crate) fn new() -> Self {
-        Self(watch::Sender::new(LinkState { wire: Wire::Open, breaks: 0 }))
+        Self(watch::Sender::new(NetworkState { connectivity: Connectivity::Open, breaks: 0 }))
     }
 
-    pub(crate) fn state(&self) -> LinkState {
+    pub(crate) fn state(&self) -> NetworkState {
         *self.0.borrow()
     }
 
-    fn subscribe(&self) -> watch::Receiver<LinkState> {
+    fn subscribe(&self) -> watch::Receiver<NetworkState> {
         self.0.subscribe()
     }
 
     pub(crate) fn cut(&self) {
-        self.0.send_modify(|state| *state = LinkState { wire: Wire::Cut, breaks: state.breaks + 1 });
+        self.0.send_modify(|state| {
+            *state = NetworkState { connectivity: Connectivity::Cut, breaks: state.breaks + 1 }
+        });
     }
 
     pub(crate) fn lose_replies(&self) {
-        self.0.send_modify(|state| state.wire = Wire::RepliesLost);
+        self.0.send_modify(|state| state.connectivity = Connectivity::RepliesLost);
     }
 
     pub(crate) fn heal(&self) {
-        self.0.send_modify(|state| state.wire = Wire::Open);
+        self.0.send_modify(|state| state.connectivity = Connectivity::Open);
     }
 
     /// Breaks the connections; new ones can be made at once.
@@ -65,12 +67,12 @@ impl Link {
     }
 
     /// Resolves when the connections are broken that there were at `since`.
-    pub(crate) async fn broken(&self, since: LinkState) {
+    pub(crate) async fn wait_broken(&self, since: NetworkState) {
         // The sender is in `self`, so the channel cannot close meanwhile.
         let _ = self.subscribe().wait_for(|state| state.broken_since(since)).await;
     }
 
-    pub(crate) async fn until(&self, condition: impl Fn(LinkState) -> bool) {
+    pub(crate) async fn wait_until(&self, condition: impl Fn(NetworkState) -> bool) {
         let _ = self.subscribe().wait_for(|state| condition(*state)).await;
     }
 }

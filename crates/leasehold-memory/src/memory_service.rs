@@ -6,17 +6,17 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, Clock, Entry, KeyPath, Versioned};
+use leasehold_core::{AttemptId, Clock, Entry, KeyPath, VersionedValue};
 
 use crate::backend::MemoryBackend;
-use crate::change::{Change, Removal};
+use crate::change::{EntryEvent, RemovalReason};
 use crate::fault::{Call, Fault};
-use crate::past::Past;
+use crate::past::UndoLog;
 use crate::queue_table::QueueRecord;
-use crate::service::Service;
+use crate::service::SharedService;
 
 /// The services that have a name in this process.
-static NAMED: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLock::new(Mutex::default);
+static NAMED_SERVICES: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLock::new(Mutex::default);
 
 /// An in-process coordination service: sessions with a TTL, queues, registers.
 ///
@@ -49,7 +49,7 @@ static NAMED: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLock::new(Mu
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-pub struct MemoryService(Arc<Service>);
+pub struct MemoryService(Arc<SharedService>);
 
 impl Default for MemoryService {
     fn default() -> Self {
@@ -60,24 +60,27 @@ impl Default for MemoryService {
 impl MemoryService {
     /// A service of its own, that counts on [`Clock::system`].
     pub fn new() -> Self {
-        Self::with(String::new(), Clock::system())
+        Self::with_name_and_clock(String::new(), Clock::system())
     }
 
     /// A service of its own, that counts on the time of the tokio runtime which it is made in, and which a test can pause.
     /// Its sessions must then be driven by that runtime. Made outside of one it counts on real time.
     pub fn with_tokio_time() -> Self {
-        Self::with(String::new(), Clock::tokio())
+        Self::with_name_and_clock(String::new(), Clock::tokio())
     }
 
     /// The service of this name in this process, which exists until the process ends: where all coordinators of
     /// `memory://NAME` meet.
     pub fn named(name: &str) -> Self {
-        let mut named = NAMED.lock();
-        named.entry(name.into()).or_insert_with(|| Self::with(name.into(), Clock::system())).clone()
+        let mut named = NAMED_SERVICES.lock();
+        named
+            .entry(name.into())
+            .or_insert_with(|| Self::with_name_and_clock(name.into(), Clock::system()))
+            .clone()
     }
 
-    fn with(name: String, clock: Clock) -> Self {
-        Self(Arc::new(Service::new(name, clock)))
+    fn with_name_and_clock(name: String, clock: Clock) -> Self {
+        Self(Arc::new(SharedService::new(name, clock)))
     }
 
     /// A new connection to the service.
@@ -89,27 +92,27 @@ impl MemoryService {
     ///
     /// The hook is called before the call is sent and holds no lock, so it may use the service.
     pub fn on_call(&self, hook: impl Fn(&Call) -> Fault + Send + Sync + 'static) {
-        self.0.transact(|state, _| state.past = Some(Past::default()));
+        self.0.transact(|state, _| state.undo_log = Some(UndoLog::default()));
         self.0.faults.set(Some(Arc::new(hook)));
     }
 
     /// Takes the hook away.
     pub fn clear_on_call(&self) {
         self.0.faults.set(None);
-        self.0.transact(|state, _| state.past = None);
+        self.0.transact(|state, _| state.undo_log = None);
     }
 
     /// How many looks that were to be [stale](Fault::Stale) showed another state than the present one, since there is a hook for calls: where
     /// nothing has changed, nothing can be old.
-    pub fn stale_looks(&self) -> u64 {
-        self.0.transact(|state, _| state.past.as_ref().map_or(0, |past| past.stale_looks))
+    pub fn stale_reads(&self) -> u64 {
+        self.0.transact(|state, _| state.undo_log.as_ref().map_or(0, |undo_log| undo_log.stale_reads))
     }
 
     /// Tells `hook` of each change of a queue's entries from now on, in their order, before whoever made it hears that it was made.
     ///
     /// The hook is called without a lock, but must not change the service.
-    pub fn on_change(&self, hook: impl Fn(&Change) + Send + Sync + 'static) {
-        self.0.tap.set(Arc::new(hook));
+    pub fn on_change(&self, hook: impl Fn(&EntryEvent) + Send + Sync + 'static) {
+        self.0.event_hook.set(Arc::new(hook));
         self.0.transact(|state, _| state.changes = Some(Vec::new()));
     }
 
@@ -127,21 +130,21 @@ impl MemoryService {
     /// Breaks every connection once, as a restart of the service that keeps its data. Requests under way
     /// are indeterminate; sessions are suspect until they have renewed themselves, which they try at once.
     pub fn restart(&self) {
-        self.0.interrupt_links();
+        self.0.interrupt_networks();
     }
 
     /// Breaks every connection and forgets all sessions, queues and registers, as a restart of a service that had not stored them. Orders and
     /// versions go on to rise, so that tokens do.
     pub fn restart_without_data(&self) {
         self.0.transact(|state, _| state.lose_data());
-        self.0.interrupt_links();
+        self.0.interrupt_networks();
     }
 
     /// Gives every session at least its whole TTL and `more` from now on, and breaks every connection: a new leader does not know when sessions were last
     /// renewed.
     pub fn change_leader(&self, more: Duration) {
         self.0.transact(|state, now| state.extend_sessions(now, more));
-        self.0.interrupt_links();
+        self.0.interrupt_networks();
     }
 
     /// Whether renewals are carried out (as they are from the start) or merely acknowledged.
@@ -149,7 +152,7 @@ impl MemoryService {
     /// The latter is no fault that the contract allows: a service that acknowledges what it has not done, as a follower that is cut off from its
     /// leader. A session then expires while its owner believes in it, and nothing but a fence at the resource keeps the owner from harm.
     pub fn relay_renewals(&self, relay: bool) {
-        self.0.transact(|state, _| state.renews_nothing = !relay);
+        self.0.transact(|state, _| state.ignores_renewals = !relay);
     }
 
     /// The ids of the sessions that live.
@@ -160,7 +163,7 @@ impl MemoryService {
     /// Ends the session of this id as if its TTL had passed; whether there was one.
     pub fn expire_session(&self, id: &str) -> bool {
         let Ok(id) = id.parse() else { return false };
-        self.0.transact(|state, _| state.end_session(id, Removal::Forced))
+        self.0.transact(|state, _| state.end_session(id, RemovalReason::Forced))
     }
 
     /// The entries of a queue in order.
@@ -171,7 +174,7 @@ impl MemoryService {
     /// Removes an entry, as an administrator does; whether there was one. Its session lives on.
     pub fn remove_entry(&self, path: &KeyPath, attempt: AttemptId) -> bool {
         let path = Arc::new(path.clone());
-        self.0.transact(|state, _| state.remove_entry(&path, attempt, Removal::Forced).is_some())
+        self.0.transact(|state, _| state.remove_entry(&path, attempt, RemovalReason::Forced).is_some())
     }
 
     /// Removes all of a queue, as an administrator does: the entries, and what keeps withdrawn attempts out.
@@ -181,7 +184,7 @@ impl MemoryService {
     }
 
     /// The registers and their values.
-    pub fn registers(&self) -> Vec<(KeyPath, Versioned)> {
+    pub fn registers(&self) -> Vec<(KeyPath, VersionedValue)> {
         self.0.transact(|state, _| {
             state.registers.iter().map(|(path, value)| (KeyPath::clone(path), value.clone())).collect()
         })

@@ -13,90 +13,96 @@ use std::sync::Arc;
 
 use leasehold_core::{AttemptId, Contender, Contenders, KeyPath};
 
-use crate::change::{Change, Changed};
-use crate::state::State;
+use crate::change::{EntryEvent, EntryEventKind};
+use crate::state::ServiceState;
 
 /// How many changes are remembered.
-const REMEMBERED: usize = 256;
+const MAX_UNDO_RECORDS: usize = 256;
 
 #[derive(Debug, Default)]
-pub(crate) struct Past {
-    changes: VecDeque<Undo>,
+pub(crate) struct UndoLog {
+    changes: VecDeque<UndoRecord>,
     /// How many looks showed an older state than the present one.
-    pub(crate) stale_looks: u64,
-    floors: HashMap<(u64, Arc<KeyPath>), u64>,
+    pub(crate) stale_reads: u64,
+    min_revisions: HashMap<(u64, Arc<KeyPath>), u64>,
 }
 
 #[derive(Debug)]
-struct Undo {
+struct UndoRecord {
     path: Arc<KeyPath>,
     /// The revisions of the queue before it and after it.
     before: u64,
     after: u64,
     attempt: AttemptId,
     /// The contender of the attempt before it.
-    was: Option<Contender>,
+    previous: Option<Contender>,
 }
 
-impl State {
+impl ServiceState {
     /// Remembers that a queue was changed, whose revision was `before`.
-    pub(crate) fn remember(
+    pub(crate) fn record_change(
         &mut self,
         path: &Arc<KeyPath>,
         before: u64,
-        (attempt, what): (AttemptId, Changed),
-        was: Option<Contender>,
+        (attempt, kind): (AttemptId, EntryEventKind),
+        previous: Option<Contender>,
     ) {
         if let Some(changes) = &mut self.changes {
-            changes.push(Change { path: KeyPath::clone(path), attempt, what });
+            changes.push(EntryEvent { path: KeyPath::clone(path), attempt, kind });
         }
-        if self.past.is_none() {
+        if self.undo_log.is_none() {
             return;
         }
         let after = self.contenders(path, Contenders::revision);
-        if let Some(past) = &mut self.past {
-            past.changes.push_back(Undo { path: Arc::clone(path), before, after, attempt, was });
-            if past.changes.len() > REMEMBERED {
-                past.changes.pop_front();
+        if let Some(undo_log) = &mut self.undo_log {
+            undo_log.changes.push_back(UndoRecord {
+                path: Arc::clone(path),
+                before,
+                after,
+                attempt,
+                previous,
+            });
+            if undo_log.changes.len() > MAX_UNDO_RECORDS {
+                undo_log.changes.pop_front();
             }
         }
     }
 
     /// Notes that a session knows a queue as it is now.
-    pub(crate) fn saw(&mut self, session: u64, path: &Arc<KeyPath>) {
-        if self.past.is_some() {
+    pub(crate) fn mark_seen(&mut self, session: u64, path: &Arc<KeyPath>) {
+        if self.undo_log.is_some() {
             let seen = self.contenders(path, Contenders::revision);
-            self.saw_as_of(session, path, seen);
+            self.mark_seen_at(session, path, seen);
         }
     }
 
-    fn saw_as_of(&mut self, session: u64, path: &Arc<KeyPath>, revision: u64) {
-        if let Some(past) = &mut self.past {
-            let floor = past.floors.entry((session, Arc::clone(path))).or_default();
-            *floor = revision.max(*floor);
+    fn mark_seen_at(&mut self, session: u64, path: &Arc<KeyPath>, revision: u64) {
+        if let Some(undo_log) = &mut self.undo_log {
+            let min_revision = undo_log.min_revisions.entry((session, Arc::clone(path))).or_default();
+            *min_revision = revision.max(*min_revision);
         }
     }
 
     /// The oldest state of a queue that a session may be shown, as far as it is remembered.
-    pub(crate) fn oldest(&mut self, session: u64, path: &Arc<KeyPath>) -> Contenders {
+    pub(crate) fn oldest_visible_contenders(&mut self, session: u64, path: &Arc<KeyPath>) -> Contenders {
         let mut queue = self.contenders(path, Contenders::clone);
         let mut is_old = false;
-        if let Some(past) = &self.past {
-            let floor = past.floors.get(&(session, Arc::clone(path))).copied().unwrap_or(0);
-            let changes = past.changes.iter().rev().filter(|change| change.path == *path);
-            for change in changes.take_while(|change| change.after > floor) {
-                match change.was {
-                    Some(was) => queue.insert(was),
+        if let Some(undo_log) = &self.undo_log {
+            let min_revision = undo_log.min_revisions.get(&(session, Arc::clone(path))).copied().unwrap_or(0);
+            let changes = undo_log.changes.iter().rev().filter(|change| change.path == *path);
+            for change in changes.take_while(|change| change.after > min_revision) {
+                match change.previous {
+                    Some(previous) => queue.insert(previous),
                     None => drop(queue.remove(change.attempt)),
                 }
                 queue.set_revision(change.before);
                 is_old = true;
             }
         }
-        if let Some(past) = &mut self.past {
-            past.stale_looks += u64::from(is_old);
+        if let Some(undo_log) = &mut self.undo_log {
+            undo_log.stale_reads += u64::from(is_old);
         }
-        self.saw_as_of(session, path, queue.revision());
+        self.mark_seen_at(session, path, queue.revision());
         queue
     }
 }

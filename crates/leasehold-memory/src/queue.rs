@@ -4,96 +4,105 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    AttemptId, BackendError, Certainty, Enqueued, Entry, Interest, KeyPath, Look, NewEntry, Publish,
-    Published, Queue, Withdrawn,
+    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry, Queue, UpdateEntry,
+    UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Age, Client, Site};
+use crate::client::{CallContext, Connection, Staleness};
 use crate::fault::Operation;
 use crate::queue_table::QueueRecord;
-use crate::state::{State, Topic};
+use crate::state::{ServiceState, Topic};
 
 pub(crate) struct MemoryQueue {
-    client: Client,
+    connection: Connection,
     session: u64,
     path: Arc<KeyPath>,
-    over: CancellationToken,
+    closing: CancellationToken,
 }
 
 impl MemoryQueue {
-    pub(crate) fn new(client: Client, session: u64, path: KeyPath, over: CancellationToken) -> Self {
-        Self { client, session, path: Arc::new(path), over }
+    pub(crate) fn new(
+        connection: Connection,
+        session: u64,
+        path: KeyPath,
+        closing: CancellationToken,
+    ) -> Self {
+        Self { connection, session, path: Arc::new(path), closing }
     }
 
-    fn site(&self, operation: Operation, attempt: Option<AttemptId>) -> Site<'_> {
-        Site::at(operation, &self.path, attempt)
+    fn call_context(&self, operation: Operation, attempt: Option<AttemptId>) -> CallContext<'_> {
+        CallContext::at(operation, &self.path, attempt)
     }
 }
 
 #[async_trait]
 impl Queue for MemoryQueue {
-    async fn enqueue(&self, entry: NewEntry) -> Result<Enqueued, BackendError> {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         let (session, path) = (self.session, Arc::clone(&self.path));
-        self.client
-            .call(self.site(Operation::Enqueue, Some(entry.attempt)), move |state, _| {
+        self.connection
+            .call(self.call_context(Operation::Enqueue, Some(entry.attempt)), move |state, _| {
                 state.enqueue(session, &path, entry)
             })
             .await
     }
 
-    async fn contenders(&self, look: Look<'_>) -> Result<(), BackendError> {
-        let site = self.site(Operation::Contenders, None);
-        self.client
-            .call_here(site, |state, _, age| {
+    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        let call_context = self.call_context(Operation::Contenders, None);
+        self.connection
+            .call_inline(call_context, |state, _, staleness| {
                 state.session(self.session)?;
-                match age {
-                    Age::Newest => {
-                        state.saw(self.session, &self.path);
-                        state.contenders(&self.path, look);
+                match staleness {
+                    Staleness::Newest => {
+                        state.mark_seen(self.session, &self.path);
+                        state.contenders(&self.path, visit);
                     }
-                    Age::Oldest => look(&state.oldest(self.session, &self.path)),
+                    Staleness::Oldest => visit(&state.oldest_visible_contenders(self.session, &self.path)),
                 }
                 Ok(())
             })
             .await
     }
 
-    async fn changed(&self, interest: Interest) -> Result<(), BackendError> {
+    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
         let path = Arc::clone(&self.path);
         let (attempt, topic) = match interest {
-            Interest::Entry { attempt, .. } => (Some(attempt), Topic::Entry(path, attempt)),
-            Interest::Queue { .. } => (None, Topic::Queue(path)),
+            WatchTarget::Entry { attempt, .. } => (Some(attempt), Topic::Entry(path, attempt)),
+            WatchTarget::Queue { .. } => (None, Topic::Queue(path)),
         };
-        let site = self.site(Operation::Changed, attempt);
-        let differs = |state: &State| differs(state, &self.path, interest);
-        self.client.until_changed(site, topic, &self.over, differs).await?;
-        self.client.service.transact(|state, _| state.saw(self.session, &self.path));
+        let call_context = self.call_context(Operation::Changed, attempt);
+        let differs = |state: &ServiceState| differs(state, &self.path, interest);
+        self.connection.wait_until_changed(call_context, topic, &self.closing, differs).await?;
+        self.connection.service.transact(|state, _| state.mark_seen(self.session, &self.path));
         Ok(())
     }
 
-    async fn withdraw(&self, attempt: AttemptId, certainty: Certainty) -> Result<Withdrawn, BackendError> {
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
         let (session, path) = (self.session, Arc::clone(&self.path));
-        self.client
-            .call(self.site(Operation::Withdraw, Some(attempt)), move |state, _| {
+        self.connection
+            .call(self.call_context(Operation::Withdraw, Some(attempt)), move |state, _| {
                 state.withdraw(session, &path, attempt, certainty)
             })
             .await
     }
 
-    async fn publish(&self, change: Publish) -> Result<Published, BackendError> {
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
         let (session, path) = (self.session, Arc::clone(&self.path));
-        self.client
-            .call(self.site(Operation::Publish, Some(change.attempt)), move |state, _| {
-                state.publish(session, &path, change)
+        self.connection
+            .call(self.call_context(Operation::UpdateEntry, Some(change.attempt)), move |state, _| {
+                state.update_entry(session, &path, change)
             })
             .await
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         let (session, path) = (self.session, Arc::clone(&self.path));
-        self.client
-            .call(self.site(Operation::Entries, Some(attempt)), move |state, _| {
+        self.connection
+            .call(self.call_context(Operation::Entries, Some(attempt)), move |state, _| {
                 state.session(session)?;
                 Ok(state.queues.get(&path).and_then(|queue| queue.entry(attempt)))
             })
@@ -102,8 +111,8 @@ impl Queue for MemoryQueue {
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let (session, path) = (self.session, Arc::clone(&self.path));
-        self.client
-            .call(self.site(Operation::Entries, None), move |state, _| {
+        self.connection
+            .call(self.call_context(Operation::Entries, None), move |state, _| {
                 state.session(session)?;
                 Ok(state.queues.get(&path).map(QueueRecord::entries).unwrap_or_default())
             })
@@ -112,9 +121,9 @@ impl Queue for MemoryQueue {
 }
 
 /// Whether things are not as the waiter saw them.
-fn differs(state: &State, path: &KeyPath, interest: Interest) -> bool {
+fn differs(state: &ServiceState, path: &KeyPath, interest: WatchTarget) -> bool {
     match interest {
-        Interest::Entry { attempt, mode, version } => match state.queues.get(path) {
+        WatchTarget::Entry { attempt, mode, version } => match state.queues.get(path) {
             Some(queue) => match queue.contenders.get(attempt) {
                 Some(entry) => {
                     entry.mode != mode || version.is_some_and(|seen| queue.version(attempt) != Some(seen))
@@ -123,6 +132,6 @@ fn differs(state: &State, path: &KeyPath, interest: Interest) -> bool {
             },
             None => true,
         },
-        Interest::Queue { revision } => state.contenders(path, |queue| queue.revision() != revision),
+        WatchTarget::Queue { revision } => state.contenders(path, |queue| queue.revision() != revision),
     }
 }

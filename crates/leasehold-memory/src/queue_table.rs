@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptId, BackendError, BackendErrorKind, Certainty, Contender, Contenders, Enqueued, Entry, KeyPath,
-    Mode, NewEntry, Publish, Published, Withdrawn,
+    AttemptId, BackendError, BackendErrorKind, Contender, Contenders, EnqueueOutcome, EnqueueStatus, Entry,
+    KeyPath, Mode, NewEntry, UpdateEntry, UpdateEntryOutcome, WithdrawOutcome,
 };
 
 use crate::backend::MAX_VALUE_BYTES;
-use crate::change::{Changed, Removal};
-use crate::state::{State, Topic};
+use crate::change::{EntryEventKind, RemovalReason};
+use crate::state::{ServiceState, Topic};
 
 /// A queue with contenders; an empty one has no record.
 #[derive(Debug, Default)]
@@ -53,13 +53,13 @@ impl QueueRecord {
     }
 }
 
-impl State {
+impl ServiceState {
     pub(crate) fn enqueue(
         &mut self,
         session: u64,
         path: &Arc<KeyPath>,
         new: NewEntry,
-    ) -> Result<Enqueued, BackendError> {
+    ) -> Result<EnqueueOutcome, BackendError> {
         self.session(session)?;
         BackendError::check_size("enqueue", &new.value, MAX_VALUE_BYTES)?;
         let key = (Arc::clone(path), new.attempt);
@@ -74,15 +74,15 @@ impl State {
                     return Err(BackendError::new(BackendErrorKind::Corrupt, message));
                 }
                 let order = queue.contenders.get(new.attempt).map_or(0, |contender| contender.position);
-                return Ok(Enqueued::Placed { order, contenders: None });
+                return Ok(EnqueueOutcome::Placed { order, contenders: None });
             }
             if new.only_if_free && !queue.contenders.admits(new.mode) {
                 // A long queue is not copied for who does not ask.
                 let contenders = matches!(new.mode, Mode::Permits { .. }).then(|| queue.contenders.clone());
-                return Ok(Enqueued::Busy { contenders });
+                return Ok(EnqueueOutcome::Busy { contenders });
             }
         }
-        let order = self.tick();
+        let order = self.next_revision();
         let before = self.contenders(path, Contenders::revision);
         self.session(session)?.entries.insert(key);
         let queue = self.queues.entry(Arc::clone(path)).or_default();
@@ -91,10 +91,15 @@ impl State {
         queue.entries.insert(new.attempt, EntryRecord { session, value: new.value, version: order });
         // Who is alone learns so at once; a long queue is not copied for it.
         let contenders = (queue.contenders.len() == 1).then(|| queue.contenders.clone());
-        self.remember(path, before, (new.attempt, Changed::Created { order, mode: new.mode, session }), None);
-        self.saw(session, path);
-        self.touch(&Topic::Queue(Arc::clone(path)));
-        Ok(Enqueued::Placed { order, contenders })
+        self.record_change(
+            path,
+            before,
+            (new.attempt, EntryEventKind::Created { order, mode: new.mode, session }),
+            None,
+        );
+        self.mark_seen(session, path);
+        self.notify_waiters(&Topic::Queue(Arc::clone(path)));
+        Ok(EnqueueOutcome::Placed { order, contenders })
     }
 
     pub(crate) fn withdraw(
@@ -102,14 +107,14 @@ impl State {
         session: u64,
         path: &Arc<KeyPath>,
         attempt: AttemptId,
-        certainty: Certainty,
-    ) -> Result<Withdrawn, BackendError> {
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
         self.session(session)?;
         let is_own = self.session(session)?.entries.contains(&(Arc::clone(path), attempt));
-        let why = if is_own { Removal::Withdrawn } else { Removal::Forced };
+        let why = if is_own { RemovalReason::Withdrawn } else { RemovalReason::Forced };
         let owner = self.remove_entry(path, attempt, why);
-        self.saw(session, path);
-        if certainty == Certainty::Ambiguous {
+        self.mark_seen(session, path);
+        if certainty == EnqueueStatus::Unknown {
             // Only the session that enqueued can have a request on its way, so it is kept until that one ends.
             let keeper = owner.unwrap_or(session);
             let key = (Arc::clone(path), attempt);
@@ -118,7 +123,7 @@ impl State {
                 self.tombstones.insert(key, keeper);
             }
         }
-        Ok(if owner.is_some() { Withdrawn::Removed } else { Withdrawn::WasGone })
+        Ok(if owner.is_some() { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
     }
 
     /// Removes an entry and its tie to its session, which it answers.
@@ -126,7 +131,7 @@ impl State {
         &mut self,
         path: &Arc<KeyPath>,
         attempt: AttemptId,
-        why: Removal,
+        why: RemovalReason,
     ) -> Option<u64> {
         let owner = self.remove_from_queue(path, attempt, why)?;
         if let Some(record) = self.sessions.get_mut(&owner) {
@@ -140,9 +145,9 @@ impl State {
         &mut self,
         path: &Arc<KeyPath>,
         attempt: AttemptId,
-        why: Removal,
+        why: RemovalReason,
     ) -> Option<u64> {
-        let revision = self.tick();
+        let revision = self.next_revision();
         let queue = self.queues.get_mut(path)?;
         let record = queue.entries.remove(&attempt)?;
         let (before, was) = (queue.contenders.revision(), queue.contenders.get(attempt));
@@ -152,9 +157,9 @@ impl State {
             self.queues.remove(path);
             self.emptied_at = revision;
         }
-        self.remember(path, before, (attempt, Changed::Removed(why)), was);
-        self.touch(&Topic::Entry(Arc::clone(path), attempt));
-        self.touch(&Topic::Queue(Arc::clone(path)));
+        self.record_change(path, before, (attempt, EntryEventKind::Removed(why)), was);
+        self.notify_waiters(&Topic::Entry(Arc::clone(path), attempt));
+        self.notify_waiters(&Topic::Queue(Arc::clone(path)));
         Some(record.session)
     }
 
@@ -163,7 +168,7 @@ impl State {
         let attempts: Vec<_> =
             self.contenders(path, |queue| queue.iter().map(|entry| entry.attempt).collect());
         for attempt in attempts {
-            self.remove_entry(path, attempt, Removal::Forced);
+            self.remove_entry(path, attempt, RemovalReason::Forced);
         }
         let sessions = &mut self.sessions;
         self.tombstones.retain(|key, keeper| {
@@ -175,21 +180,21 @@ impl State {
         });
     }
 
-    pub(crate) fn publish(
+    pub(crate) fn update_entry(
         &mut self,
         session: u64,
         path: &Arc<KeyPath>,
-        change: Publish,
-    ) -> Result<Published, BackendError> {
+        change: UpdateEntry,
+    ) -> Result<UpdateEntryOutcome, BackendError> {
         self.session(session)?;
         BackendError::check_size("publish", &change.value, MAX_VALUE_BYTES)?;
         let no_entry = || BackendError::new(BackendErrorKind::NoEntry, "the attempt has no entry");
-        let version = self.tick();
+        let version = self.next_revision();
         let queue = self.queues.get_mut(path).ok_or_else(no_entry)?;
         let contender = queue.contenders.get(change.attempt).ok_or_else(no_entry)?;
         let record = queue.entries.get_mut(&change.attempt).ok_or_else(no_entry)?;
         if change.if_version.is_some_and(|expected| expected != record.version) {
-            return Ok(Published::VersionDiffers);
+            return Ok(UpdateEntryOutcome::VersionDiffers);
         }
         record.value = change.value;
         record.version = version;
@@ -199,23 +204,28 @@ impl State {
             queue.contenders.insert(Contender { mode: change.mode, ..contender });
             queue.contenders.set_revision(version);
         }
-        self.touch(&Topic::Entry(Arc::clone(path), change.attempt));
+        self.notify_waiters(&Topic::Entry(Arc::clone(path), change.attempt));
         if mode_changed {
-            self.remember(path, before, (change.attempt, Changed::Mode(change.mode)), Some(contender));
-            self.touch(&Topic::Queue(Arc::clone(path)));
+            self.record_change(
+                path,
+                before,
+                (change.attempt, EntryEventKind::ModeChanged(change.mode)),
+                Some(contender),
+            );
+            self.notify_waiters(&Topic::Queue(Arc::clone(path)));
         }
-        self.saw(session, path);
-        Ok(Published::Done { version })
+        self.mark_seen(session, path);
+        Ok(UpdateEntryOutcome::Done { version })
     }
 
     /// Shows the contenders of a queue.
-    pub(crate) fn contenders<T>(&self, path: &KeyPath, look: impl FnOnce(&Contenders) -> T) -> T {
+    pub(crate) fn contenders<T>(&self, path: &KeyPath, visit: impl FnOnce(&Contenders) -> T) -> T {
         match self.queues.get(path) {
-            Some(queue) => look(&queue.contenders),
+            Some(queue) => visit(&queue.contenders),
             None => {
                 let mut empty = Contenders::default();
                 empty.set_revision(self.emptied_at);
-                look(&empty)
+                visit(&empty)
             }
         }
     }

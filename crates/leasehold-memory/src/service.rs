@@ -6,76 +6,76 @@ use leasehold_core::sync::Mutex;
 use leasehold_core::{Clock, Timestamp};
 use tokio::sync::{Notify, watch};
 
-use crate::change::Tap;
-use crate::fault::Faults;
-use crate::link::Link;
-use crate::state::State;
+use crate::change::EventHook;
+use crate::fault::FaultHook;
+use crate::link::Network;
+use crate::state::ServiceState;
 
-pub(crate) struct Service {
+pub(crate) struct SharedService {
     pub(crate) name: String,
     pub(crate) clock: Clock,
-    pub(crate) faults: Faults,
-    pub(crate) tap: Tap,
+    pub(crate) faults: FaultHook,
+    pub(crate) event_hook: EventHook,
     /// Whether the service answers. Requests that meet it paused are delivered when it goes on.
     pub(crate) running: watch::Sender<bool>,
     /// A session came whose expiry may be the next one.
     pub(crate) expiry_moved: Notify,
     /// A caller's `look` may panic under the lock. It only reads, so the state stays sound.
-    pub(crate) state: Mutex<State>,
-    links: Mutex<Vec<Weak<Link>>>,
+    pub(crate) state: Mutex<ServiceState>,
+    networks: Mutex<Vec<Weak<Network>>>,
 }
 
-impl Service {
+impl SharedService {
     pub(crate) fn new(name: String, clock: Clock) -> Self {
         Self {
             name,
             clock,
-            faults: Faults::default(),
-            tap: Tap::default(),
+            faults: FaultHook::default(),
+            event_hook: EventHook::default(),
             running: watch::Sender::new(true),
             expiry_moved: Notify::new(),
             state: Mutex::default(),
-            links: Mutex::default(),
+            networks: Mutex::default(),
         }
     }
 
     /// One transaction: what has expired is gone before, and who is concerned is told and woken after it.
-    pub(crate) fn transact<T>(&self, transaction: impl FnOnce(&mut State, Timestamp) -> T) -> T {
-        let (answer, changes, wakes) = {
+    pub(crate) fn transact<T>(&self, transaction: impl FnOnce(&mut ServiceState, Timestamp) -> T) -> T {
+        let (response, changes, wakeups) = {
             let mut state = self.state.lock();
             let now = self.clock.now();
             state.expire(now);
-            let answer = transaction(&mut state, now);
+            let response = transaction(&mut state, now);
             let changes = state.changes.as_mut().map(std::mem::take).unwrap_or_default();
-            (answer, changes, std::mem::take(&mut state.wakes))
+            (response, changes, std::mem::take(&mut state.wakeups))
         };
-        self.tap.tell(&changes);
-        wakes.fire();
-        answer
+        self.event_hook.emit(&changes);
+        wakeups.wake();
+        response
     }
 
     pub(crate) fn is_running(&self) -> bool {
         *self.running.borrow()
     }
 
-    pub(crate) async fn until_running(&self) {
+    pub(crate) async fn wait_until_running(&self) {
         // The sender is in `self`, so the channel cannot close meanwhile.
         let _ = self.running.subscribe().wait_for(|running| *running).await;
     }
 
-    pub(crate) fn new_link(&self) -> Arc<Link> {
-        let link = Arc::new(Link::new());
-        let mut links = self.links.lock();
-        links.retain(|link| link.strong_count() > 0);
-        links.push(Arc::downgrade(&link));
-        link
+    pub(crate) fn new_network(&self) -> Arc<Network> {
+        let network = Arc::new(Network::new());
+        let mut networks = self.networks.lock();
+        networks.retain(|network| network.strong_count() > 0);
+        networks.push(Arc::downgrade(&network));
+        network
     }
 
-    pub(crate) fn interrupt_links(&self) {
-        let links: Vec<_> = {
-            let links = self.links.lock();
-            links.iter().filter_map(Weak::upgrade).collect()
+    pub(crate) fn interrupt_networks(&self) {
+        let networks: Vec<_> = {
+            let networks = self.networks.lock();
+            networks.iter().filter_map(Weak::upgrade).collect()
         };
-        links.iter().for_each(|link| link.interrupt());
+        networks.iter().for_each(|network| network.interrupt());
     }
 }

@@ -20,57 +20,61 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, BackendErrorKind, Gate, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue,
-    RegisterWrite, RegisterWritten, Session, Versioned,
+    BackendError, BackendErrorKind, KeyPath, Kind, LivenessCell, LossReason, Namespace, PollHook, Queue,
+    RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::change::Removal;
-use crate::client::{Client, Site};
+use crate::change::RemovalReason;
+use crate::client::{CallContext, Connection};
 use crate::fault::Operation;
-use crate::link::LinkState;
+use crate::link::NetworkState;
 use crate::queue::MemoryQueue;
-use crate::service::Service;
+use crate::service::SharedService;
 use crate::state::Topic;
 
 /// Timers stop while the machine is suspended and the clock does not, so no sleep is longer.
-const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// How often a close is repeated whose reply was lost.
 const CLOSE_TRIES: usize = 3;
 
 pub(crate) struct MemorySession {
-    client: Client,
+    connection: Connection,
     session: u64,
     ttl: Duration,
     namespace: Namespace,
     liveness: Arc<LivenessCell>,
-    over: CancellationToken,
-    driver: AbortHandle,
+    closing: CancellationToken,
+    renewal_task: AbortHandle,
 }
 
 impl MemorySession {
     /// Starts the driver, behind the gate if there is one.
-    pub(crate) fn start(driver: Driver, namespace: Namespace, gate: Option<Gate>) -> Self {
-        let over = CancellationToken::new();
-        let (client, liveness) = (driver.client.clone(), Arc::clone(&driver.liveness));
-        let (session, ttl) = (driver.session, driver.ttl);
-        let run = driver.run(over.clone());
-        let task = match gate {
-            Some(gate) => tokio::spawn(gate.pass(run)),
+    pub(crate) fn start(
+        renewal_task: RenewalTask,
+        namespace: Namespace,
+        poll_hook: Option<PollHook>,
+    ) -> Self {
+        let closing = CancellationToken::new();
+        let (connection, liveness) = (renewal_task.connection.clone(), Arc::clone(&renewal_task.liveness));
+        let (session, ttl) = (renewal_task.session, renewal_task.ttl);
+        let run = renewal_task.run(closing.clone());
+        let task = match poll_hook {
+            Some(poll_hook) => tokio::spawn(poll_hook.wrap(run)),
             None => tokio::spawn(run),
         };
-        let driver = task.abort_handle();
-        Self { client, session, ttl, namespace, liveness, over, driver }
+        let renewal_task = task.abort_handle();
+        Self { connection, session, ttl, namespace, liveness, closing, renewal_task }
     }
 }
 
 impl Drop for MemorySession {
     fn drop(&mut self) {
-        self.driver.abort();
-        self.over.cancel();
+        self.renewal_task.abort();
+        self.closing.cancel();
     }
 }
 
@@ -89,13 +93,13 @@ impl Session for MemorySession {
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
-        Arc::new(MemoryQueue::new(self.client.clone(), self.session, path.clone(), self.over.clone()))
+        Arc::new(MemoryQueue::new(self.connection.clone(), self.session, path.clone(), self.closing.clone()))
     }
 
     async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
         let (session, prefix) = (self.session, KeyPath::prefix(&self.namespace, kind));
-        self.client
-            .call(Site::new(Operation::Queues), move |state, _| {
+        self.connection
+            .call(CallContext::new(Operation::Queues), move |state, _| {
                 state.session(session)?;
                 let below = |path: &&Arc<KeyPath>| {
                     // What has more segments belongs to a namespace below this one.
@@ -106,21 +110,25 @@ impl Session for MemorySession {
             .await
     }
 
-    async fn read(&self, register: &KeyPath) -> Result<Option<Versioned>, BackendError> {
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         let (session, path) = (self.session, register.clone());
-        self.client
-            .call(Site::at(Operation::Read, register, None), move |state, _| {
+        self.connection
+            .call(CallContext::at(Operation::Read, register, None), move |state, _| {
                 state.session(session)?;
                 Ok(state.registers.get(&path).cloned())
             })
             .await
     }
 
-    async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWritten, BackendError> {
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
         let (session, path) = (self.session, Arc::new(register.clone()));
         let attempt = write.if_held.as_ref().map(|(_, attempt)| *attempt);
-        self.client
-            .call(Site::at(Operation::Write, register, attempt), move |state, _| {
+        self.connection
+            .call(CallContext::at(Operation::Write, register, attempt), move |state, _| {
                 state.write(session, &path, write)
             })
             .await
@@ -128,24 +136,26 @@ impl Session for MemorySession {
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         let topic = Topic::Register(Arc::new(register.clone()));
-        let site = Site::at(Operation::RegisterChanged, register, None);
-        self.client
-            .until_changed(site, topic, &self.over, |state| state.register_version(register) != seen)
+        let call_context = CallContext::at(Operation::RegisterChanged, register, None);
+        self.connection
+            .wait_until_changed(call_context, topic, &self.closing, |state| {
+                state.register_version(register) != seen
+            })
             .await
     }
 
     async fn close(&self) {
         // First here, then there: nobody may believe in what the service is about to give away.
         self.liveness.end(LossReason::ShutDown);
-        self.driver.abort();
-        self.over.cancel();
+        self.renewal_task.abort();
+        self.closing.cancel();
         let session = self.session;
         for _ in 0..CLOSE_TRIES {
             let closed = self
-                .client
-                .call(Site::new(Operation::CloseSession), move |state, _| {
+                .connection
+                .call(CallContext::new(Operation::CloseSession), move |state, _| {
                     state.session(session)?;
-                    state.end_session(session, Removal::SessionEnded);
+                    state.end_session(session, RemovalReason::SessionEnded);
                     Ok(())
                 })
                 .await;
@@ -158,56 +168,57 @@ impl Session for MemorySession {
 }
 
 /// Keeps a session.
-pub(crate) struct Driver {
-    pub(crate) client: Client,
+pub(crate) struct RenewalTask {
+    pub(crate) connection: Connection,
     pub(crate) session: u64,
     pub(crate) ttl: Duration,
     /// Cancelled by the service when the session has ended there.
     pub(crate) ended: CancellationToken,
     /// The connection that the session was opened over; it may have broken before the task first runs.
-    pub(crate) connection: LinkState,
+    pub(crate) network_state: NetworkState,
     pub(crate) liveness: Arc<LivenessCell>,
 }
 
-impl Driver {
-    async fn run(self, over: CancellationToken) {
-        let _over = over.drop_guard();
-        let told = async {
+impl RenewalTask {
+    async fn run(self, closing: CancellationToken) {
+        let _closing = closing.drop_guard();
+        let end_reported = async {
             self.ended.cancelled().await;
-            self.client.until_reached().await;
+            self.connection.wait_until_reachable().await;
         };
         tokio::select! {
             biased;
             _ = self.liveness.lost() => {}
-            () = told => self.liveness.end(LossReason::SessionEnded),
+            () = end_reported => self.liveness.end(LossReason::SessionEnded),
             () = self.renew() => {}
-            () = tell_the_time(&self.client.service) => {}
+            () = run_expiry_timer(&self.connection.service) => {}
         }
     }
 
     async fn renew(&self) {
         let (pace, retry) = (self.ttl / 3, self.ttl / 12);
-        let client = Client { patience: self.client.patience.min(pace), ..self.client.clone() };
-        let mut connection = self.connection;
+        let connection = Connection { timeout: self.connection.timeout.min(pace), ..self.connection.clone() };
+        let mut network_state = self.network_state;
         let mut pause = pace;
         loop {
             tokio::select! {
                 () = sleep(pause) => {}
-                () = client.link.broken(connection) => self.liveness.suspect(),
+                () = connection.network.wait_broken(network_state) => self.liveness.mark_suspect(),
             }
-            client.link.until(|link| !link.is_cut()).await;
-            connection = client.link.state();
+            connection.network.wait_until(|network| !network.is_cut()).await;
+            network_state = connection.network.state();
             let sent_at = self.liveness.clock().now();
             let session = self.session;
-            let renewed =
-                client.call(Site::new(Operation::Renew), move |state, now| state.renew(now, session)).await;
+            let renewed = connection
+                .call(CallContext::new(Operation::Renew), move |state, now| state.renew(now, session))
+                .await;
             pause = match renewed {
-                Ok(()) if self.liveness.renewed(sent_at, self.ttl) => pace,
+                Ok(()) if self.liveness.record_renewal(sent_at, self.ttl) => pace,
                 Ok(()) => return,
                 // The client has noticed it.
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => return,
                 Err(_) => {
-                    self.liveness.suspect();
+                    self.liveness.mark_suspect();
                     retry
                 }
             };
@@ -216,7 +227,7 @@ impl Driver {
 }
 
 /// Has the service look at each expiry.
-async fn tell_the_time(service: &Service) {
+async fn run_expiry_timer(service: &SharedService) {
     loop {
         let moved = service.expiry_moved.notified();
         tokio::pin!(moved);
@@ -224,7 +235,7 @@ async fn tell_the_time(service: &Service) {
         moved.as_mut().enable();
         let next = service.transact(|state, now| state.next_expiry().map(|next| next.saturating_since(now)));
         tokio::select! {
-            () = sleep(next.unwrap_or(LONGEST_SLEEP).min(LONGEST_SLEEP)) => {}
+            () = sleep(next.unwrap_or(MAX_SLEEP).min(MAX_SLEEP)) => {}
             () = moved => {}
         }
     }

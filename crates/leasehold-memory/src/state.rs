@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! One [`State`] a service, behind one lock ([`Service::transact`](crate::service::Service::transact)). Every
+//! One [`ServiceState`] a service, behind one lock ([`SharedService::transact`](crate::service::SharedService::transact)). Every
 //! transaction first ends the sessions whose TTL has passed, so nobody ever sees the entry of an expired session.
 //! Orders, versions and revisions come from one counter that only grows: they survive queues that empty or are deleted.
 
@@ -10,20 +10,20 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::mirror::{Waiters, Woken};
-use leasehold_core::{AttemptId, BackendError, KeyPath, Timestamp, Versioned};
+use leasehold_core::mirror::{Waiters, WakeList};
+use leasehold_core::{AttemptId, BackendError, KeyPath, Timestamp, VersionedValue};
 use tokio_util::sync::CancellationToken;
 
-use crate::change::{Change, Removal};
+use crate::change::{EntryEvent, RemovalReason};
 use crate::error::session_lost;
-use crate::past::Past;
+use crate::past::UndoLog;
 use crate::queue_table::QueueRecord;
 
 pub(crate) struct SessionRecord {
     pub(crate) ttl: Duration,
     deadline: Timestamp,
     /// Cancelled when the session has ended, which tells its client.
-    over: CancellationToken,
+    ended: CancellationToken,
     pub(crate) entries: BTreeSet<(Arc<KeyPath>, AttemptId)>,
     pub(crate) tombstones: BTreeSet<(Arc<KeyPath>, AttemptId)>,
 }
@@ -41,22 +41,22 @@ pub(crate) enum Topic {
 
 /// Who is to be told of what a transaction did, once the lock is released.
 #[derive(Default)]
-pub(crate) struct Wakes {
-    waiters: Woken,
+pub(crate) struct PendingWakeups {
+    waiters: WakeList,
     sessions: Vec<CancellationToken>,
 }
 
-impl Wakes {
-    pub(crate) fn fire(self) {
+impl PendingWakeups {
+    pub(crate) fn wake(self) {
         self.waiters.wake();
         self.sessions.iter().for_each(CancellationToken::cancel);
     }
 }
 
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct ServiceState {
     pub(crate) waiters: Waiters<Topic>,
-    pub(crate) wakes: Wakes,
+    pub(crate) wakeups: PendingWakeups,
     counter: u64,
     /// The revision at which a queue became empty last; an empty queue keeps no revision of its own.
     pub(crate) emptied_at: u64,
@@ -66,36 +66,36 @@ pub(crate) struct State {
     pub(crate) queues: BTreeMap<Arc<KeyPath>, QueueRecord>,
     /// Attempts that may not enter a queue any more, and the sessions that they are kept for.
     pub(crate) tombstones: HashMap<(Arc<KeyPath>, AttemptId), u64>,
-    pub(crate) registers: BTreeMap<Arc<KeyPath>, Versioned>,
+    pub(crate) registers: BTreeMap<Arc<KeyPath>, VersionedValue>,
     /// What has become of entries in this transaction, while somebody wants to know.
-    pub(crate) changes: Option<Vec<Change>>,
+    pub(crate) changes: Option<Vec<EntryEvent>>,
     /// What queues looked like before, while that can be asked for.
-    pub(crate) past: Option<Past>,
+    pub(crate) undo_log: Option<UndoLog>,
     /// Whether renewals are acknowledged and not carried out.
-    pub(crate) renews_nothing: bool,
+    pub(crate) ignores_renewals: bool,
 }
 
-impl State {
+impl ServiceState {
     /// A number that was never given before.
-    pub(crate) fn tick(&mut self) -> u64 {
+    pub(crate) fn next_revision(&mut self) -> u64 {
         self.counter += 1;
         self.counter
     }
 
     /// Wakes who waits for `topic`.
-    pub(crate) fn touch(&mut self, topic: &Topic) {
-        self.waiters.changed(topic, &mut self.wakes.waiters);
+    pub(crate) fn notify_waiters(&mut self, topic: &Topic) {
+        self.waiters.mark_changed(topic, &mut self.wakeups.waiters);
     }
 
     /// Opens a session; the token is cancelled when it has ended.
     pub(crate) fn open_session(&mut self, now: Timestamp, ttl: Duration) -> (u64, CancellationToken) {
         self.last_session += 1;
         let id = self.last_session;
-        let (deadline, over) = (now + ttl, CancellationToken::new());
+        let (deadline, ended) = (now + ttl, CancellationToken::new());
         let (entries, tombstones) = (BTreeSet::new(), BTreeSet::new());
-        self.sessions.insert(id, SessionRecord { ttl, deadline, over: over.clone(), entries, tombstones });
+        self.sessions.insert(id, SessionRecord { ttl, deadline, ended: ended.clone(), entries, tombstones });
         self.expiries.insert((deadline, id));
-        (id, over)
+        (id, ended)
     }
 
     /// Returns the session, if it lives.
@@ -104,9 +104,9 @@ impl State {
     }
 
     pub(crate) fn renew(&mut self, now: Timestamp, session: u64) -> Result<(), BackendError> {
-        let renews_nothing = self.renews_nothing;
+        let ignores_renewals = self.ignores_renewals;
         let record = self.session(session)?;
-        if renews_nothing {
+        if ignores_renewals {
             return Ok(());
         }
         // One that a new leader gave more time keeps it.
@@ -130,15 +130,15 @@ impl State {
     pub(crate) fn lose_data(&mut self) {
         let sessions: Vec<_> = self.sessions.keys().copied().collect();
         for id in sessions {
-            self.end_session(id, Removal::Forced);
+            self.end_session(id, RemovalReason::Forced);
         }
         for register in std::mem::take(&mut self.registers).into_keys() {
-            self.touch(&Topic::Register(register));
+            self.notify_waiters(&Topic::Register(register));
         }
     }
 
     /// Ends the session with all that is tied to it; whether there was one.
-    pub(crate) fn end_session(&mut self, id: u64, why: Removal) -> bool {
+    pub(crate) fn end_session(&mut self, id: u64, why: RemovalReason) -> bool {
         let Some(record) = self.sessions.remove(&id) else { return false };
         self.expiries.remove(&(record.deadline, id));
         for (path, attempt) in &record.entries {
@@ -147,7 +147,7 @@ impl State {
         for tombstone in &record.tombstones {
             self.tombstones.remove(tombstone);
         }
-        self.wakes.sessions.push(record.over);
+        self.wakeups.sessions.push(record.ended);
         true
     }
 
@@ -157,7 +157,7 @@ impl State {
             if deadline > now {
                 return;
             }
-            self.end_session(id, Removal::SessionEnded);
+            self.end_session(id, RemovalReason::SessionEnded);
         }
     }
 

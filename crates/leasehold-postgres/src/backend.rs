@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, OpenSession, Session, random_id,
+    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, Session, SessionOptions,
+    random_id,
 };
 use tokio::time::timeout;
 use tokio_postgres::Config;
 
 use crate::config::PostgresConfig;
-use crate::error::Effect;
+use crate::error::Idempotency;
 use crate::layout;
-use crate::link::{self, Call, Destination, Link, text};
-use crate::session::{Core, MAX_VALUE_BYTES, PostgresSession};
+use crate::link::{self, Call, Connection, Destination, text};
+use crate::session::{MAX_VALUE_BYTES, PostgresSession, SessionContext};
 
 /// Less is shorter than a busy server's commit.
 const MIN_TTL: Duration = Duration::from_millis(100);
@@ -39,7 +40,7 @@ const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 3600);
 #[derive(Clone)]
 pub struct PostgresBackend {
     config: PostgresConfig,
-    client: Arc<Config>,
+    client_config: Arc<Config>,
 }
 
 impl PostgresBackend {
@@ -48,27 +49,33 @@ impl PostgresBackend {
     /// # Errors
     /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if a host is none by its form, or there is none. Nothing is sent.
     pub fn new(config: PostgresConfig) -> Result<Self, BackendError> {
-        let client = Arc::new(config.client()?);
-        Ok(Self { config, client })
+        let client = Arc::new(config.client_config()?);
+        Ok(Self { config, client_config: client })
     }
 
-    async fn open(&self, link: Link, options: &OpenSession) -> Result<Core, BackendError> {
-        layout::check(&link, self.config.has_synchronous_replicas()).await?;
+    async fn open(
+        &self,
+        connection: Connection,
+        options: &SessionOptions,
+    ) -> Result<SessionContext, BackendError> {
+        layout::ensure_layout(&connection, self.config.has_synchronous_replicas()).await?;
         let sent_at = options.clock.now();
-        let (id, ttl) = open(&link, options).await?;
+        let (id, ttl) = open(&connection, options).await?;
         let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
-        Ok(Core { link, id, ttl, liveness })
+        Ok(SessionContext { connection, id, ttl, liveness })
     }
 }
 
 /// Opens a session and returns its id and its TTL. A session that was opened by an unanswered request has no entries and expires:
 /// that is why its effect is that of a read.
-async fn open(link: &Link, options: &OpenSession) -> Result<(String, Duration), BackendError> {
+async fn open(connection: &Connection, options: &SessionOptions) -> Result<(String, Duration), BackendError> {
     // The functions count in milliseconds; what is less is not believed either.
     let (id, millis) = (random_id()?, options.ttl.as_millis() as i64);
     let (what, statement) = ("opening of a session", "SELECT leasehold.open($1, $2)");
     let args = &[text(&id), link::int(&millis)];
-    link.run_within(options.connect_timeout, &Call { what, effect: Effect::Read, statement, args }).await?;
+    connection
+        .run_within(options.connect_timeout, &Call { what, effect: Idempotency::ReadOnly, statement, args })
+        .await?;
     Ok((id, Duration::from_millis(millis.unsigned_abs())))
 }
 
@@ -98,23 +105,23 @@ impl LockBackend for PostgresBackend {
         capabilities
     }
 
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         if !(MIN_TTL..=MAX_TTL).contains(&options.ttl) {
             let message = format!("a TTL of {:?} is not between {MIN_TTL:?} and a year", options.ttl);
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
         let limit = options.connect_timeout;
         let to = Destination {
-            config: self.client.clone(),
+            config: self.client_config.clone(),
             name: self.endpoint().into(),
             connect_timeout: limit,
             request_timeout: options.request_timeout,
         };
-        let opened = timeout(limit, self.open(Link::new(to, None), &options)).await;
-        let core = opened.unwrap_or_else(|_| {
+        let opened = timeout(limit, self.open(Connection::new(to, None), &options)).await;
+        let context = opened.unwrap_or_else(|_| {
             let message = format!("PostgreSQL at {} did not answer within {limit:?}", self.endpoint());
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })?;
-        Ok(Arc::new(PostgresSession::start(core, options.namespace)))
+        Ok(Arc::new(PostgresSession::start(context, options.namespace)))
     }
 }

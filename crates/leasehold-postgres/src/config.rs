@@ -63,13 +63,13 @@ impl PostgresConfig {
     }
 
     /// As the client takes it.
-    pub(crate) fn client(&self) -> Result<Config, BackendError> {
+    pub(crate) fn client_config(&self) -> Result<Config, BackendError> {
         let mut config = Config::new();
         if self.hosts.is_empty() {
             return Err(invalid("there is no host of PostgreSQL to connect to".to_owned()));
         }
         for host in &self.hosts {
-            let (name, port) = split(host)
+            let (name, port) = host_and_port(host)
                 .ok_or_else(|| invalid(format!("{host:?} is no host of PostgreSQL, nor host:port")))?;
             config.host(name).port(port);
         }
@@ -95,7 +95,7 @@ fn invalid(message: String) -> BackendError {
 }
 
 /// Host and port.
-fn split(host: &str) -> Option<(&str, u16)> {
+fn host_and_port(host: &str) -> Option<(&str, u16)> {
     let (name, port) = match host.strip_prefix('[') {
         Some(rest) => {
             let (name, port) = rest.split_once(']')?;
@@ -145,21 +145,21 @@ mod tests {
             ("/run/postgresql", None),
             ("me:secret@db", None),
         ] {
-            assert_eq!(split(host), read, "{host}");
+            assert_eq!(host_and_port(host), read, "{host}");
         }
     }
 
     #[test]
-    fn nothing_shows_the_password() {
+    fn no_secret_is_shown() {
         let config = PostgresConfig::new(["db"]).user("me", "hush").database("app");
         assert!(format!("{config:?}").contains("me") && !format!("{config:?}").contains("hush"));
-        assert!(!format!("{:?}", config.client().unwrap()).contains("hush"));
+        assert!(!format!("{:?}", config.client_config().unwrap()).contains("hush"));
     }
 
     #[test]
-    fn without_a_sound_host_there_is_no_configuration() {
+    fn missing_or_invalid_hosts_are_rejected() {
         for hosts in [vec![], vec!["db", "no host"]] {
-            let refused = PostgresConfig::new(hosts).client().unwrap_err();
+            let refused = PostgresConfig::new(hosts).client_config().unwrap_err();
             assert_eq!(refused.kind(), BackendErrorKind::InvalidConfig);
         }
     }

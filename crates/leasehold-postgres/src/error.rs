@@ -2,76 +2,76 @@
 //!
 //! The one question that matters is whether a request may have been applied. An answer of the server that is an error undid the
 //! transaction. Without an answer, a request that was sent may have been applied. Nothing is repeated here; whether a
-//! connection is used again is decided by [`Meaning::breaks_connection`].
+//! connection is used again is decided by [`ErrorClass::breaks_connection`].
 
-pub(crate) use leasehold_core::Effect;
+pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
 use tokio_postgres::Error;
 
 /// What an error says about the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum ErrorClass {
     /// The server refused it.
     Refused(BackendErrorKind),
     /// The server refused it, and may be the wrong one by now: a new connection may help.
-    RefusedHere(BackendErrorKind),
+    RefusedNeedsReconnect(BackendErrorKind),
     /// It may have been applied.
     Unanswered,
 }
 
-impl Meaning {
+impl ErrorClass {
     /// Of an error of a request over a connection that was there.
     pub(crate) fn of(error: &Error) -> Self {
         match error.as_db_error() {
-            Some(answer) => Self::of_state(answer.code().code()),
-            None => Meaning::Unanswered,
+            Some(answer) => Self::of_sqlstate(answer.code().code()),
+            None => ErrorClass::Unanswered,
         }
     }
 
     /// Of an answer, by its SQLSTATE.
-    fn of_state(state: &str) -> Self {
+    fn of_sqlstate(state: &str) -> Self {
         use BackendErrorKind as Kind;
         match state {
             // It is not up, or has no room.
-            "57P03" | "53300" => Meaning::RefusedHere(Kind::Unavailable),
-            "28000" | "28P01" => Meaning::RefusedHere(Kind::Unauthenticated),
+            "57P03" | "53300" => ErrorClass::RefusedNeedsReconnect(Kind::Unavailable),
+            "28000" | "28P01" => ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated),
             // There is no such database; there is no layout.
-            "3D000" | "57P04" => Meaning::RefusedHere(Kind::InvalidConfig),
-            "3F000" | "42P01" | "42883" => Meaning::Refused(Kind::InvalidConfig),
-            "42501" => Meaning::Refused(Kind::PermissionDenied),
+            "3D000" | "57P04" => ErrorClass::RefusedNeedsReconnect(Kind::InvalidConfig),
+            "3F000" | "42P01" | "42883" => ErrorClass::Refused(Kind::InvalidConfig),
+            "42501" => ErrorClass::Refused(Kind::PermissionDenied),
             // A server that is shut down may say so after the commit.
-            "40003" | "57P01" | "57P02" => Meaning::Unanswered,
-            "40001" | "40P01" | "55P03" | "57014" | "54000" => Meaning::Refused(Kind::Unavailable),
-            "53100" => Meaning::Refused(Kind::TooLarge),
+            "40003" | "57P01" | "57P02" => ErrorClass::Unanswered,
+            "40001" | "40P01" | "55P03" | "57014" | "54000" => ErrorClass::Refused(Kind::Unavailable),
+            "53100" => ErrorClass::Refused(Kind::TooLarge),
             // A replica: it was the primary before a failover, or will be one.
-            "25006" => Meaning::RefusedHere(Kind::Unavailable),
+            "25006" => ErrorClass::RefusedNeedsReconnect(Kind::Unavailable),
             // A pooler in between, or another service that speaks the protocol.
-            "26000" | "42P05" | "0A000" => Meaning::RefusedHere(Kind::Unsupported),
+            "26000" | "42P05" | "0A000" => ErrorClass::RefusedNeedsReconnect(Kind::Unsupported),
             _ => match state.get(..2) {
-                Some("53" | "58") => Meaning::Refused(Kind::Unavailable),
-                Some("22" | "23" | "42") => Meaning::Refused(Kind::Corrupt),
+                Some("53" | "58") => ErrorClass::Refused(Kind::Unavailable),
+                Some("22" | "23" | "42") => ErrorClass::Refused(Kind::Corrupt),
                 // Class 08, and what is not listed: it may be anything.
-                _ => Meaning::Unanswered,
+                _ => ErrorClass::Unanswered,
             },
         }
     }
 
     /// Whether the connection must not be used again.
     pub(crate) fn breaks_connection(self) -> bool {
-        matches!(self, Meaning::Unanswered | Meaning::RefusedHere(_))
+        matches!(self, ErrorClass::Unanswered | ErrorClass::RefusedNeedsReconnect(_))
     }
 
-    fn kind(self, effect: Effect) -> BackendErrorKind {
+    fn kind(self, effect: Idempotency) -> BackendErrorKind {
         match self {
-            Meaning::Refused(kind) | Meaning::RefusedHere(kind) => kind,
-            Meaning::Unanswered => effect.unanswered(),
+            ErrorClass::Refused(kind) | ErrorClass::RefusedNeedsReconnect(kind) => kind,
+            ErrorClass::Unanswered => effect.no_response_kind(),
         }
     }
 }
 
 /// The error of a request that `what` describes.
-pub(crate) fn backend_error(what: &str, endpoint: &str, error: Error, effect: Effect) -> BackendError {
-    let kind = Meaning::of(&error).kind(effect);
+pub(crate) fn backend_error(what: &str, endpoint: &str, error: Error, effect: Idempotency) -> BackendError {
+    let kind = ErrorClass::of(&error).kind(effect);
     let hint = match kind {
         BackendErrorKind::InvalidConfig => "; create the database, and the layout in it (layout.sql)",
         BackendErrorKind::Unsupported => "; is there a pooler that hands connections out by the transaction?",
@@ -84,17 +84,17 @@ pub(crate) fn backend_error(what: &str, endpoint: &str, error: Error, effect: Ef
 /// The error of a connection that could not be made: nothing was sent over it.
 pub(crate) fn dial_error(what: &str, endpoint: &str, error: Error) -> BackendError {
     if error.as_db_error().is_some() {
-        return backend_error(what, endpoint, error, Effect::Read);
+        return backend_error(what, endpoint, error, Idempotency::ReadOnly);
     }
-    let told = detail(&error);
-    let kind = if told.contains("password") || told.contains("authentication") {
+    let description = detail(&error);
+    let kind = if description.contains("password") || description.contains("authentication") {
         BackendErrorKind::Unauthenticated
-    } else if told.contains("invalid configuration") {
+    } else if description.contains("invalid configuration") {
         BackendErrorKind::InvalidConfig
     } else {
         BackendErrorKind::Unavailable
     };
-    BackendError::new(kind, format!("{what}: PostgreSQL at {endpoint}: {told}")).with_source(error)
+    BackendError::new(kind, format!("{what}: PostgreSQL at {endpoint}: {description}")).with_source(error)
 }
 
 /// What went wrong, in the words of whoever noticed it.
@@ -142,10 +142,10 @@ mod tests {
         ];
         for (states, write, read, breaks) in table {
             for state in *states {
-                let meaning = Meaning::of_state(state);
-                assert_eq!(meaning.kind(Effect::Write), *write, "write: {state}");
-                assert_eq!(meaning.kind(Effect::Read), *read, "read: {state}");
-                assert_eq!(meaning.breaks_connection(), *breaks, "{state}");
+                let class = ErrorClass::of_sqlstate(state);
+                assert_eq!(class.kind(Idempotency::AtMostOnce), *write, "write: {state}");
+                assert_eq!(class.kind(Idempotency::ReadOnly), *read, "read: {state}");
+                assert_eq!(class.breaks_connection(), *breaks, "{state}");
             }
         }
     }

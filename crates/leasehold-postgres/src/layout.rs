@@ -2,8 +2,8 @@
 
 use leasehold_core::{BackendError, BackendErrorKind};
 
-use crate::error::{Effect, corrupt};
-use crate::link::{Call, Link};
+use crate::error::{Idempotency, corrupt};
+use crate::link::{Call, Connection};
 use crate::records::column;
 
 /// The version that this client knows.
@@ -11,22 +11,34 @@ const VERSION: i32 = 1;
 
 const LAYOUT: &str = include_str!("layout.sql");
 
-const THERE: &str = "SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \
+const LAYOUT_EXISTS_QUERY: &str = "SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \
      WHERE n.nspname = 'leasehold' AND c.relname = 'layout'";
 
-const SETTINGS: &str = "SELECT current_setting('fsync'), current_setting('full_page_writes'), \
+const SETTINGS_QUERY: &str = "SELECT current_setting('fsync'), current_setting('full_page_writes'), \
      current_setting('synchronous_standby_names')";
 
 /// Refuses a server over which a session would break what is promised, and makes the layout if there is none.
-pub(crate) async fn check(link: &Link, synchronous_replicas: bool) -> Result<(), BackendError> {
-    refuse_what_forgets(link, synchronous_replicas).await?;
-    let look = Call { what: "look for the layout", effect: Effect::Read, statement: THERE, args: &[] };
-    if link.run(&look).await?.is_empty() {
-        link.make("making of the layout", &making()).await.map_err(explain)?;
+pub(crate) async fn ensure_layout(
+    connection: &Connection,
+    synchronous_replicas: bool,
+) -> Result<(), BackendError> {
+    check_durability(connection, synchronous_replicas).await?;
+    let exists_query = Call {
+        what: "look for the layout",
+        effect: Idempotency::ReadOnly,
+        statement: LAYOUT_EXISTS_QUERY,
+        args: &[],
+    };
+    if connection.run(&exists_query).await?.is_empty() {
+        connection
+            .run_setup("making of the layout", &create_layout_sql())
+            .await
+            .map_err(add_permission_remedy)?;
     }
     const WHAT: &str = "look at the layout's version";
     let statement = "SELECT version FROM leasehold.layout";
-    let rows = link.run(&Call { what: WHAT, effect: Effect::Read, statement, args: &[] }).await?;
+    let rows =
+        connection.run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[] }).await?;
     let version: i32 = column(rows.first().ok_or_else(|| corrupt(WHAT))?, 0, WHAT)?;
     if version == VERSION {
         return Ok(());
@@ -35,21 +47,23 @@ pub(crate) async fn check(link: &Link, synchronous_replicas: bool) -> Result<(),
     Err(BackendError::new(BackendErrorKind::Unsupported, message))
 }
 
-async fn refuse_what_forgets(link: &Link, synchronous_replicas: bool) -> Result<(), BackendError> {
+async fn check_durability(connection: &Connection, synchronous_replicas: bool) -> Result<(), BackendError> {
     const WHAT: &str = "look at the server's settings";
-    let rows = link.run(&Call { what: WHAT, effect: Effect::Read, statement: SETTINGS, args: &[] }).await?;
+    let rows = connection
+        .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement: SETTINGS_QUERY, args: &[] })
+        .await?;
     let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
     let refused = |message: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
     for (at, setting) in ["fsync", "full_page_writes"].into_iter().enumerate() {
         if column::<&str>(row, at, WHAT)? != "on" {
-            let name = &link.destination().name;
+            let name = &connection.destination().name;
             return refused(format!(
                 "PostgreSQL at {name} forgets in a crash what it has answered: {setting} is not on"
             ));
         }
     }
     if synchronous_replicas && column::<&str>(row, 2, WHAT)?.is_empty() {
-        let name = &link.destination().name;
+        let name = &connection.destination().name;
         return refused(format!(
             "PostgreSQL at {name} waits for no replica: synchronous_standby_names is empty"
         ));
@@ -58,14 +72,14 @@ async fn refuse_what_forgets(link: &Link, synchronous_replicas: bool) -> Result<
 }
 
 /// One transaction, in which those who come at once wait for each other and look again.
-fn making() -> String {
+fn create_layout_sql() -> String {
     format!(
         "DO $making$ BEGIN PERFORM pg_advisory_xact_lock(7235139570); \
-         IF NOT EXISTS ({THERE}) THEN EXECUTE $layout${LAYOUT}$layout$; END IF; END $making$"
+         IF NOT EXISTS ({LAYOUT_EXISTS_QUERY}) THEN EXECUTE $layout${LAYOUT}$layout$; END IF; END $making$"
     )
 }
 
-fn explain(error: BackendError) -> BackendError {
+fn add_permission_remedy(error: BackendError) -> BackendError {
     let remedy = "have the database's owner run leasehold-postgres/src/layout.sql";
     error.with_remedy(BackendErrorKind::PermissionDenied, remedy)
 }

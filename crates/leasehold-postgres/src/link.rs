@@ -2,9 +2,9 @@
 //!
 //! # Implementation
 //!
-//! The client takes any number of requests at once and sends them one behind the other; it never reconnects. So a [`Link`] owns the
+//! The client takes any number of requests at once and sends them one behind the other; it never reconnects. So a [`Connection`] owns the
 //! connection and replaces it: whoever finds none that is usable makes one, under the lock of `made`, so that many who find none make one. Connections are
-//! numbered. `given_up` is the greatest number that is not used any more, raised by whoever finds a connection broken or silent and by the task that
+//! numbered. `discarded_up_to` is the greatest number that is not used any more, raised by whoever finds a connection broken or silent and by the task that
 //! drives it when it ends; a late failure of an old one leaves its successor alone. Requests on their way keep the old one until they end; with the last of
 //! them its task is aborted and the socket closed. The lock of `current` is never held across an await.
 //!
@@ -18,14 +18,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_core::sync::Mutex as SyncMutex;
-use leasehold_core::{BackendError, BackendErrorKind, renewal_patience};
+use leasehold_core::{BackendError, BackendErrorKind, renewal_timeout};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::timeout;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, Row};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::error::{Effect, Meaning, backend_error, dial_error};
+use crate::error::{ErrorClass, Idempotency, backend_error, dial_error};
 
 /// A value and its type, which the server is told with the statement: it is parsed and executed in one round trip.
 pub(crate) type Arg<'a> = (&'a (dyn ToSql + Sync), Type);
@@ -54,27 +54,27 @@ pub(crate) fn texts<T: ToSql + Sync>(value: &T) -> Arg<'_> {
 pub(crate) struct Call<'a> {
     /// What it does, for errors.
     pub(crate) what: &'static str,
-    pub(crate) effect: Effect,
+    pub(crate) effect: Idempotency,
     pub(crate) statement: &'static str,
     pub(crate) args: &'a [Arg<'a>],
 }
 
 /// A notification, and the number of the connection that it came over.
-pub(crate) struct Told {
-    pub(crate) connection: u64,
+pub(crate) struct ChannelMessage {
+    pub(crate) generation: u64,
     pub(crate) channel: String,
     pub(crate) payload: String,
 }
 
-pub(crate) struct Connection {
-    number: u64,
+pub(crate) struct ServerConnection {
+    generation: u64,
     client: Client,
     _driver: AbortOnDropHandle<()>,
 }
 
-impl Connection {
-    pub(crate) fn number(&self) -> u64 {
-        self.number
+impl ServerConnection {
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation
     }
 }
 
@@ -87,198 +87,217 @@ pub(crate) struct Destination {
     pub(crate) request_timeout: Duration,
 }
 
-pub(crate) struct Link {
-    to: Destination,
+pub(crate) struct Connection {
+    destination: Destination,
     /// Where notifications go, if the link listens to any.
-    told: Option<mpsc::UnboundedSender<Told>>,
-    current: SyncMutex<Option<Arc<Connection>>>,
+    notifications: Option<mpsc::UnboundedSender<ChannelMessage>>,
+    current: SyncMutex<Option<Arc<ServerConnection>>>,
     /// How many connections were made.
-    made: Mutex<u64>,
-    given_up: watch::Sender<u64>,
+    connect_count: Mutex<u64>,
+    discarded_up_to: watch::Sender<u64>,
 }
 
 /// How far a request has come.
 #[derive(Default)]
-struct Progress {
+struct RequestProgress {
     /// The connection that it uses; 0 while there is none.
-    connection: AtomicU64,
+    generation: AtomicU64,
     /// Whether the server may have got it.
     sent: AtomicBool,
 }
 
-impl Link {
+impl Connection {
     /// Connects to nothing yet.
-    pub(crate) fn new(to: Destination, told: Option<mpsc::UnboundedSender<Told>>) -> Self {
+    pub(crate) fn new(
+        destination: Destination,
+        notifications: Option<mpsc::UnboundedSender<ChannelMessage>>,
+    ) -> Self {
         Self {
-            to,
-            told,
+            destination,
+            notifications,
             current: SyncMutex::default(),
-            made: Mutex::default(),
-            given_up: watch::Sender::default(),
+            connect_count: Mutex::default(),
+            discarded_up_to: watch::Sender::default(),
         }
     }
 
     pub(crate) fn destination(&self) -> &Destination {
-        &self.to
+        &self.destination
     }
 
     pub(crate) fn request_timeout(&self) -> Duration {
-        self.to.request_timeout
+        self.destination.request_timeout
     }
 
     /// Runs a statement, within the request time-out.
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Vec<Row>, BackendError> {
-        self.run_within(self.to.request_timeout, call).await
+        self.run_within(self.destination.request_timeout, call).await
     }
 
-    /// As [`Link::run`], with a limit of its own.
+    /// As [`Connection::run`], with a limit of its own.
     pub(crate) async fn run_within(
         &self,
         limit: Duration,
         call: &Call<'_>,
     ) -> Result<Vec<Row>, BackendError> {
-        let progress = Progress::default();
+        let progress = RequestProgress::default();
         let running = async {
-            let connection = self.connection(call.what).await?;
-            self.exchange(&connection, call, &progress).await
+            let server = self.get_or_connect(call.what).await?;
+            self.exchange(&server, call, &progress).await
         };
-        timeout(limit, running).await.unwrap_or_else(|_| Err(self.silent(call, limit, &progress)))
+        timeout(limit, running).await.unwrap_or_else(|_| Err(self.on_timeout(call, limit, &progress)))
     }
 
-    /// Runs a statement that renews for `ttl`, and waits as long for its answer. After the [patience](renewal_patience), other requests take another
+    /// Runs a statement that renews for `ttl`, and waits as long for its answer. After the [patience](renewal_timeout), other requests take another
     /// connection.
     pub(crate) async fn renew(&self, ttl: Duration, call: &Call<'_>) -> Result<Vec<Row>, BackendError> {
         // A little earlier than the next renewal is sent, which is to take another connection.
-        let patience = renewal_patience(ttl).mul_f32(0.9);
-        let connected = timeout(patience, self.connection(call.what)).await;
-        let connection = connected.unwrap_or_else(|_| Err(self.not_connected(call.what)))?;
+        let renewal_limit = renewal_timeout(ttl).mul_f32(0.9);
+        let connected = timeout(renewal_limit, self.get_or_connect(call.what)).await;
+        let server = connected.unwrap_or_else(|_| Err(self.not_connected_error(call.what)))?;
         let mut answer = pin!(self.run_within(ttl, call));
-        if let Ok(answer) = timeout(patience, &mut answer).await {
+        if let Ok(answer) = timeout(renewal_limit, &mut answer).await {
             return answer;
         }
-        self.give_up(connection.number);
+        self.discard(server.generation);
         answer.await
     }
 
     /// Runs a statement over this connection and no other.
     pub(crate) async fn run_on(
         &self,
-        connection: &Connection,
+        server: &ServerConnection,
         call: &Call<'_>,
     ) -> Result<Vec<Row>, BackendError> {
-        let (progress, limit) = (Progress::default(), self.to.request_timeout);
-        let running = self.exchange(connection, call, &progress);
-        timeout(limit, running).await.unwrap_or_else(|_| Err(self.silent(call, limit, &progress)))
+        let (progress, limit) = (RequestProgress::default(), self.destination.request_timeout);
+        let running = self.exchange(server, call, &progress);
+        timeout(limit, running).await.unwrap_or_else(|_| Err(self.on_timeout(call, limit, &progress)))
     }
 
     /// Runs statements without arguments that make something ready.
-    pub(crate) async fn make(&self, what: &'static str, statements: &str) -> Result<(), BackendError> {
-        let connection = self.connection(what).await?;
-        let made = connection.client.batch_execute(statements).await;
-        made.map_err(|error| self.failed(&connection, what, Effect::Read, error))
+    pub(crate) async fn run_setup(&self, what: &'static str, statements: &str) -> Result<(), BackendError> {
+        let server = self.get_or_connect(what).await?;
+        let made = server.client.batch_execute(statements).await;
+        made.map_err(|error| self.on_error(&server, what, Idempotency::ReadOnly, error))
     }
 
     /// The connection, or a new one.
-    pub(crate) async fn connection(&self, what: &str) -> Result<Arc<Connection>, BackendError> {
-        if let Some(current) = self.usable() {
+    pub(crate) async fn get_or_connect(&self, what: &str) -> Result<Arc<ServerConnection>, BackendError> {
+        if let Some(current) = self.usable_server() {
             return Ok(current);
         }
-        let mut made = self.made.lock().await;
-        if let Some(current) = self.usable() {
+        let mut made = self.connect_count.lock().await;
+        if let Some(current) = self.usable_server() {
             return Ok(current);
         }
         *made += 1;
-        let connected = timeout(self.to.connect_timeout, self.connect(*made)).await;
-        let connected = connected.map_err(|_| self.not_connected(what))?;
-        let connection = Arc::new(connected.map_err(|error| dial_error(what, &self.to.name, error))?);
-        *self.current.lock() = Some(connection.clone());
-        Ok(connection)
+        let connected = timeout(self.destination.connect_timeout, self.connect(*made)).await;
+        let connected = connected.map_err(|_| self.not_connected_error(what))?;
+        let server = Arc::new(connected.map_err(|error| dial_error(what, &self.destination.name, error))?);
+        *self.current.lock() = Some(server.clone());
+        Ok(server)
     }
 
     /// Resolves once that connection is not used any more.
-    pub(crate) async fn broken(&self, number: u64) {
+    pub(crate) async fn wait_broken(&self, generation: u64) {
         // The sender is there as long as the link is.
-        let _ = self.given_up.subscribe().wait_for(|given_up| *given_up >= number).await.map(drop);
+        let _ = self
+            .discarded_up_to
+            .subscribe()
+            .wait_for(|discarded_up_to| *discarded_up_to >= generation)
+            .await
+            .map(drop);
     }
 
-    async fn connect(&self, number: u64) -> Result<Connection, Error> {
-        let (client, mut connection) = self.to.config.connect(NoTls).await?;
-        let (told, given_up) = (self.told.clone(), self.given_up.clone());
+    async fn connect(&self, generation: u64) -> Result<ServerConnection, Error> {
+        let (client, mut server) = self.destination.config.connect(NoTls).await?;
+        let (notifications, discarded_up_to) = (self.notifications.clone(), self.discarded_up_to.clone());
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
-            while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
-                if let (AsyncMessage::Notification(message), Some(told)) = (message, &told) {
+            while let Some(Ok(message)) = poll_fn(|cx| server.poll_message(cx)).await {
+                if let (AsyncMessage::Notification(message), Some(notifications)) = (message, &notifications)
+                {
                     let (channel, payload) = (message.channel().to_owned(), message.payload().to_owned());
                     // Without subscriptions it is not read.
-                    let _ = told.send(Told { connection: number, channel, payload });
+                    let _ = notifications.send(ChannelMessage { generation, channel, payload });
                 }
             }
-            raise(&given_up, number);
+            raise_to(&discarded_up_to, generation);
         }));
         // The functions of the layout are void at another isolation, and promises at another commit; and nothing runs on for a
         // client that has given up.
         let settings = format!(
             "SET default_transaction_isolation = 'read committed'; SET synchronous_commit = on; SET lock_timeout = {}",
-            self.to.request_timeout.as_millis().clamp(1, i32::MAX as u128)
+            self.destination.request_timeout.as_millis().clamp(1, i32::MAX as u128)
         );
         client.batch_execute(&settings).await?;
-        Ok(Connection { number, client, _driver: driver })
+        Ok(ServerConnection { generation, client, _driver: driver })
     }
 
     async fn exchange(
         &self,
-        connection: &Connection,
+        server: &ServerConnection,
         call: &Call<'_>,
-        progress: &Progress,
+        progress: &RequestProgress,
     ) -> Result<Vec<Row>, BackendError> {
-        progress.connection.store(connection.number, Ordering::Relaxed);
+        progress.generation.store(server.generation, Ordering::Relaxed);
         progress.sent.store(true, Ordering::Relaxed);
-        let rows = connection.client.query_typed(call.statement, call.args).await;
-        rows.map_err(|error| self.failed(connection, call.what, call.effect, error))
+        let rows = server.client.query_typed(call.statement, call.args).await;
+        rows.map_err(|error| self.on_error(server, call.what, call.effect, error))
     }
 
-    fn failed(&self, connection: &Connection, what: &str, effect: Effect, error: Error) -> BackendError {
-        if Meaning::of(&error).breaks_connection() {
-            self.give_up(connection.number);
+    fn on_error(
+        &self,
+        server: &ServerConnection,
+        what: &str,
+        effect: Idempotency,
+        error: Error,
+    ) -> BackendError {
+        if ErrorClass::of(&error).breaks_connection() {
+            self.discard(server.generation);
         }
-        backend_error(what, &self.to.name, error, effect)
+        backend_error(what, &self.destination.name, error, effect)
     }
 
     /// Nobody answered in time.
-    fn silent(&self, call: &Call<'_>, limit: Duration, progress: &Progress) -> BackendError {
+    fn on_timeout(&self, call: &Call<'_>, limit: Duration, progress: &RequestProgress) -> BackendError {
         let Call { what, effect, .. } = call;
-        self.give_up(progress.connection.load(Ordering::Relaxed));
+        self.discard(progress.generation.load(Ordering::Relaxed));
         let sent = progress.sent.load(Ordering::Relaxed);
-        let kind = if sent { effect.unanswered() } else { BackendErrorKind::Unavailable };
-        let message = format!("{what}: PostgreSQL at {} did not answer within {limit:?}", self.to.name);
+        let kind = if sent { effect.no_response_kind() } else { BackendErrorKind::Unavailable };
+        let message =
+            format!("{what}: PostgreSQL at {} did not answer within {limit:?}", self.destination.name);
         BackendError::new(kind, message)
     }
 
-    fn usable(&self) -> Option<Arc<Connection>> {
+    fn usable_server(&self) -> Option<Arc<ServerConnection>> {
         let current = self.current.lock();
-        let given_up = *self.given_up.borrow();
-        current.as_ref().filter(|current| current.number > given_up && !current.client.is_closed()).cloned()
+        let discarded_up_to = *self.discarded_up_to.borrow();
+        current
+            .as_ref()
+            .filter(|current| current.generation > discarded_up_to && !current.client.is_closed())
+            .cloned()
     }
 
     /// Nobody begins to use that connection any more, nor an older one.
-    fn give_up(&self, number: u64) {
-        raise(&self.given_up, number);
+    fn discard(&self, generation: u64) {
+        raise_to(&self.discarded_up_to, generation);
         let gone = {
             let mut current = self.current.lock();
-            current.take_if(|current| current.number <= number)
+            current.take_if(|current| current.generation <= generation)
         };
         drop(gone);
     }
 
-    fn not_connected(&self, what: &str) -> BackendError {
-        let message = format!("{what}: no connection to PostgreSQL at {} in time", self.to.name);
+    fn not_connected_error(&self, what: &str) -> BackendError {
+        let message = format!("{what}: no connection to PostgreSQL at {} in time", self.destination.name);
         BackendError::new(BackendErrorKind::Unavailable, message)
     }
 }
 
-fn raise(given_up: &watch::Sender<u64>, number: u64) {
-    given_up.send_if_modified(|greatest| {
-        let raised = *greatest < number;
-        *greatest = (*greatest).max(number);
+fn raise_to(discarded_up_to: &watch::Sender<u64>, generation: u64) {
+    discarded_up_to.send_if_modified(|greatest| {
+        let raised = *greatest < generation;
+        *greatest = (*greatest).max(generation);
         raised
     });
 }

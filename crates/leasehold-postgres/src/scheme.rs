@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_says_everything() {
+    fn a_url_sets_hosts_and_options() {
         let text =
             "postgres://me:hush@a,b:7/team/prod?database=app&synchronous_replicas=true&sslmode=disable";
         let backend = backend(text).unwrap();
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_in_the_clear_is_refused() {
+    fn an_sslmode_that_needs_tls_is_rejected() {
         for mode in ["require", "prefer", "verify-full"] {
             let refused = backend(&format!("postgresql://me:hush@a/x?sslmode={mode}")).unwrap_err();
             assert_eq!(refused.kind(), BackendErrorKind::InvalidConfig);
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_refused() {
+    fn invalid_urls_and_unknown_options_are_rejected() {
         for text in [
             "postgres://",
             "postgres://a?databse=x",

@@ -12,99 +12,114 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use leasehold_core::mirror::{
-    EntryChange, ExpirySweeper, FeedEvent, Mirror, QueueReplica, QueueSnapshot, RegisterReplica,
-    RegisterState, Source, Subscriptions,
+    EntryChange, ExpirySweeper, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
+    ReplicaTask, Subscriptions, WatchEvent,
 };
 use leasehold_core::{BackendError, KeyPath};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::{Effect, corrupt};
+use crate::error::{Idempotency, corrupt};
 use crate::link::{Call, text};
 use crate::records::{self, column, number};
-use crate::session::Core;
+use crate::session::SessionContext;
 
-pub(crate) type QueueMirror = Mirror<Entries>;
-pub(crate) type RegisterMirror = Mirror<Register>;
+pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
+pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 
 /// What all copies of a session come over.
 #[derive(Clone)]
-pub(crate) struct Means {
-    pub(crate) core: Arc<Core>,
+pub(crate) struct ReplicaContext {
+    pub(crate) context: Arc<SessionContext>,
     pub(crate) subscriptions: Subscriptions<String>,
     pub(crate) sweeper: Arc<ExpirySweeper>,
     /// The session closes.
     pub(crate) closing: CancellationToken,
 }
 
-impl Means {
-    pub(crate) fn queue(&self, path: &KeyPath) -> QueueMirror {
-        Mirror::new(Entries { means: self.clone(), path: path.clone() }, self.closing.clone())
+impl ReplicaContext {
+    pub(crate) fn queue(&self, path: &KeyPath) -> QueueReplicaTask {
+        ReplicaTask::new(
+            QueueSource { replica_context: self.clone(), path: path.clone() },
+            self.closing.clone(),
+        )
     }
 
-    pub(crate) fn register(&self, path: &KeyPath) -> RegisterMirror {
-        Mirror::new(Register { means: self.clone(), path: path.clone() }, self.closing.clone())
+    pub(crate) fn register(&self, path: &KeyPath) -> RegisterReplicaTask {
+        ReplicaTask::new(
+            RegisterSource { replica_context: self.clone(), path: path.clone() },
+            self.closing.clone(),
+        )
     }
 }
 
 /// The entries of one queue.
-pub(crate) struct Entries {
-    means: Means,
+pub(crate) struct QueueSource {
+    replica_context: ReplicaContext,
     path: KeyPath,
 }
 
-impl Entries {
+impl QueueSource {
     pub(crate) fn path(&self) -> &str {
         self.path.as_str()
     }
 }
 
-impl Source for Entries {
+impl ReplicaSource for QueueSource {
     type Replica = QueueReplica;
 
-    fn watch(&self) -> impl Stream<Item = FeedEvent<Vec<EntryChange>>> + Send {
-        let changes = |payload: String| records::change(&payload).into_iter().collect();
-        self.means.subscriptions.subscribe(self.path().to_owned()).map(move |event| event.map(changes))
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        let changes = |payload: String| records::parse_change(&payload).into_iter().collect();
+        self.replica_context
+            .subscriptions
+            .subscribe(self.path().to_owned())
+            .map(move |event| event.map(changes))
     }
 
     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
         const WHAT: &str = "listing of a queue";
-        let core = &self.means.core;
+        let context = &self.replica_context.context;
         let statement = "SELECT revision, contenders, expires_in_ms FROM leasehold.load($1, $2)";
         let path = self.path();
-        let args = &[text(&path), text(&core.id)];
-        let rows = core.link.run(&Call { what: WHAT, effect: Effect::Read, statement, args }).await?;
+        let args = &[text(&path), text(&context.id)];
+        let rows = context
+            .connection
+            .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args })
+            .await?;
         let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
-        let entries = records::listed(&column::<Vec<String>>(row, 1, WHAT)?);
-        self.means.sweeper.sweep_within(wait(column(row, 2, WHAT)?));
+        let entries = records::parse_listing(&column::<Vec<String>>(row, 1, WHAT)?);
+        self.replica_context.sweeper.sweep_within(delay_from_millis(column(row, 2, WHAT)?));
         Ok(QueueSnapshot { revision: number(row, 0, WHAT)?, entries })
     }
 }
 
 /// A time in milliseconds, which may have passed.
-pub(crate) fn wait(millis: Option<i64>) -> Option<Duration> {
+pub(crate) fn delay_from_millis(millis: Option<i64>) -> Option<Duration> {
     millis.map(|millis| Duration::from_millis(u64::try_from(millis).unwrap_or(0)))
 }
 
 /// The version of one register.
-pub(crate) struct Register {
-    means: Means,
+pub(crate) struct RegisterSource {
+    replica_context: ReplicaContext,
     path: KeyPath,
 }
 
-impl Source for Register {
+impl ReplicaSource for RegisterSource {
     type Replica = RegisterReplica;
 
-    fn watch(&self) -> impl Stream<Item = FeedEvent<Vec<RegisterState>>> + Send {
-        let changes = |payload: String| records::register(&payload).into_iter().collect();
-        self.means.subscriptions.subscribe(self.path.to_string()).map(move |event| event.map(changes))
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        let changes = |payload: String| records::parse_register_state(&payload).into_iter().collect();
+        self.replica_context
+            .subscriptions
+            .subscribe(self.path.to_string())
+            .map(move |event| event.map(changes))
     }
 
     async fn load(&self) -> Result<RegisterState, BackendError> {
         const WHAT: &str = "wait for a register";
         let statement = "SELECT version, revision FROM leasehold.load_register($1)";
         let path = self.path.as_str();
-        let call = Call { what: WHAT, effect: Effect::Read, statement, args: &[text(&path)] };
-        let rows = self.means.core.link.run(&call).await?;
+        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&path)] };
+        let rows = self.replica_context.context.connection.run(&call).await?;
         let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
         Ok(RegisterState { version: number(row, 0, WHAT)?, revision: number(row, 1, WHAT)? })
     }

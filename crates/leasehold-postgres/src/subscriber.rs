@@ -7,28 +7,31 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use leasehold_core::BackendError;
-use leasehold_core::mirror::{Heard, Subscriber};
+use leasehold_core::mirror::{Subscriber, SubscriberEvent};
 use tokio::sync::mpsc;
 
-use crate::error::{Effect, corrupt};
-use crate::link::{Call, Connection, Link, Told, text};
+use crate::error::{Idempotency, corrupt};
+use crate::link::{Call, ChannelMessage, Connection, ServerConnection, text};
 use crate::records::column;
 
 const WHAT: &str = "subscription";
 
 pub(crate) struct PostgresSubscriber {
-    link: Arc<Link>,
-    notifications: mpsc::UnboundedReceiver<Told>,
+    connection: Arc<Connection>,
+    notifications: mpsc::UnboundedReceiver<ChannelMessage>,
     /// It is kept without subscriptions too, for the renewals.
-    connection: Option<Arc<Connection>>,
+    server: Option<Arc<ServerConnection>>,
     /// The path of each channel.
     paths: HashMap<String, String>,
 }
 
 impl PostgresSubscriber {
     /// `notifications` are those of the link.
-    pub(crate) fn new(link: Arc<Link>, notifications: mpsc::UnboundedReceiver<Told>) -> Self {
-        Self { link, notifications, connection: None, paths: HashMap::new() }
+    pub(crate) fn new(
+        connection: Arc<Connection>,
+        notifications: mpsc::UnboundedReceiver<ChannelMessage>,
+    ) -> Self {
+        Self { connection, notifications, server: None, paths: HashMap::new() }
     }
 }
 
@@ -37,16 +40,16 @@ impl Subscriber for PostgresSubscriber {
 
     async fn connect(&mut self) -> Result<(), BackendError> {
         self.paths.clear();
-        self.connection = Some(self.link.connection(WHAT).await?);
+        self.server = Some(self.connection.get_or_connect(WHAT).await?);
         Ok(())
     }
 
     async fn subscribe(&mut self, paths: &[String]) -> Result<(), BackendError> {
-        let Some(connection) = self.connection.clone() else { return Ok(()) };
+        let Some(server) = self.server.clone() else { return Ok(()) };
         for path in paths {
             let statement = "SELECT leasehold.listen($1)";
-            let call = Call { what: WHAT, effect: Effect::Read, statement, args: &[text(path)] };
-            let rows = self.link.run_on(&connection, &call).await?;
+            let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(path)] };
+            let rows = self.connection.run_on(&server, &call).await?;
             let channel = column(rows.first().ok_or_else(|| corrupt(WHAT))?, 0, WHAT)?;
             self.paths.insert(channel, path.clone());
         }
@@ -54,26 +57,26 @@ impl Subscriber for PostgresSubscriber {
     }
 
     async fn unsubscribe(&mut self, path: &str) -> Result<(), BackendError> {
-        let Some(connection) = self.connection.clone() else { return Ok(()) };
+        let Some(server) = self.server.clone() else { return Ok(()) };
         self.paths.retain(|_, of| *of != path);
         let statement = "SELECT leasehold.unlisten($1)";
-        let call = Call { what: WHAT, effect: Effect::Read, statement, args: &[text(&path)] };
-        self.link.run_on(&connection, &call).await.map(drop)
+        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&path)] };
+        self.connection.run_on(&server, &call).await.map(drop)
     }
 
-    async fn next(&mut self) -> Heard<String> {
-        let Some(connection) = &self.connection else { return Heard::Broken };
+    async fn next(&mut self) -> SubscriberEvent<String> {
+        let Some(server) = &self.server else { return SubscriberEvent::Disconnected };
         loop {
-            let told = tokio::select! {
-                () = self.link.broken(connection.number()) => return Heard::Broken,
-                told = self.notifications.recv() => told,
+            let notification = tokio::select! {
+                () = self.connection.wait_broken(server.generation()) => return SubscriberEvent::Disconnected,
+                notification = self.notifications.recv() => notification,
             };
             // The sender is the link's.
-            let Some(told) = told else { return Heard::Broken };
-            if told.connection == connection.number()
-                && let Some(path) = self.paths.get(&told.channel)
+            let Some(notification) = notification else { return SubscriberEvent::Disconnected };
+            if notification.generation == server.generation()
+                && let Some(path) = self.paths.get(&notification.channel)
             {
-                return Heard::Message { channel: path.clone(), message: told.payload };
+                return SubscriberEvent::Message { channel: path.clone(), message: notification.payload };
             }
         }
     }

@@ -7,21 +7,25 @@
 use std::time::Duration;
 
 use leasehold_core::BackendError;
-use leasehold_core::mirror::{ByPath, Source};
+use leasehold_core::mirror::{PathCache, ReplicaSource};
 
-use crate::error::{Effect, corrupt};
-use crate::link::{Call, Link, text, texts};
+use crate::error::{Idempotency, corrupt};
+use crate::link::{Call, Connection, text, texts};
 use crate::records::column;
-use crate::session::Core;
-use crate::source::{QueueMirror, RegisterMirror, wait};
+use crate::session::SessionContext;
+use crate::source::{QueueReplicaTask, RegisterReplicaTask, delay_from_millis};
 
 const WHAT: &str = "removal of expired sessions";
 
 /// Removes all sessions that have expired and that no other process is removing.
-pub(crate) async fn bury_expired(link: &Link, limit: Duration) -> Result<(), BackendError> {
-    let call = Call { what: WHAT, effect: Effect::Read, statement: "SELECT leasehold.sweep()", args: &[] };
+pub(crate) async fn delete_expired_sessions(
+    connection: &Connection,
+    limit: Duration,
+) -> Result<(), BackendError> {
+    let call =
+        Call { what: WHAT, effect: Idempotency::ReadOnly, statement: "SELECT leasehold.sweep()", args: &[] };
     loop {
-        let rows = link.run_within(limit, &call).await?;
+        let rows = connection.run_within(limit, &call).await?;
         if !column::<bool>(rows.first().ok_or_else(|| corrupt(WHAT))?, 0, WHAT)? {
             return Ok(());
         }
@@ -30,13 +34,13 @@ pub(crate) async fn bury_expired(link: &Link, limit: Duration) -> Result<(), Bac
 
 /// Sweeps once; returns in what time the next session may expire.
 pub(crate) async fn sweep(
-    core: &Core,
-    queues: &ByPath<QueueMirror>,
-    registers: &ByPath<RegisterMirror>,
+    context: &SessionContext,
+    queues: &PathCache<QueueReplicaTask>,
+    registers: &PathCache<RegisterReplicaTask>,
 ) -> Result<Option<Duration>, BackendError> {
-    bury_expired(&core.link, core.link.request_timeout()).await?;
+    delete_expired_sessions(&context.connection, context.connection.request_timeout()).await?;
     let mut watched = Vec::new();
-    for queue in queues.followed() {
+    for queue in queues.running() {
         watched.extend(queue.replica().watched().into_iter().map(|attempt| (queue.clone(), attempt)));
     }
     let mut next = None;
@@ -44,18 +48,21 @@ pub(crate) async fn sweep(
         let paths: Vec<&str> = watched.iter().map(|(queue, _)| queue.source().path()).collect();
         let attempts: Vec<String> = watched.iter().map(|(_, attempt)| attempt.to_string()).collect();
         let statement = "SELECT gone, expires_in_ms FROM leasehold.look($1, $2, $3)";
-        let args = &[texts(&paths), texts(&attempts), text(&core.id)];
-        let rows = core.link.run(&Call { what: WHAT, effect: Effect::Read, statement, args }).await?;
+        let args = &[texts(&paths), texts(&attempts), text(&context.id)];
+        let rows = context
+            .connection
+            .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args })
+            .await?;
         let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
         // They are counted from 1.
         for number in column::<Vec<i32>>(row, 0, WHAT)? {
             let at = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
             let (queue, attempt) = at.and_then(|at| watched.get(at)).ok_or_else(|| corrupt(WHAT))?;
-            queue.replica().is_gone(*attempt);
+            queue.replica().remove_entry(*attempt);
         }
-        next = wait(column(row, 1, WHAT)?);
+        next = delay_from_millis(column(row, 1, WHAT)?);
     }
-    for register in registers.followed() {
+    for register in registers.running() {
         register.replica().refresh(register.source().load().await?);
     }
     Ok(next)

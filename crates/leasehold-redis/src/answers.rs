@@ -7,7 +7,7 @@
 //! twice. The client exports a parser of whole answers alone. It reads the lines here, errors among them, and the tests compare
 //! the two.
 //!
-//! [`Answers::next`] waits for bytes alone; dropped there, it has lost nothing.
+//! [`RespParser::next`] waits for bytes alone; dropped there, it has lost nothing.
 
 use std::io;
 
@@ -16,43 +16,43 @@ use redis::{ErrorKind, RedisError, RedisResult, Value};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// How deep arrays may be within one another. None here is more than two deep.
-const DEEPEST: usize = 8;
+const MAX_DEPTH: usize = 8;
 
 /// The room for what comes: at least, and what is kept of it.
-const ROOM: usize = 4 * 1024;
-const KEPT_ROOM: usize = 64 * 1024;
+const MIN_READ_CAPACITY: usize = 4 * 1024;
+const MAX_IDLE_CAPACITY: usize = 64 * 1024;
 
 #[derive(Default)]
-pub(crate) struct Answers {
+pub(crate) struct RespParser {
     bytes: BytesMut,
     /// From the outermost on.
-    open: Vec<Array>,
+    open_arrays: Vec<PartialArray>,
 }
 
 /// An array that is not complete.
-struct Array {
+struct PartialArray {
     items: Vec<Value>,
     missing: usize,
 }
 
 /// What can be taken off at once.
-enum Part {
-    Whole(Value),
+enum Token {
+    Value(Value),
     /// The beginning of an array of so many.
-    Array(usize),
+    ArrayHeader(usize),
 }
 
-impl Answers {
+impl RespParser {
     /// The next answer. An error is the end.
     pub(crate) async fn next(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> RedisResult<Value> {
         loop {
-            if let Some(answer) = self.take()? {
-                return Ok(answer);
+            if let Some(reply) = self.parse_reply()? {
+                return Ok(reply);
             }
-            if self.bytes.is_empty() && self.bytes.capacity() > KEPT_ROOM {
+            if self.bytes.is_empty() && self.bytes.capacity() > MAX_IDLE_CAPACITY {
                 self.bytes = BytesMut::new();
             }
-            self.bytes.reserve(ROOM);
+            self.bytes.reserve(MIN_READ_CAPACITY);
             if reader.read_buf(&mut self.bytes).await? == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
@@ -60,24 +60,26 @@ impl Answers {
     }
 
     /// The next answer, if it is there.
-    fn take(&mut self) -> RedisResult<Option<Value>> {
+    fn parse_reply(&mut self) -> RedisResult<Option<Value>> {
         'parts: loop {
-            let mut whole = match self.part()? {
+            let mut whole = match self.parse_token()? {
                 None => return Ok(None),
-                Some(Part::Whole(value)) => value,
-                Some(Part::Array(0)) => Value::Array(Vec::new()),
-                Some(Part::Array(_)) if self.open.len() == DEEPEST => return Err(no_answer()),
-                Some(Part::Array(missing)) => {
-                    let items = Vec::with_capacity(missing.min(ROOM));
-                    self.open.push(Array { items, missing });
+                Some(Token::Value(value)) => value,
+                Some(Token::ArrayHeader(0)) => Value::Array(Vec::new()),
+                Some(Token::ArrayHeader(_)) if self.open_arrays.len() == MAX_DEPTH => {
+                    return Err(protocol_error());
+                }
+                Some(Token::ArrayHeader(missing)) => {
+                    let items = Vec::with_capacity(missing.min(MIN_READ_CAPACITY));
+                    self.open_arrays.push(PartialArray { items, missing });
                     continue;
                 }
             };
-            while let Some(mut array) = self.open.pop() {
+            while let Some(mut array) = self.open_arrays.pop() {
                 array.items.push(whole);
                 array.missing -= 1;
                 if array.missing > 0 {
-                    self.open.push(array);
+                    self.open_arrays.push(array);
                     continue 'parts;
                 }
                 whole = Value::Array(array.items);
@@ -86,50 +88,50 @@ impl Answers {
         }
     }
 
-    fn part(&mut self) -> RedisResult<Option<Part>> {
+    fn parse_token(&mut self) -> RedisResult<Option<Token>> {
         let Some(end) = self.bytes.windows(2).position(|two| two == b"\r\n") else { return Ok(None) };
         let (line, mut after) = (&self.bytes[..end], end + 2);
-        let part = match line.first() {
-            Some(b'$') => match length(&line[1..])? {
-                None => Part::Whole(Value::Nil),
+        let token = match line.first() {
+            Some(b'$') => match parse_length(&line[1..])? {
+                None => Token::Value(Value::Nil),
                 Some(length) => {
                     let text = after..after + length;
                     after = text.end + 2;
                     match self.bytes.get(text.end..after) {
                         None => return Ok(None),
-                        Some(b"\r\n") => Part::Whole(Value::BulkString(self.bytes[text].to_vec())),
-                        Some(_) => return Err(no_answer()),
+                        Some(b"\r\n") => Token::Value(Value::BulkString(self.bytes[text].to_vec())),
+                        Some(_) => return Err(protocol_error()),
                     }
                 }
             },
-            Some(b'*') => length(&line[1..])?.map_or(Part::Whole(Value::Nil), Part::Array),
-            Some(b'+' | b'-' | b':') => Part::Whole(redis::parse_redis_value(&self.bytes[..after])?),
-            _ => return Err(no_answer()),
+            Some(b'*') => parse_length(&line[1..])?.map_or(Token::Value(Value::Nil), Token::ArrayHeader),
+            Some(b'+' | b'-' | b':') => Token::Value(redis::parse_redis_value(&self.bytes[..after])?),
+            _ => return Err(protocol_error()),
         };
         self.bytes.advance(after);
-        Ok(Some(part))
+        Ok(Some(token))
     }
 }
 
 /// The length of a string or of an array; of none if there is none.
-fn length(text: &[u8]) -> RedisResult<Option<usize>> {
+fn parse_length(text: &[u8]) -> RedisResult<Option<usize>> {
     if text == b"-1" {
         return Ok(None);
     }
     let length = std::str::from_utf8(text).ok().and_then(|text| text.parse::<u32>().ok());
-    length.map(|length| Some(length as usize)).ok_or_else(no_answer)
+    length.map(|length| Some(length as usize)).ok_or_else(protocol_error)
 }
 
-fn no_answer() -> RedisError {
+fn protocol_error() -> RedisError {
     (ErrorKind::Parse, "what the server says is no answer").into()
 }
 
 /// Whether these bytes begin with an answer; panics if the client does not read the same.
 #[cfg(any(test, fuzzing))]
-pub(crate) fn agrees(bytes: &[u8]) -> bool {
-    let mut answers = Answers { bytes: bytes.into(), ..Answers::default() };
-    let Ok(Some(answer)) = answers.take() else { return false };
-    assert_eq!(redis::parse_redis_value(bytes).expect("the client takes it too"), answer);
+pub(crate) fn matches_client_parser(bytes: &[u8]) -> bool {
+    let mut parser = RespParser { bytes: bytes.into(), ..RespParser::default() };
+    let Ok(Some(reply)) = parser.parse_reply() else { return false };
+    assert_eq!(redis::parse_redis_value(bytes).expect("the client takes it too"), reply);
     true
 }
 
@@ -137,7 +139,7 @@ pub(crate) fn agrees(bytes: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    const ANSWERS: [&[u8]; 11] = [
+    const REPLIES: [&[u8]; 11] = [
         b"+OK\r\n",
         b"+PONG\r\n",
         b"-ERR no\r\n",
@@ -152,23 +154,23 @@ mod tests {
     ];
 
     #[tokio::test]
-    async fn answers_are_read_as_the_client_reads_them_wherever_they_are_cut() {
-        assert!(ANSWERS.iter().all(|answer| agrees(answer)));
-        let all = ANSWERS.concat();
+    async fn replies_split_at_any_byte_parse_as_in_the_client_crate() {
+        assert!(REPLIES.iter().all(|reply| matches_client_parser(reply)));
+        let all = REPLIES.concat();
         for cut in 0..=all.len() {
             let mut reader = AsyncReadExt::chain(&all[..cut], &all[cut..]);
-            let mut answers = Answers::default();
-            for answer in ANSWERS {
-                let expected = redis::parse_redis_value(answer).unwrap();
-                assert_eq!(answers.next(&mut reader).await.unwrap(), expected, "cut at {cut}");
+            let mut parser = RespParser::default();
+            for reply in REPLIES {
+                let expected = redis::parse_redis_value(reply).unwrap();
+                assert_eq!(parser.next(&mut reader).await.unwrap(), expected, "cut at {cut}");
             }
-            assert!(answers.next(&mut reader).await.unwrap_err().is_io_error());
+            assert!(parser.next(&mut reader).await.unwrap_err().is_io_error());
         }
     }
 
     #[tokio::test]
-    async fn what_is_no_answer_is_refused() {
-        let deep = b"*1\r\n".repeat(DEEPEST + 1);
+    async fn malformed_replies_are_rejected() {
+        let deep = b"*1\r\n".repeat(MAX_DEPTH + 1);
         let strange: [&[u8]; 8] = [
             b"hello\r\n",
             b"\r\n",
@@ -180,20 +182,20 @@ mod tests {
             &deep,
         ];
         for bytes in strange {
-            let refused = Answers::default().next(&mut &*bytes).await.unwrap_err();
+            let refused = RespParser::default().next(&mut &*bytes).await.unwrap_err();
             assert_eq!(refused.kind(), ErrorKind::Parse, "{bytes:?}");
         }
     }
 
     #[tokio::test]
-    async fn the_room_of_a_long_answer_is_given_back() {
-        let mut long = format!("${}\r\n", 4 * KEPT_ROOM).into_bytes();
-        long.extend(vec![b'x'; 4 * KEPT_ROOM]);
+    async fn the_buffer_shrinks_after_a_long_reply() {
+        let mut long = format!("${}\r\n", 4 * MAX_IDLE_CAPACITY).into_bytes();
+        long.extend(vec![b'x'; 4 * MAX_IDLE_CAPACITY]);
         long.extend(b"\r\n+OK\r\n");
-        let (mut reader, mut answers) = (&*long, Answers::default());
-        answers.next(&mut reader).await.unwrap();
-        answers.next(&mut reader).await.unwrap();
-        answers.next(&mut reader).await.unwrap_err();
-        assert!(answers.bytes.capacity() <= KEPT_ROOM);
+        let (mut reader, mut parser) = (&*long, RespParser::default());
+        parser.next(&mut reader).await.unwrap();
+        parser.next(&mut reader).await.unwrap();
+        parser.next(&mut reader).await.unwrap_err();
+        assert!(parser.bytes.capacity() <= MAX_IDLE_CAPACITY);
     }
 }

@@ -6,19 +6,19 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, Namespace, OpenSession,
-    ServerReport, Session, random_id,
+    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, Namespace, ServerReport,
+    Session, SessionOptions, random_id,
 };
 use tokio::time::timeout;
 
 use crate::config::RedisConfig;
-use crate::departed::Departed;
+use crate::departed::RecentWithdrawals;
 use crate::dial::Dialer;
-use crate::error::{Effect, corrupt};
+use crate::error::{Idempotency, corrupt};
 use crate::keys::{Keyspace, MAX_VALUE_BYTES};
-use crate::link::{Call, Link};
-use crate::report::RedisReport;
-use crate::session::{Core, RedisSession};
+use crate::link::{Call, Connection};
+use crate::report::ServerSettings;
+use crate::session::{RedisSession, SessionContext};
 use crate::topology::Topology;
 use crate::{examination, scripts};
 
@@ -67,21 +67,21 @@ impl RedisBackend {
     ///
     /// # Panics
     /// When it is polled outside of a Tokio runtime: whoever polls it makes the requests.
-    /// ([`Coordinator::examine`](leasehold_core::Coordinator::examine) has them made on the library's own thread.)
+    /// ([`Coordinator::server_reports`](leasehold_core::Coordinator::server_reports) has them made on the library's own thread.)
     ///
     /// # Cancel safety
     /// Dropping the future closes the connections.
-    pub async fn inspect(&self, limit: Duration) -> Result<Vec<RedisReport>, BackendError> {
+    pub async fn inspect(&self, limit: Duration) -> Result<Vec<ServerSettings>, BackendError> {
         let asking = async {
             let topology = Topology::of(self.dialer.config(), &Namespace::default());
             let primaries = topology.primaries(&self.dialer, "opening of a session", limit / 2).await?;
             let reports = primaries.into_iter().map(async |endpoint| {
-                let (dialer, namespace) = (self.dialer.only(endpoint), Namespace::default());
-                Link::new(dialer, &namespace, limit, limit).report().await
+                let (dialer, namespace) = (self.dialer.for_endpoint(endpoint), Namespace::default());
+                Connection::new(dialer, &namespace, limit, limit).server_settings().await
             });
             futures::future::try_join_all(reports).await
         };
-        timeout(limit, asking).await.unwrap_or_else(|_| Err(self.silent(limit)))
+        timeout(limit, asking).await.unwrap_or_else(|_| Err(self.timeout_error(limit)))
     }
 }
 
@@ -108,57 +108,62 @@ impl LockBackend for RedisBackend {
         capabilities.durable_tokens = false;
         capabilities.safe_deadline = false;
         #[cfg(feature = "tls")]
-        if self.dialer.config().secured().is_some() {
+        if self.dialer.config().tls_config().is_some() {
             capabilities.direct_requests = false;
         }
         capabilities
     }
 
-    async fn examine(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         let asked = SystemTime::now();
         let reports = self.inspect(limit).await?;
         let answered = SystemTime::now();
-        Ok(reports.iter().map(|report| examination::explain(report, asked, answered)).collect())
+        Ok(reports.iter().map(|report| examination::server_report(report, asked, answered)).collect())
     }
 
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         if !(MIN_TTL..=MAX_TTL).contains(&options.ttl) {
             let message = format!("a TTL of {:?} is not between {MIN_TTL:?} and a year", options.ttl);
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
         let limit = options.connect_timeout;
         let opening = async {
-            let link = Link::new(self.dialer.clone(), &options.namespace, limit, options.request_timeout);
-            link.check().await?;
-            self.open(link, &options).await
+            let connection =
+                Connection::new(self.dialer.clone(), &options.namespace, limit, options.request_timeout);
+            connection.check_server().await?;
+            self.open(connection, &options).await
         };
-        let core = timeout(limit, opening).await.unwrap_or_else(|_| Err(self.silent(limit)))?;
-        Ok(Arc::new(RedisSession::start(core, options.namespace)))
+        let context = timeout(limit, opening).await.unwrap_or_else(|_| Err(self.timeout_error(limit)))?;
+        Ok(Arc::new(RedisSession::start(context, options.namespace)))
     }
 }
 
 impl RedisBackend {
-    fn silent(&self, limit: Duration) -> BackendError {
+    fn timeout_error(&self, limit: Duration) -> BackendError {
         let message = format!("Redis at {} did not answer within {limit:?}", self.endpoint());
         BackendError::new(BackendErrorKind::Unavailable, message)
     }
 
-    async fn open(&self, link: Link, options: &OpenSession) -> Result<Core, BackendError> {
+    async fn open(
+        &self,
+        connection: Connection,
+        options: &SessionOptions,
+    ) -> Result<SessionContext, BackendError> {
         let id = random_id()?;
         // The scripts count in milliseconds; what is less is not believed either.
         let ttl = Duration::from_millis(u64::try_from(options.ttl.as_millis()).unwrap_or(u64::MAX));
-        let keyspace = Keyspace::new(&options.namespace, self.dialer.config().number_of_database(), &id);
+        let keyspace = Keyspace::new(&options.namespace, self.dialer.config().database_number(), &id);
         let millis = ttl.as_millis().to_string();
         let (what, script) = ("opening of a session", &scripts::OPEN);
         let args = [id.as_bytes(), millis.as_bytes()];
         // A session that is opened without our knowing has nothing, and expires.
-        let (keys, effect) = (keyspace.all(), Effect::Read);
+        let (keys, effect) = (keyspace.script_keys(), Idempotency::ReadOnly);
         let sent_at = options.clock.now();
         let call = Call { what, effect, script, keys: &keys, args: &args };
-        let answer = link.run_within(options.connect_timeout, &call).await.map_err(|error| {
+        let answer = connection.run_within(options.connect_timeout, &call).await.map_err(|error| {
             let remedy = format!(
                 "the user needs +@read +@write +@scripting +@pubsub +@connection +time +info ~{0}:* &{0}:*",
-                keyspace.start()
+                keyspace.key_prefix()
             );
             error.with_remedy(BackendErrorKind::PermissionDenied, &remedy)
         });
@@ -166,7 +171,7 @@ impl RedisBackend {
             return Err(corrupt(what));
         }
         let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
-        let departed = Departed::default();
-        Ok(Core { link: Arc::new(link), keyspace, id, ttl, liveness, departed })
+        let withdrawals = RecentWithdrawals::default();
+        Ok(SessionContext { connection: Arc::new(connection), keyspace, id, ttl, liveness, withdrawals })
     }
 }

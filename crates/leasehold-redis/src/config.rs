@@ -33,7 +33,7 @@ pub struct RedisConfig {
     database: u32,
     user: Option<User>,
     accept_eviction: bool,
-    reached_at: BTreeMap<String, String>,
+    address_map: BTreeMap<String, String>,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
 }
@@ -87,7 +87,7 @@ impl RedisConfig {
             database: 0,
             user: None,
             accept_eviction: false,
-            reached_at: BTreeMap::new(),
+            address_map: BTreeMap::new(),
             #[cfg(feature = "tls")]
             tls: None,
         }
@@ -117,15 +117,15 @@ impl RedisConfig {
     /// A user of the sentinels themselves, and the password. It needs `+sentinel|get-master-addr-by-name`. The one of
     /// the servers is not shown to sentinels. Without sentinels this is ignored.
     pub fn sentinel_user(self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
-        self.known_to_sentinels(Some(name.into()), password.into())
+        self.with_sentinel_credentials(Some(name.into()), password.into())
     }
 
     /// The password of the sentinels' default user. Without sentinels this is ignored.
     pub fn sentinel_password(self, password: impl Into<Secret>) -> Self {
-        self.known_to_sentinels(None, password.into())
+        self.with_sentinel_credentials(None, password.into())
     }
 
-    fn known_to_sentinels(mut self, name: Option<String>, password: Secret) -> Self {
+    fn with_sentinel_credentials(mut self, name: Option<String>, password: Secret) -> Self {
         if let Servers::Sentinel { user, .. } = &mut self.servers {
             *user = Some(User { name, password });
         }
@@ -134,8 +134,8 @@ impl RedisConfig {
 
     /// The server that sentinels or a cluster's nodes tell of as `told` is reached at `at`, both `host:port`: behind
     /// an address translation, servers know other addresses of each other than we can use.
-    pub fn reach(mut self, told: impl Into<String>, at: impl Into<String>) -> Self {
-        self.reached_at.insert(told.into(), at.into());
+    pub fn map_address(mut self, advertised: impl Into<String>, actual: impl Into<String>) -> Self {
+        self.address_map.insert(advertised.into(), actual.into());
         self
     }
 
@@ -168,7 +168,7 @@ impl RedisConfig {
         &self.servers
     }
 
-    pub(crate) fn number_of_database(&self) -> u32 {
+    pub(crate) fn database_number(&self) -> u32 {
         self.database
     }
 
@@ -177,7 +177,7 @@ impl RedisConfig {
     }
 
     #[cfg(feature = "tls")]
-    pub(crate) fn secured(&self) -> Option<&Tls> {
+    pub(crate) fn tls_config(&self) -> Option<&Tls> {
         self.tls.as_ref()
     }
 
@@ -186,12 +186,12 @@ impl RedisConfig {
     }
 
     /// Where a server is reached that is said to be there.
-    pub(crate) fn reached_at<'a>(&'a self, told: &'a str) -> &'a str {
-        self.reached_at.get(told).map_or(told, String::as_str)
+    pub(crate) fn mapped_address<'a>(&'a self, advertised: &'a str) -> &'a str {
+        self.address_map.get(advertised).map_or(advertised, String::as_str)
     }
 
     /// As this one, for one of its servers.
-    pub(crate) fn only(&self, endpoint: String) -> Self {
+    pub(crate) fn for_endpoint(&self, endpoint: String) -> Self {
         Self { servers: Servers::Single(endpoint), ..self.clone() }
     }
 
@@ -213,7 +213,7 @@ impl RedisConfig {
             return invalid("there is no endpoint to ask where the primary is");
         }
         endpoints.iter().try_for_each(|one| endpoint::check(what, one))?;
-        for one in self.reached_at.iter().flat_map(|(told, at)| [told, at]) {
+        for one in self.address_map.iter().flat_map(|(advertised, actual)| [advertised, actual]) {
             endpoint::check("Redis", one)?;
         }
         let sentinel_user = match &self.servers {
@@ -236,7 +236,7 @@ impl fmt::Debug for RedisConfig {
             .field("database", &self.database)
             .field("user", &self.user)
             .field("accept_eviction", &self.accept_eviction)
-            .field("reached_at", &self.reached_at);
+            .field("reached_at", &self.address_map);
         #[cfg(feature = "tls")]
         shown.field("tls", &self.tls);
         shown.finish()
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_refused_without_a_connection() {
+    fn invalid_configurations_are_rejected_without_a_connection() {
         let none: [&str; 0] = [];
         for config in [
             RedisConfig::new("a"),
@@ -266,15 +266,15 @@ mod tests {
             RedisConfig::cluster(none),
             RedisConfig::cluster(["a:1"]).database(3),
             RedisConfig::cluster(["a:1", "b:0"]),
-            RedisConfig::cluster(["a:1"]).reach("a:1", "b"),
-            RedisConfig::cluster(["a:1"]).reach("a", "b:1"),
+            RedisConfig::cluster(["a:1"]).map_address("a:1", "b"),
+            RedisConfig::cluster(["a:1"]).map_address("a", "b:1"),
         ] {
             refused(config);
         }
         for config in [
             RedisConfig::new("a:1").password("x"),
             RedisConfig::sentinel("m", ["a:1", "b:1"]).sentinel_password("x"),
-            RedisConfig::cluster(["a:1", "[::1]:1"]).reach("a:1", "b:1"),
+            RedisConfig::cluster(["a:1", "[::1]:1"]).map_address("a:1", "b:1"),
         ] {
             config.validate().unwrap();
         }

@@ -17,28 +17,30 @@ use leasehold_core::sync::Mutex;
 use leasehold_core::{AttemptId, BackendError, Backoff};
 use tokio::time::{Instant, sleep};
 
-use crate::error::Effect;
+use crate::error::Idempotency;
 use crate::link::Call;
 use crate::scripts;
-use crate::session::Core;
+use crate::session::SessionContext;
 
 /// Some seconds of a very busy session.
-const MOST: usize = 10_000;
+const MAX_WITHDRAWALS: usize = 10_000;
 
 /// How many are removed by one script.
-const AT_ONCE: usize = 500;
+const MAX_BATCH_SIZE: usize = 500;
 
 #[derive(Default)]
-pub(crate) struct Departed(Mutex<VecDeque<(Instant, AttemptId)>>);
+pub(crate) struct RecentWithdrawals(Mutex<VecDeque<(Instant, AttemptId)>>);
 
-impl Departed {
+impl RecentWithdrawals {
     /// The attempt has no entry any more.
-    pub(crate) fn add(&self, attempt: AttemptId, keep: Duration) {
-        let (now, mut departed) = (Instant::now(), self.0.lock());
-        while departed.front().is_some_and(|(at, ..)| now - *at > keep) || departed.len() >= MOST {
-            departed.pop_front();
+    pub(crate) fn add(&self, attempt: AttemptId, retention: Duration) {
+        let (now, mut withdrawals) = (Instant::now(), self.0.lock());
+        while withdrawals.front().is_some_and(|(at, ..)| now - *at > retention)
+            || withdrawals.len() >= MAX_WITHDRAWALS
+        {
+            withdrawals.pop_front();
         }
-        departed.push_back((now, attempt));
+        withdrawals.push_back((now, attempt));
     }
 
     fn all(&self) -> Vec<AttemptId> {
@@ -47,12 +49,12 @@ impl Departed {
 }
 
 /// Removes it once more after every reconnection, until the future is dropped.
-pub(crate) async fn keep_away(core: &Core) {
-    let mut connection = core.link.connections();
+pub(crate) async fn reapply_after_reconnect(context: &SessionContext) {
+    let mut generation = context.connection.generation();
     loop {
-        connection = core.link.reconnected(connection).await;
+        generation = context.connection.wait_reconnected(generation).await;
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
-        while let Err(error) = remove(core).await {
+        while let Err(error) = reapply_withdrawals(context).await {
             if !error.is_transient() {
                 break;
             }
@@ -61,13 +63,13 @@ pub(crate) async fn keep_away(core: &Core) {
     }
 }
 
-async fn remove(core: &Core) -> Result<(), BackendError> {
-    for attempts in core.departed.all().chunks(AT_ONCE) {
+async fn reapply_withdrawals(context: &SessionContext) -> Result<(), BackendError> {
+    for attempts in context.withdrawals.all().chunks(MAX_BATCH_SIZE) {
         let attempts: Vec<String> = attempts.iter().map(AttemptId::to_string).collect();
         let attempts: Vec<&[u8]> = attempts.iter().map(String::as_bytes).collect();
-        let (keys, args) = (core.keyspace.all(), core.args(&attempts));
-        let (what, script) = ("removal of what had been withdrawn", &scripts::AGAIN);
-        core.run(&Call { what, effect: Effect::Read, script, keys: &keys, args: &args }).await?;
+        let (keys, args) = (context.keyspace.script_keys(), context.args(&attempts));
+        let (what, script) = ("removal of what had been withdrawn", &scripts::REDELETE);
+        context.run(&Call { what, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args }).await?;
     }
     Ok(())
 }
@@ -79,20 +81,20 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_old_or_too_much_is_forgotten() {
-        let (departed, ids) = (Departed::default(), AttemptIds::new().unwrap());
-        let (keep, second) = (Duration::from_secs(5), Duration::from_secs(1));
+    async fn withdrawals_are_bounded_by_age_and_count() {
+        let (withdrawals, ids) = (RecentWithdrawals::default(), AttemptIds::new().unwrap());
+        let (retention, second) = (Duration::from_secs(5), Duration::from_secs(1));
         let [first, later] = [ids.next(), ids.next()];
-        departed.add(first, keep);
-        tokio::time::advance(keep).await;
-        departed.add(later, keep);
-        assert_eq!(departed.all(), [first, later]);
+        withdrawals.add(first, retention);
+        tokio::time::advance(retention).await;
+        withdrawals.add(later, retention);
+        assert_eq!(withdrawals.all(), [first, later]);
         tokio::time::advance(second).await;
         let last = ids.next();
-        departed.add(last, keep);
-        assert_eq!(departed.all(), [later, last]);
-        (0..MOST).for_each(|_| departed.add(ids.next(), keep));
-        assert_eq!(departed.all().len(), MOST);
-        assert!(!departed.all().contains(&last));
+        withdrawals.add(last, retention);
+        assert_eq!(withdrawals.all(), [later, last]);
+        (0..MAX_WITHDRAWALS).for_each(|_| withdrawals.add(ids.next(), retention));
+        assert_eq!(withdrawals.all().len(), MAX_WITHDRAWALS);
+        assert!(!withdrawals.all().contains(&last));
     }
 }

@@ -15,7 +15,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use leasehold_core::BackendError;
 #[cfg(feature = "tls")]
-use leasehold_tls::{Handshake, TlsFault};
+use leasehold_tls::{TlsClient, TlsErrorKind};
 #[cfg(feature = "tls")]
 use redis::AsyncConnectionConfig;
 #[cfg(feature = "tls")]
@@ -30,30 +30,30 @@ use tokio::time::timeout;
 use crate::config::{RedisConfig, User};
 #[cfg(feature = "tls")]
 use crate::endpoint;
-use crate::error::{Effect, Meaning, backend_error};
-use crate::wire::Wire;
+use crate::error::{ErrorClass, Idempotency, backend_error};
+use crate::wire::DirectConnection;
 
 /// The time between the attempts at two addresses of a host, as recommended by RFC 8305.
-const STAGGER: Duration = Duration::from_millis(250);
+const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The longest line that is read before the client takes over.
-const LONGEST_LINE: u64 = 4096;
+const MAX_LINE_BYTES: u64 = 4096;
 
 /// What a connection begins with: the password was given already.
-fn introduction(database: u32) -> RedisConnectionInfo {
+fn connection_info(database: u32) -> RedisConnectionInfo {
     RedisConnectionInfo::default().set_skip_set_lib_name().set_db(database.into())
 }
 
 /// A connection that takes any number of requests at once, until its task ends.
-pub(crate) struct Opened {
+pub(crate) struct OpenClient {
     pub(crate) client: Client,
     task: AbortOnDrop,
 }
 
-impl Opened {
-    pub(crate) fn is_over(&self) -> bool {
+impl OpenClient {
+    pub(crate) fn is_closed(&self) -> bool {
         match &self.client {
-            Client::Direct(wire) if wire.is_closed() => true,
+            Client::Direct(direct) if direct.is_closed() => true,
             _ => self.task.0.is_finished(),
         }
     }
@@ -63,18 +63,18 @@ impl Opened {
 #[derive(Clone)]
 pub(crate) enum Client {
     /// From the caller's own thread.
-    Direct(Arc<Wire>),
+    Direct(Arc<DirectConnection>),
     /// What is encrypted goes through the client's own connection.
     #[cfg(feature = "tls")]
-    Secured(MultiplexedConnection),
+    Tls(MultiplexedConnection),
 }
 
 impl Client {
     pub(crate) async fn request(&mut self, command: &Cmd) -> Result<Value, RedisError> {
         match self {
-            Self::Direct(wire) => wire.request(command).await,
+            Self::Direct(direct) => direct.request(command).await,
             #[cfg(feature = "tls")]
-            Self::Secured(connection) => {
+            Self::Tls(connection) => {
                 connection.req_packed_command(command).await.and_then(Value::extract_error)
             }
         }
@@ -117,14 +117,14 @@ impl Drop for AbortOnDrop {
 pub(crate) struct Dialer {
     config: RedisConfig,
     #[cfg(feature = "tls")]
-    tls: Option<Handshake>,
+    tls: Option<TlsClient>,
 }
 
 /// An opened socket.
 enum Stream {
     Plain(TcpStream),
     #[cfg(feature = "tls")]
-    Secured(Box<dyn Socket>),
+    Tls(Box<dyn Socket>),
 }
 
 impl Stream {
@@ -132,7 +132,7 @@ impl Stream {
         match self {
             Self::Plain(socket) => socket,
             #[cfg(feature = "tls")]
-            Self::Secured(socket) => &mut **socket,
+            Self::Tls(socket) => &mut **socket,
         }
     }
 
@@ -140,7 +140,7 @@ impl Stream {
         match self {
             Self::Plain(socket) => Box::new(socket),
             #[cfg(feature = "tls")]
-            Self::Secured(socket) => socket,
+            Self::Tls(socket) => socket,
         }
     }
 }
@@ -157,7 +157,7 @@ impl Dialer {
         config.validate()?;
         Ok(Self {
             #[cfg(feature = "tls")]
-            tls: config.secured().map(|tls| Handshake::new(tls, &[])).transpose()?,
+            tls: config.tls_config().map(|tls| TlsClient::new(tls, &[])).transpose()?,
             config,
         })
     }
@@ -167,35 +167,35 @@ impl Dialer {
     }
 
     /// As this one, for one of its servers.
-    pub(crate) fn only(&self, endpoint: String) -> Self {
+    pub(crate) fn for_endpoint(&self, endpoint: String) -> Self {
         let mut only = self.clone();
-        only.config = self.config.only(endpoint);
+        only.config = self.config.for_endpoint(endpoint);
         only
     }
 
     /// Opens a connection to the server that is said to be there.
-    pub(crate) async fn open(&self, what: &str, endpoint: &str) -> Result<Opened, BackendError> {
-        self.open_as(self.config.credentials(), self.config.number_of_database(), what, endpoint).await
+    pub(crate) async fn open(&self, what: &str, endpoint: &str) -> Result<OpenClient, BackendError> {
+        self.open_as(self.config.credentials(), self.config.database_number(), what, endpoint).await
     }
 
     /// Opens a connection for subscriptions.
     pub(crate) async fn open_subscriber(&self, what: &str, endpoint: &str) -> Result<PubSub, BackendError> {
         let stream = self.dial(self.config.credentials(), what, endpoint).await?;
-        let connected = PubSub::new(&introduction(self.config.number_of_database()), stream.boxed()).await;
-        connected.map_err(|error| backend_error(what, endpoint, error, Effect::Read))
+        let connected = PubSub::new(&connection_info(self.config.database_number()), stream.boxed()).await;
+        connected.map_err(|error| backend_error(what, endpoint, error, Idempotency::ReadOnly))
     }
 
     /// Asks a server one question, over a connection for that purpose.
-    pub(crate) async fn ask(
+    pub(crate) async fn request_once(
         &self,
         user: Option<&User>,
         what: &str,
         endpoint: &str,
-        question: &Cmd,
+        command: &Cmd,
     ) -> Result<Value, BackendError> {
         let mut opened = self.open_as(user, 0, what, endpoint).await?;
-        let answer = opened.client.request(question).await;
-        answer.map_err(|error| backend_error(what, endpoint, error, Effect::Read))
+        let answer = opened.client.request(command).await;
+        answer.map_err(|error| backend_error(what, endpoint, error, Idempotency::ReadOnly))
     }
 
     async fn open_as(
@@ -204,59 +204,60 @@ impl Dialer {
         database: u32,
         what: &str,
         endpoint: &str,
-    ) -> Result<Opened, BackendError> {
-        let failed = |error| backend_error(what, endpoint, error, Effect::Read);
+    ) -> Result<OpenClient, BackendError> {
+        let failed = |error| backend_error(what, endpoint, error, Idempotency::ReadOnly);
         match self.dial(user, what, endpoint).await? {
             Stream::Plain(socket) => {
-                let (wire, task) = Wire::over(socket);
+                let (direct, task) = DirectConnection::new(socket);
                 let task = AbortOnDrop(tokio::spawn(task));
                 if database > 0 {
                     let mut select = redis::cmd("SELECT");
                     select.arg(database);
-                    wire.request(&select).await.map_err(failed)?;
+                    direct.request(&select).await.map_err(failed)?;
                 }
-                Ok(Opened { client: Client::Direct(wire), task })
+                Ok(OpenClient { client: Client::Direct(direct), task })
             }
             #[cfg(feature = "tls")]
-            Stream::Secured(stream) => {
+            Stream::Tls(stream) => {
                 let settings =
                     AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
                 let connected =
-                    MultiplexedConnection::new_with_config(&introduction(database), stream, settings).await;
+                    MultiplexedConnection::new_with_config(&connection_info(database), stream, settings)
+                        .await;
                 let (client, task) = connected.map_err(failed)?;
                 let task = AbortOnDrop(tokio::spawn(task));
-                Ok(Opened { client: Client::Secured(client), task })
+                Ok(OpenClient { client: Client::Tls(client), task })
             }
         }
     }
 
     /// Opens a socket, and says who we are.
     async fn dial(&self, user: Option<&User>, what: &str, endpoint: &str) -> Result<Stream, BackendError> {
-        let endpoint = self.config.reached_at(endpoint);
+        let endpoint = self.config.mapped_address(endpoint);
         let failed = |error: io::Error| {
-            let kind = Meaning::of_dial(&error).kind(Effect::Read);
+            let kind = ErrorClass::of_dial(&error).kind(Idempotency::ReadOnly);
             BackendError::new(kind, format!("{what}: Redis at {endpoint}: {error}")).with_source(error)
         };
         let socket = connect(lookup_host(endpoint).await.map_err(failed)?).await.map_err(failed)?;
         socket.set_nodelay(true).map_err(failed)?;
         #[cfg(feature = "tls")]
         let mut stream = match &self.tls {
-            Some(handshake) => {
+            Some(tls_client) => {
                 let server = format!("{what}: Redis at {endpoint}");
                 let mut stream =
-                    Box::new(handshake.connect(&server, endpoint::host(endpoint), socket).await?);
+                    Box::new(tls_client.connect(&server, endpoint::host(endpoint), socket).await?);
                 // Whether our certificate is accepted shows in the first answer only.
-                let ping = say(&mut *stream, &redis::cmd("PING")).await;
-                ping.map_err(|error| match TlsFault::of(&error, false) {
-                    TlsFault::Interrupted => {
+                let ping = request_line(&mut *stream, &redis::cmd("PING")).await;
+                ping.map_err(|error| match TlsErrorKind::of(&error, false) {
+                    TlsErrorKind::Interrupted => {
                         let kind = leasehold_core::BackendErrorKind::Unavailable;
                         BackendError::new(kind, format!("{server}: it ends the secured connection"))
                             .with_remedy(kind, "see which program answers at this port")
                             .with_source(error)
                     }
-                    _ => handshake.refused(&server, &error),
+                    _ => tls_client.handshake_error(&server, &error),
                 })?;
-                Stream::Secured(stream)
+                Stream::Tls(stream)
             }
             None => Stream::Plain(socket),
         };
@@ -265,11 +266,11 @@ impl Dialer {
         if let Some(User { name, password }) = user {
             let mut auth = redis::cmd("AUTH");
             auth.arg(name.as_slice()).arg(password.expose());
-            let answer = say(stream.socket(), &auth).await.map_err(failed)?;
+            let answer = request_line(stream.socket(), &auth).await.map_err(failed)?;
             if let Some(refusal) = answer.strip_prefix('-') {
                 let refusal = refusal.trim_end();
                 let (code, detail) = refusal.split_once(' ').unwrap_or((refusal, ""));
-                let kind = Meaning::of_reply(code, detail).kind(Effect::Read);
+                let kind = ErrorClass::of_reply(code, detail).kind(Idempotency::ReadOnly);
                 return Err(BackendError::new(kind, format!("{what}: Redis at {endpoint}: {refusal}")));
             }
         }
@@ -278,7 +279,7 @@ impl Dialer {
 }
 
 /// Connects to the first of a host's addresses that accepts. The next one is tried when the one before has failed, or been silent for
-/// [`STAGGER`].
+/// [`CONNECT_ATTEMPT_DELAY`].
 async fn connect(mut addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let mut attempts = FuturesUnordered::new();
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
@@ -288,7 +289,7 @@ async fn connect(mut addresses: impl Iterator<Item = SocketAddr>) -> io::Result<
             None if attempts.is_empty() => return Err(failure),
             None => {}
         }
-        match timeout(STAGGER, attempts.next()).await {
+        match timeout(CONNECT_ATTEMPT_DELAY, attempts.next()).await {
             Ok(Some(Ok(socket))) => return Ok(socket),
             Ok(Some(Err(error))) => failure = error,
             Ok(None) | Err(_) => {}
@@ -297,12 +298,12 @@ async fn connect(mut addresses: impl Iterator<Item = SocketAddr>) -> io::Result<
 }
 
 /// Sends a command that is answered by one line, and reads the line.
-async fn say(stream: &mut dyn Socket, command: &Cmd) -> io::Result<String> {
+async fn request_line(stream: &mut dyn Socket, command: &Cmd) -> io::Result<String> {
     stream.write_all(&command.get_packed_command()).await?;
     stream.flush().await?;
     let mut line = String::new();
     // Nothing follows the answer until the next request.
-    BufReader::new(stream.take(LONGEST_LINE)).read_line(&mut line).await?;
+    BufReader::new(stream.take(MAX_LINE_BYTES)).read_line(&mut line).await?;
     if line.starts_with(['+', '-']) { Ok(line) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
@@ -313,7 +314,7 @@ mod tests {
     use super::*;
 
     /// A listener that accepts nothing more: further attempts to connect are not answered.
-    async fn silent() -> (TcpListener, Vec<TcpStream>) {
+    async fn silent_listener() -> (TcpListener, Vec<TcpStream>) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let listener = socket.listen(0).unwrap();
@@ -326,7 +327,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_address_does_not_keep_the_next_one_waiting() {
-        let (silent, _waiting) = silent().await;
+        let (silent, _waiting) = silent_listener().await;
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addresses = [silent.local_addr().unwrap(), server.local_addr().unwrap()];
         let connected = timeout(Duration::from_secs(60), connect(addresses.into_iter())).await;
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_last_failure_is_told() {
+    async fn connect_returns_the_last_failure() {
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let refused = connect([free, free].into_iter()).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);

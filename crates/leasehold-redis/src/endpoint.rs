@@ -8,13 +8,13 @@ pub(crate) fn check(what: &str, endpoint: &str) -> Result<(), BackendError> {
     if endpoint.contains('@') {
         return invalid(format!("the endpoint of {what} holds a user's name; give it beside the endpoint"));
     }
-    match fault(endpoint) {
+    match syntax_error(endpoint) {
         Some(why) => invalid(format!("{endpoint:?} is no endpoint of {what}: {why}")),
         None => Ok(()),
     }
 }
 
-fn fault(endpoint: &str) -> Option<&'static str> {
+fn syntax_error(endpoint: &str) -> Option<&'static str> {
     let Some((host, port)) = endpoint.rsplit_once(':') else { return Some("the port is missing") };
     if !port.bytes().all(|b| b.is_ascii_digit()) || !port.parse::<u16>().is_ok_and(|port| port != 0) {
         return Some("the port is no number of 1 to 65535");

@@ -4,17 +4,17 @@
 //! answer: the scripts read before they write and begin their writes with one that is refused whole, so whatever they
 //! answer with an error has changed nothing that counts; the exception, in a cluster, is a script that meets a key
 //! which is just being moved. Without an answer, a request that was sent may have been applied. Nothing is repeated
-//! here; whether a connection is used again is decided by [`Meaning::breaks_connection`].
+//! here; whether a connection is used again is decided by [`ErrorClass::breaks_connection`].
 
 use std::io;
 
-pub(crate) use leasehold_core::Effect;
+pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
 use redis::{ErrorKind, RedisError};
 
 /// What an error says about the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum ErrorClass {
     /// There was no connection to send it over.
     NotSent,
     /// The script is not known to this server: it was restarted, or is another one.
@@ -22,16 +22,16 @@ pub(crate) enum Meaning {
     /// The server refused it.
     Refused(BackendErrorKind),
     /// The server refused it, and may be the wrong one by now, or not know us any more: a new connection may help.
-    RefusedHere(BackendErrorKind),
+    RefusedNeedsReconnect(BackendErrorKind),
     /// The keys are on another server of the cluster; this one has done nothing.
-    Elsewhere,
+    WrongServer,
     /// The keys are just being moved to another server of the cluster; this one has done nothing.
-    InTransit,
+    SlotMigrating,
     /// It may have been applied.
     Unanswered,
 }
 
-impl Meaning {
+impl ErrorClass {
     /// Of an error of a request over a connection that was there.
     pub(crate) fn of(error: &RedisError) -> Self {
         use BackendErrorKind as Kind;
@@ -40,21 +40,21 @@ impl Meaning {
                 let (code, detail) = (error.code().unwrap_or_default(), error.detail().unwrap_or_default());
                 Self::of_reply(code, detail)
             }
-            ErrorKind::Io | ErrorKind::Parse => Meaning::Unanswered,
+            ErrorKind::Io | ErrorKind::Parse => ErrorClass::Unanswered,
             // An answer that is not of the expected form.
-            ErrorKind::UnexpectedReturnType => Meaning::Refused(Kind::Corrupt),
+            ErrorKind::UnexpectedReturnType => ErrorClass::Refused(Kind::Corrupt),
             // Made before anything is sent.
             ErrorKind::InvalidClientConfig | ErrorKind::RESP3NotSupported | ErrorKind::Client => {
-                Meaning::Refused(Kind::InvalidConfig)
+                ErrorClass::Refused(Kind::InvalidConfig)
             }
-            ErrorKind::AuthenticationFailed => Meaning::RefusedHere(Kind::Unauthenticated),
+            ErrorKind::AuthenticationFailed => ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated),
             // Of parts of the client that are not used here.
             ErrorKind::MasterNameNotFoundBySentinel
             | ErrorKind::NoValidReplicasFoundBySentinel
             | ErrorKind::EmptySentinelList
-            | ErrorKind::ClusterConnectionNotFound => Meaning::NotSent,
+            | ErrorKind::ClusterConnectionNotFound => ErrorClass::NotSent,
             // The client may learn of more; what is not known may have been applied.
-            _ => Meaning::Unanswered,
+            _ => ErrorClass::Unanswered,
         }
     }
 
@@ -62,23 +62,23 @@ impl Meaning {
     pub(crate) fn of_reply(code: &str, detail: &str) -> Self {
         use BackendErrorKind as Kind;
         match code {
-            "NOSCRIPT" => Meaning::UnknownScript,
-            "NOAUTH" | "WRONGPASS" => Meaning::RefusedHere(Kind::Unauthenticated),
-            "NOPERM" => Meaning::Refused(Kind::PermissionDenied),
+            "NOSCRIPT" => ErrorClass::UnknownScript,
+            "NOAUTH" | "WRONGPASS" => ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated),
+            "NOPERM" => ErrorClass::Refused(Kind::PermissionDenied),
             // A replica: it was the primary before a failover, or will be one. Or a primary that is cut off from its
             // replicas or its cluster: there may be another one by now.
             "READONLY" | "MASTERDOWN" | "NOREPLICAS" | "CLUSTERDOWN" => {
-                Meaning::RefusedHere(Kind::Unavailable)
+                ErrorClass::RefusedNeedsReconnect(Kind::Unavailable)
             }
             // Loading its data, busy with somebody's script, unable to persist: it passes.
-            "LOADING" | "BUSY" | "MISCONF" => Meaning::Refused(Kind::Unavailable),
-            "OOM" => Meaning::Refused(Kind::TooLarge),
-            "MOVED" => Meaning::Elsewhere,
-            "ASK" | "TRYAGAIN" => Meaning::InTransit,
-            "CROSSSLOT" => Meaning::Refused(Kind::Unsupported),
-            "WRONGTYPE" => Meaning::Refused(Kind::Corrupt),
+            "LOADING" | "BUSY" | "MISCONF" => ErrorClass::Refused(Kind::Unavailable),
+            "OOM" => ErrorClass::Refused(Kind::TooLarge),
+            "MOVED" => ErrorClass::WrongServer,
+            "ASK" | "TRYAGAIN" => ErrorClass::SlotMigrating,
+            "CROSSSLOT" => ErrorClass::Refused(Kind::Unsupported),
+            "WRONGTYPE" => ErrorClass::Refused(Kind::Corrupt),
             "ERR" => Self::of_message(detail),
-            _ => Meaning::Refused(Kind::Corrupt),
+            _ => ErrorClass::Refused(Kind::Corrupt),
         }
     }
 
@@ -87,35 +87,35 @@ impl Meaning {
         use BackendErrorKind as Kind;
         const WITHIN: [&str; 6] = ["WRONGTYPE", "NOPERM", "READONLY", "OOM", "MISCONF", "NOREPLICAS"];
         if detail.contains("LEASEHOLD-CORRUPT") {
-            return Meaning::Refused(Kind::Corrupt);
+            return ErrorClass::Refused(Kind::Corrupt);
         }
         // A key that the script finds by itself has already been moved to another server of the cluster. What the script had
         // written until then stays.
         if detail.contains("cript attempted to ") {
-            return Meaning::Unanswered;
+            return ErrorClass::Unanswered;
         }
         if detail.starts_with("unknown command") {
-            return Meaning::Refused(Kind::Unsupported);
+            return ErrorClass::Refused(Kind::Unsupported);
         }
         if detail.starts_with("max number of clients") || detail.contains("SCRIPT KILL") {
-            return Meaning::Refused(Kind::Unavailable);
+            return ErrorClass::Refused(Kind::Unavailable);
         }
         if detail.contains("DB index is out of range") {
-            return Meaning::RefusedHere(Kind::InvalidConfig);
+            return ErrorClass::RefusedNeedsReconnect(Kind::InvalidConfig);
         }
         if detail.contains("AUTH") && detail.contains("password") {
-            return Meaning::RefusedHere(Kind::Unauthenticated);
+            return ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated);
         }
         // Redis 7.0, and later servers.
         if detail.starts_with("The user executing the script can't ")
             || detail.starts_with("ACL failure in script")
         {
-            return Meaning::Refused(Kind::PermissionDenied);
+            return ErrorClass::Refused(Kind::PermissionDenied);
         }
         let of_redis_6 = detail.starts_with("Error running script");
         match WITHIN.iter().find(|code| of_redis_6 && detail.contains(**code)) {
             Some(code) => Self::of_reply(code, ""),
-            None => Meaning::Refused(Kind::Corrupt),
+            None => ErrorClass::Refused(Kind::Corrupt),
         }
     }
 
@@ -123,30 +123,39 @@ impl Meaning {
     pub(crate) fn of_dial(error: &io::Error) -> Self {
         match error.kind() {
             // The name of a host that cannot be one.
-            io::ErrorKind::InvalidInput => Meaning::Refused(BackendErrorKind::InvalidConfig),
-            _ => Meaning::NotSent,
+            io::ErrorKind::InvalidInput => ErrorClass::Refused(BackendErrorKind::InvalidConfig),
+            _ => ErrorClass::NotSent,
         }
     }
 
     /// Whether the connection must not be used again.
     pub(crate) fn breaks_connection(self) -> bool {
-        matches!(self, Meaning::Unanswered | Meaning::RefusedHere(_) | Meaning::Elsewhere)
+        matches!(
+            self,
+            ErrorClass::Unanswered | ErrorClass::RefusedNeedsReconnect(_) | ErrorClass::WrongServer
+        )
     }
 
-    pub(crate) fn kind(self, effect: Effect) -> BackendErrorKind {
+    pub(crate) fn kind(self, effect: Idempotency) -> BackendErrorKind {
         match self {
-            Meaning::NotSent | Meaning::UnknownScript | Meaning::Elsewhere | Meaning::InTransit => {
-                BackendErrorKind::Unavailable
-            }
-            Meaning::Refused(kind) | Meaning::RefusedHere(kind) => kind,
-            Meaning::Unanswered => effect.unanswered(),
+            ErrorClass::NotSent
+            | ErrorClass::UnknownScript
+            | ErrorClass::WrongServer
+            | ErrorClass::SlotMigrating => BackendErrorKind::Unavailable,
+            ErrorClass::Refused(kind) | ErrorClass::RefusedNeedsReconnect(kind) => kind,
+            ErrorClass::Unanswered => effect.no_response_kind(),
         }
     }
 }
 
 /// The error of a request that `what` describes.
-pub(crate) fn backend_error(what: &str, endpoint: &str, error: RedisError, effect: Effect) -> BackendError {
-    let (kind, detail) = (Meaning::of(&error).kind(effect), detail(&error));
+pub(crate) fn backend_error(
+    what: &str,
+    endpoint: &str,
+    error: RedisError,
+    effect: Idempotency,
+) -> BackendError {
+    let (kind, detail) = (ErrorClass::of(&error).kind(effect), detail(&error));
     let remedy = REMEDIES.iter().find(|(words, _)| detail.contains(words)).map_or("", |(_, remedy)| remedy);
     BackendError::new(kind, format!("{what}: Redis at {endpoint}: {detail}"))
         .with_remedy(kind, remedy)
@@ -307,23 +316,23 @@ mod tests {
             (client(ErrorKind::ClusterConnectionNotFound), Kind::Unavailable, Kind::Unavailable, false),
         ];
         for (error, write, read, breaks) in table {
-            let meaning = Meaning::of(&error);
-            assert_eq!(meaning.kind(Effect::Write), write, "write: {error:?}");
-            assert_eq!(meaning.kind(Effect::Read), read, "read: {error:?}");
-            assert_eq!(meaning.breaks_connection(), breaks, "{error:?}");
+            let class = ErrorClass::of(&error);
+            assert_eq!(class.kind(Idempotency::AtMostOnce), write, "write: {error:?}");
+            assert_eq!(class.kind(Idempotency::ReadOnly), read, "read: {error:?}");
+            assert_eq!(class.breaks_connection(), breaks, "{error:?}");
         }
     }
 
     #[test]
-    fn what_was_not_connected_was_not_sent() {
+    fn connect_errors_are_classified_as_not_sent() {
         for kind in [io::ErrorKind::ConnectionRefused, io::ErrorKind::TimedOut, io::ErrorKind::NotFound] {
-            assert_eq!(Meaning::of_dial(&kind.into()), Meaning::NotSent);
+            assert_eq!(ErrorClass::of_dial(&kind.into()), ErrorClass::NotSent);
         }
     }
 
     #[test]
     fn the_message_names_the_request_the_endpoint_and_the_reply() {
-        let error = backend_error("renewal", "a:1", reply("NOPERM no rights"), Effect::Write);
+        let error = backend_error("renewal", "a:1", reply("NOPERM no rights"), Idempotency::AtMostOnce);
         assert_eq!(error.to_string(), "renewal: Redis at a:1: NOPERM no rights");
     }
 }

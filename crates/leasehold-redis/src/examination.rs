@@ -2,28 +2,32 @@
 
 use std::time::SystemTime;
 
-use leasehold_core::{Finding, ServerReport, Severity, WallClock};
+use leasehold_core::{ClockSkew, Finding, ServerReport, Severity};
 
-use crate::report::RedisReport;
+use crate::report::ServerSettings;
 
 /// The same for people, of a server that was asked between these two times of this machine.
-pub(crate) fn explain(report: &RedisReport, asked: SystemTime, answered: SystemTime) -> ServerReport {
-    let mut told = ServerReport::new(&*report.endpoint);
-    told.version = Some(match &report.valkey_version {
+pub(crate) fn server_report(
+    report: &ServerSettings,
+    sent_at: SystemTime,
+    received_at: SystemTime,
+) -> ServerReport {
+    let mut diagnosis = ServerReport::new(&*report.endpoint);
+    diagnosis.version = Some(match &report.valkey_version {
         Some(valkey) => format!("{} (Valkey {valkey})", report.version),
         None => report.version.clone(),
     });
-    told.role = Some(if report.primary { "primary" } else { "replica" }.to_owned());
-    told.wall_clock = report.time.map(|time| {
+    diagnosis.role = Some(if report.primary { "primary" } else { "replica" }.to_owned());
+    diagnosis.clock_skew = report.time.map(|time| {
         // Later than the answer, or earlier than the question: it cannot be the same clock.
-        match (time.duration_since(answered), asked.duration_since(time)) {
-            (Ok(ahead), _) if !ahead.is_zero() => WallClock::Ahead(ahead),
-            (_, Ok(behind)) if !behind.is_zero() => WallClock::Behind(behind),
-            _ => WallClock::Agrees,
+        match (time.duration_since(received_at), sent_at.duration_since(time)) {
+            (Ok(ahead), _) if !ahead.is_zero() => ClockSkew::Ahead(ahead),
+            (_, Ok(behind)) if !behind.is_zero() => ClockSkew::Behind(behind),
+            _ => ClockSkew::InSync,
         }
     });
     let mut find = |severity, what: &str, remedy: &str| {
-        told.findings.push(Finding::new(severity, what, remedy));
+        diagnosis.findings.push(Finding::new(severity, what, remedy));
     };
     if report.may_evict() {
         let what = format!(
@@ -51,7 +55,7 @@ pub(crate) fn explain(report: &RedisReport, asked: SystemTime, answered: SystemT
             "add replicas and sentinels",
         );
     }
-    told
+    diagnosis
 }
 
 #[cfg(test)]
@@ -60,35 +64,35 @@ mod tests {
 
     use super::*;
 
-    fn report(info: &str) -> RedisReport {
+    fn report(info: &str) -> ServerSettings {
         let fields = "redis_version:7.0.15\r\nrole:master\r\nmaxmemory:0\r\n";
-        RedisReport::read("a:1", &format!("{fields}{info}"), Some("always".into())).unwrap()
+        ServerSettings::parse("a:1", &format!("{fields}{info}"), Some("always".into())).unwrap()
     }
 
     #[test]
-    fn clocks_are_told_apart_where_a_request_can_tell() {
+    fn clock_skew_is_reported_only_beyond_the_round_trip() {
         let at = |millis| SystemTime::UNIX_EPOCH + Duration::from_millis(millis);
-        let clock = |info: &str| explain(&report(info), at(1_000), at(1_500)).wall_clock;
+        let clock = |info: &str| server_report(&report(info), at(1_000), at(1_500)).clock_skew;
         assert_eq!(clock(""), None);
-        assert_eq!(clock("server_time_usec:1200000\r\n"), Some(WallClock::Agrees));
-        assert_eq!(clock("server_time_usec:1000000\r\n"), Some(WallClock::Agrees));
-        assert_eq!(clock("server_time_usec:3500000\r\n"), Some(WallClock::Ahead(Duration::from_secs(2))));
-        assert_eq!(clock("server_time_usec:900000\r\n"), Some(WallClock::Behind(Duration::from_millis(100))));
+        assert_eq!(clock("server_time_usec:1200000\r\n"), Some(ClockSkew::InSync));
+        assert_eq!(clock("server_time_usec:1000000\r\n"), Some(ClockSkew::InSync));
+        assert_eq!(clock("server_time_usec:3500000\r\n"), Some(ClockSkew::Ahead(Duration::from_secs(2))));
+        assert_eq!(clock("server_time_usec:900000\r\n"), Some(ClockSkew::Behind(Duration::from_millis(100))));
     }
 
     #[test]
     fn valkey_is_named_with_its_version() {
         let version =
-            |info: &str| explain(&report(info), SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH).version;
+            |info: &str| server_report(&report(info), SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH).version;
         assert_eq!(version("").unwrap(), "7.0.15");
         assert_eq!(version("valkey_version:9.1.2\r\n").unwrap(), "7.0.15 (Valkey 9.1.2)");
     }
 
     #[test]
-    fn what_a_crash_loses_is_said() {
+    fn missing_persistence_and_replicas_are_reported() {
         let worst = |info: &str| {
-            let told = explain(&report(info), SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH);
-            told.findings.iter().map(|finding| finding.severity).max()
+            let diagnosis = server_report(&report(info), SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH);
+            diagnosis.findings.iter().map(|finding| finding.severity).max()
         };
         assert_eq!(worst("aof_enabled:0\r\n"), Some(Severity::Warning));
         assert_eq!(worst("aof_enabled:1\r\n"), Some(Severity::Note), "it has no replica");

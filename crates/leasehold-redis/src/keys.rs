@@ -16,8 +16,8 @@ pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct Keyspace {
     /// What paths of the namespace begin with, and what its keys do.
-    path: String,
-    start: String,
+    path_prefix: String,
+    key_prefix: String,
     session: String,
     /// In the order in which the scripts take them.
     keys: [String; 5],
@@ -32,41 +32,46 @@ impl Keyspace {
         }
         let keys = ["seq", "index", "entries", "sessions", &format!("session:{session}")]
             .map(|key| format!("{start}:{key}"));
-        Self { path: format!("{}/", namespace.as_str()), start, session: session.to_owned(), keys }
+        Self {
+            path_prefix: format!("{}/", namespace.as_str()),
+            key_prefix: start,
+            session: session.to_owned(),
+            keys,
+        }
     }
 
     /// What all keys and channels begin with.
-    pub(crate) fn start(&self) -> &str {
-        &self.start
+    pub(crate) fn key_prefix(&self) -> &str {
+        &self.key_prefix
     }
 
     /// What a queue or a register is called in keys, channels and entries: `<kind>/<escaped name>`.
     pub(crate) fn name(&self, path: &KeyPath) -> String {
-        path.as_str().strip_prefix(&self.path).unwrap_or(path.as_str()).to_owned()
+        path.as_str().strip_prefix(&self.path_prefix).unwrap_or(path.as_str()).to_owned()
     }
 
     /// The keys that every script takes.
-    pub(crate) fn all(&self) -> Vec<&str> {
+    pub(crate) fn script_keys(&self) -> Vec<&str> {
         self.keys.iter().map(String::as_str).collect()
     }
 
-    pub(crate) fn register(&self, name: &str) -> String {
-        format!("{}:register:{name}", self.start)
+    pub(crate) fn register_key(&self, name: &str) -> String {
+        format!("{}:register:{name}", self.key_prefix)
     }
 
     /// The channel of a queue's changes.
     pub(crate) fn queue_channel(&self, name: &str) -> String {
-        format!("{}:queue:{name}", self.start)
+        format!("{}:queue:{name}", self.key_prefix)
     }
 
     /// The channel of what concerns this session's entries of a queue.
-    pub(crate) fn near_channel(&self, name: &str) -> String {
-        format!("{}:near:{}:{name}", self.start, self.session)
+    pub(crate) fn predecessor_channel(&self, name: &str) -> String {
+        format!("{}:near:{}:{name}", self.key_prefix, self.session)
     }
 
     /// The channel of a register's changes, which is called as its key is.
     pub(crate) fn register_channel(&self, name: &str) -> String {
-        self.register(name)
+        self.register_key(name)
     }
 }
 
@@ -82,8 +87,12 @@ mod tests {
         let keyspace = Keyspace::new(&namespace, 0, "5e55");
         let name = keyspace.name(&KeyPath::new(&namespace, Kind::Lock, "a/b").unwrap());
         assert_eq!(name, "locks/a%2Fb");
-        let mut all = keyspace.all();
-        let more = [keyspace.register(&name), keyspace.queue_channel(&name), keyspace.near_channel(&name)];
+        let mut all = keyspace.script_keys();
+        let more = [
+            keyspace.register_key(&name),
+            keyspace.queue_channel(&name),
+            keyspace.predecessor_channel(&name),
+        ];
         all.extend(more.iter().map(String::as_str));
         assert!(all.iter().all(|key| key.starts_with("{team/prod}:")), "{all:?}");
     }

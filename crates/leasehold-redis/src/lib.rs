@@ -20,7 +20,7 @@
 //! is behind), both since the last grant. `Capabilities` declares it: neither are the tokens durable nor is the
 //! deadline safe. After a `FLUSHALL` or a restored backup, raise the coordinator's epoch.
 //!
-//! [`RedisBackend::inspect`] asks a server what it promises; the [`RedisReport`] is for health checks and for logs. What
+//! [`RedisBackend::inspect`] asks a server what it promises; the [`ServerSettings`] is for health checks and for logs. What
 //! is refused is refused when a session is opened, so see to it that replicas are set up as their primary is.
 //!
 //! # A clock that is set
@@ -128,7 +128,7 @@
 //!
 //! # A key that is shared with Python
 //!
-//! [`SharedKeys`] are something else than all that: locks that are one key each, as redis-py's `Lock` makes them, for an
+//! [`SingleKeyClient`] are something else than all that: locks that are one key each, as redis-py's `Lock` makes them, for an
 //! application whose other half is written in Python. They have no session, no queue and no fencing token.
 
 mod answers;
@@ -161,7 +161,9 @@ mod wire;
 pub use backend::RedisBackend;
 pub use config::RedisConfig;
 #[cfg(feature = "tls")]
-pub use leasehold_tls::{Tls, TlsFault};
-pub use report::RedisReport;
+pub use leasehold_tls::{Tls, TlsErrorKind};
+pub use report::ServerSettings;
 pub use scheme::RedisScheme;
-pub use shared_key::{SharedKeyGuard, SharedKeyHolder, SharedKeyLock, SharedKeys, SharedKeysBuilder};
+pub use shared_key::{
+    SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard, SingleKeyHolder, SingleKeyLock,
+};

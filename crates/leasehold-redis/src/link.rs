@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! A connection ([`crate::wire`], or the client's own by TLS) takes any number of requests at once and answers each,
-//! but it never reconnects. So a [`Link`] owns the connection and replaces it: whoever finds none, or one whose task
+//! but it never reconnects. So a [`Connection`] owns the connection and replaces it: whoever finds none, or one whose task
 //! has ended, makes a new one, under the lock of `made`, so that many who find none make one. It leads to the server
 //! that is the primary then, by the word of the [topology](crate::topology). A connection that failed a request, did
 //! not answer one in time, or answered as a replica or a node without our keys does, is given up by its number: a
@@ -21,15 +21,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::sync::Mutex as SyncMutex;
-use leasehold_core::{BackendError, BackendErrorKind, Backoff, Namespace, renewal_patience};
+use leasehold_core::{BackendError, BackendErrorKind, Backoff, Namespace, renewal_timeout};
 use redis::aio::PubSub;
 use redis::{Cmd, FromRedisValue, RedisError, Script, Value};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::dial::{Dialer, Opened};
-use crate::error::{Effect, Meaning, backend_error, corrupt};
-use crate::report::RedisReport;
+use crate::dial::{Dialer, OpenClient};
+use crate::error::{ErrorClass, Idempotency, backend_error, corrupt};
+use crate::report::ServerSettings;
 use crate::topology::Topology;
 
 /// What a script answers: words and values.
@@ -39,42 +39,42 @@ pub(crate) type Reply = Vec<Vec<u8>>;
 pub(crate) struct Call<'a> {
     /// What it does, for errors.
     pub(crate) what: &'static str,
-    pub(crate) effect: Effect,
+    pub(crate) effect: Idempotency,
     pub(crate) script: &'a Script,
     pub(crate) keys: &'a [&'a str],
     pub(crate) args: &'a [&'a [u8]],
 }
 
 #[derive(Clone)]
-struct Connection {
-    number: u64,
+struct ServerConnection {
+    generation: u64,
     endpoint: Arc<str>,
-    opened: Arc<Opened>,
+    opened: Arc<OpenClient>,
 }
 
-pub(crate) struct Link {
+pub(crate) struct Connection {
     dialer: Dialer,
     topology: Topology,
     name: String,
     connect_timeout: Duration,
     request_timeout: Duration,
-    current: SyncMutex<Option<Connection>>,
+    current: SyncMutex<Option<ServerConnection>>,
     /// How many connections were made.
-    made: Mutex<u64>,
+    connect_count: Mutex<u64>,
     /// The number of the newest one, and where it leads.
     newest: watch::Sender<(u64, Option<Arc<str>>)>,
 }
 
 /// How far a request has come.
 #[derive(Default)]
-struct Progress {
+struct RequestProgress {
     /// The connection over which it was sent and not answered yet.
     sent: Option<u64>,
     /// Why it was not applied so far.
     refusal: Option<BackendError>,
 }
 
-impl Link {
+impl Connection {
     /// To the primary that has the keys of this namespace. Connects to nothing yet.
     pub(crate) fn new(
         dialer: Dialer,
@@ -83,8 +83,9 @@ impl Link {
         request_timeout: Duration,
     ) -> Self {
         let (topology, name) = (Topology::of(dialer.config(), namespace), dialer.config().endpoint());
-        let (current, made, newest) = (SyncMutex::default(), Mutex::default(), watch::Sender::default());
-        Self { dialer, topology, name, connect_timeout, request_timeout, current, made, newest }
+        let (current, connect_count, newest) =
+            (SyncMutex::default(), Mutex::default(), watch::Sender::default());
+        Self { dialer, topology, name, connect_timeout, request_timeout, current, connect_count, newest }
     }
 
     /// What is called Redis in errors.
@@ -93,19 +94,19 @@ impl Link {
     }
 
     /// How many connections the session's requests have gone over.
-    pub(crate) fn connections(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         self.newest.borrow().0
     }
 
     /// Resolves once there have been more connections than `before`, with their number.
-    pub(crate) async fn reconnected(&self, before: u64) -> u64 {
+    pub(crate) async fn wait_reconnected(&self, before: u64) -> u64 {
         let mut newest = self.newest.subscribe();
         // The sender is there as long as the link is.
-        newest.wait_for(|(number, _)| *number > before).await.map_or(before, |newest| newest.0)
+        newest.wait_for(|(generation, _)| *generation > before).await.map_or(before, |newest| newest.0)
     }
 
     /// Resolves once the session's requests go to another server than this one.
-    pub(crate) async fn leads_elsewhere(&self, here: &str) {
+    pub(crate) async fn wait_server_changed(&self, here: &str) {
         let mut newest = self.newest.subscribe();
         let elsewhere = |there: &Option<Arc<str>>| there.as_deref().is_some_and(|there| there != here);
         let _ = newest.wait_for(|(_, there)| elsewhere(there)).await.map(drop);
@@ -120,7 +121,7 @@ impl Link {
         self.run_within(self.request_timeout, call).await
     }
 
-    /// As [`Link::run`], with a limit of its own.
+    /// As [`Connection::run`], with a limit of its own.
     pub(crate) async fn run_within(&self, limit: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
         let Call { what, effect, script, keys, args } = call;
         let words = keys.iter().map(|key| key.len()).chain(args.iter().map(|arg| arg.len()));
@@ -128,32 +129,35 @@ impl Link {
         command.arg("EVALSHA").arg(script.get_hash()).arg(keys.len()).arg(*keys).arg(*args);
         let replied = self.exchange(limit, what, *effect, &command, Some(script)).await;
         match replied {
-            Err(error) if error.kind() == BackendErrorKind::Corrupt => Err(self.explain(error, keys).await),
+            Err(error) if error.kind() == BackendErrorKind::Corrupt => {
+                Err(self.diagnose_key_types(error, keys).await)
+            }
             replied => replied,
         }
     }
 
-    /// Runs a script that renews for `ttl`, and waits as long for its answer. After the [patience](renewal_patience), other requests take another
+    /// Runs a script that renews for `ttl`, and waits as long for its answer. After the [patience](renewal_timeout), other requests take another
     /// connection.
     pub(crate) async fn renew(&self, ttl: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
         // A little earlier than the next renewal is sent, which is to take another connection.
-        let patience = renewal_patience(ttl).mul_f32(0.9);
-        let connected = timeout(patience, self.connection(call.what)).await;
-        let connection = connected.unwrap_or_else(|_| Err(self.not_connected(call.what)))?;
+        let renewal_limit = renewal_timeout(ttl).mul_f32(0.9);
+        let connected = timeout(renewal_limit, self.get_or_connect(call.what)).await;
+        let server = connected.unwrap_or_else(|_| Err(self.not_connected_error(call.what)))?;
         let mut answer = pin!(self.run_within(ttl, call));
-        if let Ok(answer) = timeout(patience, &mut answer).await {
+        if let Ok(answer) = timeout(renewal_limit, &mut answer).await {
             return answer;
         }
-        self.give_up(connection.number);
+        self.discard(server.generation);
         answer.await
     }
 
     /// What the server says of itself.
-    pub(crate) async fn report(&self) -> Result<RedisReport, BackendError> {
+    pub(crate) async fn server_settings(&self) -> Result<ServerSettings, BackendError> {
         const WHAT: &str = "opening of a session";
         let limit = self.request_timeout;
-        let endpoint = self.connection(WHAT).await?.endpoint;
-        let info: String = self.exchange(limit, WHAT, Effect::Read, &redis::cmd("INFO"), None).await?;
+        let endpoint = self.get_or_connect(WHAT).await?.endpoint;
+        let info: String =
+            self.exchange(limit, WHAT, Idempotency::ReadOnly, &redis::cmd("INFO"), None).await?;
         if info.lines().any(|line| line.trim() == "redis_mode:sentinel") {
             let kind = BackendErrorKind::InvalidConfig;
             let message = format!("{WHAT}: Redis at {endpoint} is a sentinel");
@@ -163,19 +167,20 @@ impl Link {
         let mut get = redis::cmd("CONFIG");
         get.arg("GET").arg("appendfsync");
         // Many services do not allow it, and nothing depends on it but what is reported.
-        let told: Result<Vec<String>, _> = self.exchange(limit, WHAT, Effect::Read, &get, None).await;
-        let append_fsync = told.ok().and_then(|told| told.into_iter().nth(1));
-        RedisReport::read(&endpoint, &info, append_fsync).ok_or_else(|| corrupt(WHAT))
+        let reply: Result<Vec<String>, _> =
+            self.exchange(limit, WHAT, Idempotency::ReadOnly, &get, None).await;
+        let append_fsync = reply.ok().and_then(|reply| reply.into_iter().nth(1));
+        ServerSettings::parse(&endpoint, &info, append_fsync).ok_or_else(|| corrupt(WHAT))
     }
 
     /// Refuses a server over which the session would break what is promised.
-    pub(crate) async fn check(&self) -> Result<(), BackendError> {
-        let report = self.report().await?;
-        report.check(self.topology.is_cluster(), self.dialer.config().accepts_eviction())
+    pub(crate) async fn check_server(&self) -> Result<(), BackendError> {
+        let settings = self.server_settings().await?;
+        settings.check(self.topology.is_cluster(), self.dialer.config().accepts_eviction())
     }
 
     /// Reads some fields of a hash.
-    pub(crate) async fn fields(
+    pub(crate) async fn read_hash_fields(
         &self,
         what: &'static str,
         key: &str,
@@ -183,19 +188,21 @@ impl Link {
     ) -> Result<Vec<Option<Vec<u8>>>, BackendError> {
         let mut command = redis::cmd("HMGET");
         command.arg(key).arg(fields);
-        match self.exchange(self.request_timeout, what, Effect::Read, &command, None).await {
-            Err(error) if error.kind() == BackendErrorKind::Corrupt => Err(self.explain(error, &[key]).await),
+        match self.exchange(self.request_timeout, what, Idempotency::ReadOnly, &command, None).await {
+            Err(error) if error.kind() == BackendErrorKind::Corrupt => {
+                Err(self.diagnose_key_types(error, &[key]).await)
+            }
             read => read,
         }
     }
 
     /// A connection of its own for subscriptions, to the server that the session's requests go to, and where that is.
-    pub(crate) async fn subscriber(&self) -> Result<(PubSub, Arc<str>), BackendError> {
+    pub(crate) async fn open_subscriber(&self) -> Result<(PubSub, Arc<str>), BackendError> {
         const WHAT: &str = "subscription";
-        let endpoint = self.connection(WHAT).await?.endpoint;
+        let endpoint = self.get_or_connect(WHAT).await?.endpoint;
         let opening = self.dialer.open_subscriber(WHAT, &endpoint);
         let opened = timeout(self.connect_timeout, opening).await;
-        let subscriber = opened.unwrap_or_else(|_| Err(self.not_connected(WHAT)))?;
+        let subscriber = opened.unwrap_or_else(|_| Err(self.not_connected_error(WHAT)))?;
         Ok((subscriber, endpoint))
     }
 
@@ -203,33 +210,33 @@ impl Link {
         &self,
         limit: Duration,
         what: &str,
-        effect: Effect,
+        effect: Idempotency,
         command: &Cmd,
         script: Option<&Script>,
     ) -> Result<T, BackendError> {
-        let progress = SyncMutex::new(Progress::default());
+        let progress = SyncMutex::new(RequestProgress::default());
         let at = || progress.lock();
         let exchange = async {
             let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
             loop {
-                let connection = self.connection(what).await?;
-                at().sent = Some(connection.number);
-                let error = match request(&connection, command, script).await {
+                let server = self.get_or_connect(what).await?;
+                at().sent = Some(server.generation);
+                let error = match request(&server, command, script).await {
                     Ok(value) => return redis::from_redis_value(value).map_err(|_| corrupt(what)),
                     Err(error) => error,
                 };
-                let meaning = Meaning::of(&error);
-                if meaning.breaks_connection() {
-                    self.give_up(connection.number);
+                let class = ErrorClass::of(&error);
+                if class.breaks_connection() {
+                    self.discard(server.generation);
                 }
-                if meaning == Meaning::Elsewhere {
-                    self.topology.moved(&connection.endpoint, error.detail().unwrap_or_default());
+                if class == ErrorClass::WrongServer {
+                    self.topology.on_moved(&server.endpoint, error.detail().unwrap_or_default());
                 }
-                let error = backend_error(what, &connection.endpoint, error, effect);
-                if !matches!(meaning, Meaning::Elsewhere | Meaning::InTransit) {
+                let error = backend_error(what, &server.endpoint, error, effect);
+                if !matches!(class, ErrorClass::WrongServer | ErrorClass::SlotMigrating) {
                     return Err(error);
                 }
-                *at() = Progress { sent: None, refusal: Some(error) };
+                *at() = RequestProgress { sent: None, refusal: Some(error) };
                 sleep(backoff.next_delay()).await;
             }
         };
@@ -238,36 +245,40 @@ impl Link {
         }
         let progress = progress.into_inner();
         Err(match progress {
-            Progress { sent: Some(number), .. } => {
-                self.give_up(number);
+            RequestProgress { sent: Some(generation), .. } => {
+                self.discard(generation);
                 let message = format!("{what}: Redis at {} did not answer within {limit:?}", self.name);
-                BackendError::new(effect.unanswered(), message)
+                BackendError::new(effect.no_response_kind(), message)
             }
-            Progress { refusal: Some(refusal), .. } => refusal,
-            Progress { .. } => self.not_connected(what),
+            RequestProgress { refusal: Some(refusal), .. } => refusal,
+            RequestProgress { .. } => self.not_connected_error(what),
         })
     }
 
     /// The connection, or a new one.
-    async fn connection(&self, what: &str) -> Result<Connection, BackendError> {
-        if let Some(current) = self.usable() {
+    async fn get_or_connect(&self, what: &str) -> Result<ServerConnection, BackendError> {
+        if let Some(current) = self.usable_server() {
             return Ok(current);
         }
-        let mut made = self.made.lock().await;
-        if let Some(current) = self.usable() {
+        let mut connect_count = self.connect_count.lock().await;
+        if let Some(current) = self.usable_server() {
             return Ok(current);
         }
         let connected = timeout(self.connect_timeout, self.connect(what)).await;
-        let (opened, endpoint) = connected.unwrap_or_else(|_| Err(self.not_connected(what)))?;
-        *made += 1;
-        let connection = Connection { number: *made, endpoint: endpoint.into(), opened: Arc::new(opened) };
-        *self.current.lock() = Some(connection.clone());
-        self.newest.send_replace((connection.number, Some(connection.endpoint.clone())));
-        Ok(connection)
+        let (opened, endpoint) = connected.unwrap_or_else(|_| Err(self.not_connected_error(what)))?;
+        *connect_count += 1;
+        let server = ServerConnection {
+            generation: *connect_count,
+            endpoint: endpoint.into(),
+            opened: Arc::new(opened),
+        };
+        *self.current.lock() = Some(server.clone());
+        self.newest.send_replace((server.generation, Some(server.endpoint.clone())));
+        Ok(server)
     }
 
     /// Connects to whichever server is the primary now.
-    async fn connect(&self, what: &str) -> Result<(Opened, String), BackendError> {
+    async fn connect(&self, what: &str) -> Result<(OpenClient, String), BackendError> {
         // Who says nothing must leave time for the others, and for the primary.
         let endpoint = self.topology.primary(&self.dialer, what, self.connect_timeout / 3).await?;
         let opening = async {
@@ -292,26 +303,26 @@ impl Link {
         Ok((opened, endpoint))
     }
 
-    fn usable(&self) -> Option<Connection> {
-        self.current.lock().as_ref().filter(|current| !current.opened.is_over()).cloned()
+    fn usable_server(&self) -> Option<ServerConnection> {
+        self.current.lock().as_ref().filter(|current| !current.opened.is_closed()).cloned()
     }
 
     /// Whether there is a connection that has not ended, as far as is known.
     pub(crate) fn is_connected(&self) -> bool {
-        self.usable().is_some()
+        self.usable_server().is_some()
     }
 
     /// Nobody begins to use that connection any more.
-    fn give_up(&self, number: u64) {
-        self.current.lock().take_if(|current| current.number == number);
+    fn discard(&self, generation: u64) {
+        self.current.lock().take_if(|current| current.generation == generation);
     }
 
-    fn not_connected(&self, what: &str) -> BackendError {
+    fn not_connected_error(&self, what: &str) -> BackendError {
         let message = format!("{what}: no connection to Redis at {} in time", self.name);
         let error = BackendError::new(BackendErrorKind::Unavailable, message);
         // A server without TLS waits for the end of a line.
         #[cfg(feature = "tls")]
-        if self.dialer.config().secured().is_some() {
+        if self.dialer.config().tls_config().is_some() {
             let remedy = "see whether the server runs and is reached from here, and whether this port uses TLS; without TLS the URL begins with redis://";
             return error.with_remedy(BackendErrorKind::Unavailable, remedy);
         }
@@ -319,15 +330,18 @@ impl Link {
     }
 
     /// An error about the form of what is there, with the names of the keys that are of another type.
-    async fn explain(&self, error: BackendError, keys: &[&str]) -> BackendError {
+    async fn diagnose_key_types(&self, error: BackendError, keys: &[&str]) -> BackendError {
         let mut odd = Vec::new();
         for key in keys {
             let mut command = redis::cmd("TYPE");
             command.arg(key);
-            let told: Result<String, _> =
-                self.exchange(self.request_timeout, "look at a key", Effect::Read, &command, None).await;
-            match told {
-                Ok(kind) if kind != "none" && kind != type_of(key) => odd.push(format!("{key} is a {kind}")),
+            let reply: Result<String, _> = self
+                .exchange(self.request_timeout, "look at a key", Idempotency::ReadOnly, &command, None)
+                .await;
+            match reply {
+                Ok(kind) if kind != "none" && kind != expected_key_type(key) => {
+                    odd.push(format!("{key} is a {kind}"))
+                }
                 Ok(_) => {}
                 Err(_) => return error,
             }
@@ -342,7 +356,7 @@ impl Link {
 }
 
 /// What type a key of ours has, by its name.
-fn type_of(key: &str) -> &'static str {
+fn expected_key_type(key: &str) -> &'static str {
     // Behind the namespace may be the number of the database.
     let name = key.split_once('}').and_then(|(_, rest)| rest.split_once(':')).map_or(key, |(_, name)| name);
     match name.split(':').next().unwrap_or_default() {
@@ -354,13 +368,13 @@ fn type_of(key: &str) -> &'static str {
 
 /// Sends a command; if it runs a script that the server does not know, it is told the script first.
 async fn request(
-    connection: &Connection,
+    server: &ServerConnection,
     command: &Cmd,
     script: Option<&Script>,
 ) -> Result<Value, RedisError> {
-    let mut client = connection.opened.client.clone();
+    let mut client = server.opened.client.clone();
     match (client.request(command).await, script) {
-        (Err(error), Some(script)) if Meaning::of(&error) == Meaning::UnknownScript => {
+        (Err(error), Some(script)) if ErrorClass::of(&error) == ErrorClass::UnknownScript => {
             // If that fails, the script has not run.
             script.load_async(&mut client).await?;
             client.request(command).await

@@ -9,157 +9,165 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use leasehold_core::mirror::{
-    ByPath, EntryChange, ExpirySweeper, FeedEvent, Mirror, QueueReplica, QueueSnapshot, RegisterReplica,
-    RegisterState, Source, Subscriptions,
+    EntryChange, ExpirySweeper, PathCache, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState,
+    ReplicaSource, ReplicaTask, Subscriptions, WatchEvent,
 };
 use leasehold_core::{BackendError, KeyPath};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::{Effect, corrupt};
+use crate::error::{Idempotency, corrupt};
 use crate::link::Call;
-use crate::session::Core;
+use crate::session::SessionContext;
 use crate::{records, scripts};
 
-pub(crate) type QueueMirror = Mirror<Entries>;
-pub(crate) type RegisterMirror = Mirror<Register>;
+pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
+pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 
 /// What all copies of a session come over.
 #[derive(Clone)]
-pub(crate) struct Means {
-    pub(crate) core: Arc<Core>,
+pub(crate) struct ReplicaContext {
+    pub(crate) context: Arc<SessionContext>,
     pub(crate) subscriptions: Subscriptions<Vec<u8>>,
     pub(crate) sweeper: Arc<ExpirySweeper>,
     /// The session closes.
     pub(crate) closing: CancellationToken,
 }
 
-impl Means {
-    pub(crate) fn register(&self, path: &KeyPath) -> RegisterMirror {
-        let name = self.core.keyspace.name(path);
-        Mirror::new(Register { means: self.clone(), name }, self.closing.clone())
+impl ReplicaContext {
+    pub(crate) fn register(&self, path: &KeyPath) -> RegisterReplicaTask {
+        let name = self.context.keyspace.name(path);
+        ReplicaTask::new(RegisterSource { replica_context: self.clone(), name }, self.closing.clone())
     }
 }
 
 /// How much of a queue a copy shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum View {
+pub(crate) enum ReplicaScope {
     /// All of it.
-    Whole,
+    Queue,
     /// This session's entries, and the one next ahead of each.
-    Near,
+    Predecessors,
 }
 
 /// The copies of a session's queues, each made when somebody first looks: who takes a free lock and gives it back needs none.
 ///
 /// What the session knows of a queue before a copy is made need not be told to it: that is loaded later than it is made.
 #[derive(Default)]
-pub(crate) struct Copies {
-    whole: ByPath<QueueMirror>,
-    near: ByPath<QueueMirror>,
+pub(crate) struct QueueReplicas {
+    queue: PathCache<QueueReplicaTask>,
+    predecessors: PathCache<QueueReplicaTask>,
 }
 
-impl Copies {
+impl QueueReplicas {
     /// The copy, made if there is none.
-    pub(crate) fn get(&self, means: &Means, path: &KeyPath, view: View) -> Arc<QueueMirror> {
-        self.of(view).get(path, || {
-            let name = means.core.keyspace.name(path);
-            Mirror::new(Entries { means: means.clone(), name, view }, means.closing.clone())
+    pub(crate) fn get(
+        &self,
+        replica_context: &ReplicaContext,
+        path: &KeyPath,
+        scope: ReplicaScope,
+    ) -> Arc<QueueReplicaTask> {
+        self.by_scope(scope).get_or_insert_with(path, || {
+            let name = replica_context.context.keyspace.name(path);
+            ReplicaTask::new(
+                QueueSource { replica_context: replica_context.clone(), name, scope },
+                replica_context.closing.clone(),
+            )
         })
     }
 
     /// The copy, if there is one.
-    pub(crate) fn find(&self, path: &KeyPath, view: View) -> Option<Arc<QueueMirror>> {
-        self.of(view).find(path)
+    pub(crate) fn find(&self, path: &KeyPath, scope: ReplicaScope) -> Option<Arc<QueueReplicaTask>> {
+        self.by_scope(scope).find(path)
     }
 
     /// Those that are kept up to date at the moment.
-    pub(crate) fn followed(&self) -> Vec<Arc<QueueMirror>> {
-        [self.whole.followed(), self.near.followed()].concat()
+    pub(crate) fn active(&self) -> Vec<Arc<QueueReplicaTask>> {
+        [self.queue.running(), self.predecessors.running()].concat()
     }
 
-    fn of(&self, view: View) -> &ByPath<QueueMirror> {
-        match view {
-            View::Whole => &self.whole,
-            View::Near => &self.near,
+    fn by_scope(&self, scope: ReplicaScope) -> &PathCache<QueueReplicaTask> {
+        match scope {
+            ReplicaScope::Queue => &self.queue,
+            ReplicaScope::Predecessors => &self.predecessors,
         }
     }
 }
 
 /// The entries of one queue.
-pub(crate) struct Entries {
-    means: Means,
+pub(crate) struct QueueSource {
+    replica_context: ReplicaContext,
     name: String,
-    view: View,
+    scope: ReplicaScope,
 }
 
-impl Entries {
-    pub(crate) fn view(&self) -> View {
-        self.view
+impl QueueSource {
+    pub(crate) fn scope(&self) -> ReplicaScope {
+        self.scope
     }
 }
 
-impl Source for Entries {
+impl ReplicaSource for QueueSource {
     type Replica = QueueReplica;
 
-    fn watch(&self) -> impl Stream<Item = FeedEvent<Vec<EntryChange>>> + Send {
-        let keyspace = &self.means.core.keyspace;
-        let channel = match self.view {
-            View::Whole => keyspace.queue_channel(&self.name),
-            View::Near => keyspace.near_channel(&self.name),
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        let keyspace = &self.replica_context.context.keyspace;
+        let channel = match self.scope {
+            ReplicaScope::Queue => keyspace.queue_channel(&self.name),
+            ReplicaScope::Predecessors => keyspace.predecessor_channel(&self.name),
         };
-        let changes = |message: Vec<u8>| records::changes(&message);
-        self.means.subscriptions.subscribe(channel).map(move |event| event.map(changes))
+        let changes = |message: Vec<u8>| records::parse_changes(&message);
+        self.replica_context.subscriptions.subscribe(channel).map(move |event| event.map(changes))
     }
 
     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
         const WHAT: &str = "listing of a queue";
-        let core = &self.means.core;
-        let keys = core.keyspace.all();
-        let script = match self.view {
-            View::Whole => &scripts::LOAD,
-            View::Near => &scripts::NEAR,
+        let context = &self.replica_context.context;
+        let keys = context.keyspace.script_keys();
+        let script = match self.scope {
+            ReplicaScope::Queue => &scripts::LOAD,
+            ReplicaScope::Predecessors => &scripts::PREDECESSOR,
         };
-        let args = core.args(&[self.name.as_bytes()]);
-        let call = Call { what: WHAT, effect: Effect::Read, script, keys: &keys, args: &args };
-        let reply = core.link.run(&call).await?;
+        let args = context.args(&[self.name.as_bytes()]);
+        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+        let reply = context.connection.run(&call).await?;
         let [revision, next, rows @ ..] = reply.as_slice() else { return Err(corrupt(WHAT)) };
-        let revision = records::number(revision).ok_or_else(|| corrupt(WHAT))?;
-        let entries = records::rows(rows).ok_or_else(|| corrupt(WHAT))?;
-        self.means.sweeper.sweep_within(records::wait(next));
+        let revision = records::parse_number(revision).ok_or_else(|| corrupt(WHAT))?;
+        let entries = records::parse_listing(rows).ok_or_else(|| corrupt(WHAT))?;
+        self.replica_context.sweeper.sweep_within(records::parse_delay(next));
         Ok(QueueSnapshot { revision, entries })
     }
 }
 
 /// The version of one register.
-pub(crate) struct Register {
-    means: Means,
+pub(crate) struct RegisterSource {
+    replica_context: ReplicaContext,
     name: String,
 }
 
-impl Source for Register {
+impl ReplicaSource for RegisterSource {
     type Replica = RegisterReplica;
 
-    fn watch(&self) -> impl Stream<Item = FeedEvent<Vec<RegisterState>>> + Send {
-        let channel = self.means.core.keyspace.register_channel(&self.name);
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        let channel = self.replica_context.context.keyspace.register_channel(&self.name);
         let changes = |message: Vec<u8>| {
-            let written = records::number(&message);
+            let written = records::parse_number(&message);
             written.map(|version| RegisterState { version, revision: version }).into_iter().collect()
         };
-        self.means.subscriptions.subscribe(channel).map(move |event| event.map(changes))
+        self.replica_context.subscriptions.subscribe(channel).map(move |event| event.map(changes))
     }
 
     async fn load(&self) -> Result<RegisterState, BackendError> {
         const WHAT: &str = "wait for a register";
-        let core = &self.means.core;
-        let (key, mut keys) = (core.keyspace.register(&self.name), core.keyspace.all());
+        let context = &self.replica_context.context;
+        let (key, mut keys) = (context.keyspace.register_key(&self.name), context.keyspace.script_keys());
         keys.push(&key);
-        let (script, args) = (&scripts::VERSION, core.args(&[]));
-        let reply = core
-            .link
-            .run(&Call { what: WHAT, effect: Effect::Read, script, keys: &keys, args: &args })
+        let (script, args) = (&scripts::VERSION, context.args(&[]));
+        let reply = context
+            .connection
+            .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args })
             .await?;
         let state = match reply.as_slice() {
-            [revision, version] => records::number(revision).zip(records::number(version)),
+            [revision, version] => records::parse_number(revision).zip(records::parse_number(version)),
             _ => None,
         };
         let (revision, version) = state.ok_or_else(|| corrupt(WHAT))?;

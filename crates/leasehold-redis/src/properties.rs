@@ -2,37 +2,37 @@
 //!
 //! Each check takes any bytes, returns whether the decoder accepts them, and panics if it accepts what it should not.
 
-use leasehold_core::mirror::{EntryChange, Listed};
+use leasehold_core::mirror::{EntryChange, ListedEntry};
 
-use crate::answers::agrees;
+use crate::answers::matches_client_parser;
 use crate::records;
-use crate::report::RedisReport;
+use crate::report::ServerSettings;
 
 /// A message of a queue's channel.
 fn change(message: &[u8]) -> bool {
-    let Some(change) = records::change(message) else { return false };
+    let Some(change) = records::parse_change(message) else { return false };
     let text = std::str::from_utf8(message).expect("ours are text");
     // Numbers may have any width.
     let words: Vec<&str> = text.split(' ').collect();
     match change {
-        EntryChange::Put(Listed { contender, version }) => {
+        EntryChange::Put(ListedEntry { contender, version }) => {
             let [attempt, mode] = [contender.attempt.to_string(), contender.mode.to_string()];
             assert_eq!([words[0], words[2], words[4]], ["+", &attempt, &mode]);
-            are_numbers([(words[1], version), (words[3], contender.position)]);
+            assert_numbers([(words[1], version), (words[3], contender.position)]);
         }
         EntryChange::Removed { attempt, revision } => {
             assert_eq!([words[0], words[2]], ["-", &attempt.to_string()]);
-            are_numbers([(words[1], revision)]);
+            assert_numbers([(words[1], revision)]);
         }
-        EntryChange::Ahead { of, ahead, revision } => {
+        EntryChange::Predecessor { of, ahead, revision } => {
             assert_eq!([words[0], words[2]], ["^", &of.to_string()]);
-            are_numbers([(words[1], revision)]);
+            assert_numbers([(words[1], revision)]);
             match ahead {
                 None => assert_eq!(words.len(), 3),
-                Some(Listed { contender, version }) => {
+                Some(ListedEntry { contender, version }) => {
                     let [attempt, mode] = [contender.attempt.to_string(), contender.mode.to_string()];
                     assert_eq!([words[3], words[6]], [&attempt, &mode]);
-                    are_numbers([(words[4], contender.position), (words[5], version)]);
+                    assert_numbers([(words[4], contender.position), (words[5], version)]);
                 }
             }
         }
@@ -40,7 +40,7 @@ fn change(message: &[u8]) -> bool {
     true
 }
 
-fn are_numbers<const N: usize>(numbers: [(&str, u64); N]) {
+fn assert_numbers<const N: usize>(numbers: [(&str, u64); N]) {
     for (digits, number) in numbers {
         assert!(!digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()), "{digits}");
         let significant = digits.trim_start_matches('0');
@@ -50,15 +50,15 @@ fn are_numbers<const N: usize>(numbers: [(&str, u64); N]) {
 
 /// A number, as a channel tells a register's version or as a script answers one.
 fn number(bytes: &[u8]) -> bool {
-    let Some(number) = records::number(bytes) else { return false };
-    are_numbers([(std::str::from_utf8(bytes).expect("digits"), number)]);
+    let Some(number) = records::parse_number(bytes) else { return false };
+    assert_numbers([(std::str::from_utf8(bytes).expect("digits"), number)]);
     true
 }
 
 /// What a script answers: fields, here with a NUL between any two.
 fn rows(bytes: &[u8]) -> bool {
     let fields: Vec<Vec<u8>> = bytes.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
-    let (rows, entries) = (records::rows(&fields), records::entries(&fields));
+    let (rows, entries) = (records::parse_listing(&fields), records::parse_entries(&fields));
     if let Some(rows) = &rows {
         assert!(fields.len().is_multiple_of(4) && rows.len() <= fields.len() / 4);
         let newest = rows.iter().map(|row| row.version).max().unwrap_or(0);
@@ -74,7 +74,7 @@ fn rows(bytes: &[u8]) -> bool {
 /// The answer to `INFO`.
 fn report(bytes: &[u8]) -> bool {
     let info = String::from_utf8_lossy(bytes);
-    let Some(report) = RedisReport::read("host:1", &info, None) else { return false };
+    let Some(report) = ServerSettings::parse("host:1", &info, None) else { return false };
     assert!(info.contains(&report.version) && !report.is_durable());
     if let Err(error) = report.check(false, false) {
         assert!(error.to_string().contains("host:1"), "{error}");
@@ -84,7 +84,7 @@ fn report(bytes: &[u8]) -> bool {
 
 /// Gives the bytes to each decoder.
 pub fn check(bytes: &[u8]) {
-    for check in [agrees, change, number, rows, report] {
+    for check in [matches_client_parser, change, number, rows, report] {
         check(bytes);
     }
 }
@@ -98,7 +98,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_the_service_holds(bytes: Vec<u8>, text in "[-+ 0-9a-fpsx:$*\r\n\0]{0,80}") {
+        fn decoders_handle_arbitrary_input(bytes: Vec<u8>, text in "[-+ 0-9a-fpsx:$*\r\n\0]{0,80}") {
             check(&bytes);
             check(text.as_bytes());
         }
@@ -109,7 +109,7 @@ mod tests {
             change(format!("- {text} {:032x}", 7).as_bytes());
             let is_unsigned = text.bytes().all(|byte| byte.is_ascii_digit());
             let expected = text.parse().ok().filter(|_| is_unsigned);
-            prop_assert_eq!(records::number(text.as_bytes()), expected);
+            prop_assert_eq!(records::parse_number(text.as_bytes()), expected);
         }
 
         #[test]
@@ -117,16 +117,16 @@ mod tests {
             let attempt: AttemptId = format!("{id:032x}").parse().unwrap();
             for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count, limit, granted }] {
                 let message = format!("+ {version:016} {attempt} {position:016} {mode}");
-                let row = Listed { contender: Contender { attempt, position, mode }, version };
-                prop_assert_eq!(records::change(message.as_bytes()), Some(EntryChange::Put(row)));
+                let row = ListedEntry { contender: Contender { attempt, position, mode }, version };
+                prop_assert_eq!(records::parse_change(message.as_bytes()), Some(EntryChange::Put(row)));
                 let numbers = [position, version].map(|number| format!("{number:016}"));
                 let [position, version] = numbers;
                 let fields = [attempt.to_string(), position, version, mode.to_string()];
-                prop_assert_eq!(records::rows(&fields.map(String::into_bytes)), Some(vec![row]));
+                prop_assert_eq!(records::parse_listing(&fields.map(String::into_bytes)), Some(vec![row]));
             }
             let message = format!("- {version:016} {attempt}");
             let removed = EntryChange::Removed { attempt, revision: version };
-            prop_assert_eq!(records::change(message.as_bytes()), Some(removed));
+            prop_assert_eq!(records::parse_change(message.as_bytes()), Some(removed));
         }
     }
 

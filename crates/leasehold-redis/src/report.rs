@@ -6,12 +6,12 @@ use std::time::{Duration, SystemTime};
 use leasehold_core::{BackendError, BackendErrorKind};
 
 /// Scripts before it replicate themselves instead of their effects; and it is the oldest that is tested for.
-const OLDEST: (u32, u32) = (6, 0);
+const MIN_VERSION: (u32, u32) = (6, 0);
 
 /// What a server says of itself that decides what can be promised over it; see the crate's documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct RedisReport {
+pub struct ServerSettings {
     /// Where it is.
     pub endpoint: String,
     /// The version of Redis that it implements, such as `7.0.15`.
@@ -38,7 +38,7 @@ pub struct RedisReport {
     pub time: Option<SystemTime>,
 }
 
-impl RedisReport {
+impl ServerSettings {
     /// Whether a crash of the server loses nothing that it has answered.
     pub fn is_durable(&self) -> bool {
         self.append_only && self.append_fsync.as_deref() == Some("always")
@@ -51,7 +51,7 @@ impl RedisReport {
     }
 
     /// Reads the answer to `INFO`, and what `CONFIG GET appendfsync` told.
-    pub(crate) fn read(endpoint: &str, info: &str, append_fsync: Option<String>) -> Option<Self> {
+    pub(crate) fn parse(endpoint: &str, info: &str, append_fsync: Option<String>) -> Option<Self> {
         let fields: HashMap<&str, &str> =
             info.lines().filter_map(|line| line.trim().split_once(':')).collect();
         let flag = |name| fields.get(name).copied() == Some("1");
@@ -79,8 +79,8 @@ impl RedisReport {
             let error = BackendError::new(kind, format!("Redis at {} {why}", self.endpoint));
             Err(error.with_remedy(kind, remedy))
         };
-        if !self.is_recent() {
-            let remedy = format!("update it to {}.{} or later", OLDEST.0, OLDEST.1);
+        if !self.is_supported_version() {
+            let remedy = format!("update it to {}.{} or later", MIN_VERSION.0, MIN_VERSION.1);
             return refuse(BackendErrorKind::Unsupported, format!("is of version {}", self.version), &remedy);
         }
         if self.cluster && !in_cluster {
@@ -100,9 +100,9 @@ impl RedisReport {
         Ok(())
     }
 
-    fn is_recent(&self) -> bool {
+    fn is_supported_version(&self) -> bool {
         let mut numbers = self.version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
-        (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) >= OLDEST
+        (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) >= MIN_VERSION
     }
 }
 
@@ -110,7 +110,7 @@ impl RedisReport {
 mod tests {
     use super::*;
 
-    fn report(changes: &[(&str, &str)]) -> RedisReport {
+    fn report(changes: &[(&str, &str)]) -> ServerSettings {
         let mut fields = HashMap::from([
             ("redis_version", "7.0.15"),
             ("role", "master"),
@@ -122,11 +122,11 @@ mod tests {
         ]);
         fields.extend(changes.iter().copied());
         let lines: String = fields.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect();
-        RedisReport::read("a:1", &format!("# Server\r\n{lines}"), Some("always".into())).unwrap()
+        ServerSettings::parse("a:1", &format!("# Server\r\n{lines}"), Some("always".into())).unwrap()
     }
 
     #[test]
-    fn what_is_refused_and_why() {
+    fn unsafe_or_unsupported_servers_are_rejected() {
         let kind = |changes: &[(&str, &str)], accept| {
             report(changes).check(false, accept).err().map(|error| error.kind())
         };
@@ -145,10 +145,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_durable() {
+    fn durability_needs_an_append_only_file() {
         assert!(report(&[]).is_durable());
         assert!(!report(&[("aof_enabled", "0")]).is_durable());
         assert_eq!(report(&[]).replicas, 2);
-        assert_eq!(RedisReport::read("a:1", "# Server\r\n", None), None);
+        assert_eq!(ServerSettings::parse("a:1", "# Server\r\n", None), None);
     }
 }

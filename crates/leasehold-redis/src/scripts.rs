@@ -23,10 +23,10 @@ scripts! {
     CLOSE = "close";
     ENQUEUE = "enqueue";
     WITHDRAW = "withdraw";
-    AGAIN = "again";
-    PUBLISH = "publish";
+    REDELETE = "again";
+    UPDATE_ENTRY = "publish";
     LOAD = "load";
-    NEAR = "near";
+    PREDECESSOR = "near";
     ENTRY = "entry";
     ENTRIES = "entries";
     CHECK = "check";

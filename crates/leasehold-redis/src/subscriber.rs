@@ -8,50 +8,50 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use leasehold_core::BackendError;
-use leasehold_core::mirror::{Heard, Subscriber};
+use leasehold_core::mirror::{Subscriber, SubscriberEvent};
 use redis::Value;
 use redis::aio::{PubSubSink, PubSubStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::error::{Effect, Meaning, backend_error};
-use crate::link::Link;
+use crate::error::{ErrorClass, Idempotency, backend_error};
+use crate::link::Connection;
 
 const WHAT: &str = "subscription";
 
 pub(crate) struct RedisSubscriber {
-    link: Arc<Link>,
+    connection: Arc<Connection>,
     /// How long the server may take to confirm something.
-    patience: Duration,
-    connection: Option<Connection>,
+    confirm_timeout: Duration,
+    pubsub: Option<PubSubConnection>,
 }
 
-struct Connection {
+struct PubSubConnection {
     sink: PubSubSink,
     messages: PubSubStream,
-    leads_to: Arc<str>,
+    endpoint: Arc<str>,
     check_at: Instant,
 }
 
 impl RedisSubscriber {
-    pub(crate) fn new(link: Arc<Link>, patience: Duration) -> Self {
-        Self { link, patience, connection: None }
+    pub(crate) fn new(connection: Arc<Connection>, confirm_timeout: Duration) -> Self {
+        Self { connection, confirm_timeout, pubsub: None }
     }
 
     /// Carries out a command on the connection.
-    async fn confirmed<T>(
+    async fn run_command<T>(
         &mut self,
         command: impl AsyncFnOnce(&mut PubSubSink) -> Result<T, redis::RedisError>,
     ) -> Result<(), BackendError> {
-        let endpoint = self.link.endpoint();
-        let Some(connection) = &mut self.connection else { return Ok(()) };
-        match timeout(self.patience, command(&mut connection.sink)).await {
-            Ok(confirmed) => {
-                confirmed.map(drop).map_err(|error| backend_error(WHAT, endpoint, error, Effect::Read))
-            }
+        let endpoint = self.connection.endpoint();
+        let Some(pubsub) = &mut self.pubsub else { return Ok(()) };
+        match timeout(self.confirm_timeout, command(&mut pubsub.sink)).await {
+            Ok(confirmed) => confirmed
+                .map(drop)
+                .map_err(|error| backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)),
             Err(_) => {
                 let message =
-                    format!("{WHAT}: Redis at {endpoint} did not answer within {:?}", self.patience);
-                Err(BackendError::new(Meaning::Unanswered.kind(Effect::Read), message))
+                    format!("{WHAT}: Redis at {endpoint} did not answer within {:?}", self.confirm_timeout);
+                Err(BackendError::new(ErrorClass::Unanswered.kind(Idempotency::ReadOnly), message))
             }
         }
     }
@@ -61,44 +61,44 @@ impl Subscriber for RedisSubscriber {
     type Message = Vec<u8>;
 
     async fn connect(&mut self) -> Result<(), BackendError> {
-        let (subscriber, leads_to) = self.link.subscriber().await?;
+        let (subscriber, endpoint) = self.connection.open_subscriber().await?;
         let (sink, messages) = subscriber.split();
-        let check_at = Instant::now() + self.patience * 2;
-        self.connection = Some(Connection { sink, messages, leads_to, check_at });
+        let check_at = Instant::now() + self.confirm_timeout * 2;
+        self.pubsub = Some(PubSubConnection { sink, messages, endpoint, check_at });
         Ok(())
     }
 
     fn disconnect(&mut self) {
-        self.connection = None;
+        self.pubsub = None;
     }
 
     async fn subscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
-        self.confirmed(async |sink| sink.subscribe(channels).await).await
+        self.run_command(async |sink| sink.subscribe(channels).await).await
     }
 
     async fn unsubscribe(&mut self, channel: &str) -> Result<(), BackendError> {
-        self.confirmed(async |sink| sink.unsubscribe(channel).await).await
+        self.run_command(async |sink| sink.unsubscribe(channel).await).await
     }
 
-    async fn next(&mut self) -> Heard<Vec<u8>> {
-        let Some(connection) = &mut self.connection else { return Heard::Broken };
+    async fn next(&mut self) -> SubscriberEvent<Vec<u8>> {
+        let Some(pubsub) = &mut self.pubsub else { return SubscriberEvent::Disconnected };
         tokio::select! {
-            () = self.link.leads_elsewhere(&connection.leads_to) => Heard::Moved,
-            message = connection.messages.next() => match message {
-                Some(message) => Heard::Message {
+            () = self.connection.wait_server_changed(&pubsub.endpoint) => SubscriberEvent::ServerChanged,
+            message = pubsub.messages.next() => match message {
+                Some(message) => SubscriberEvent::Message {
                     channel: message.get_channel_name().to_owned(),
                     message: message.get_payload_bytes().to_vec(),
                 },
-                None => Heard::Broken,
+                None => SubscriberEvent::Disconnected,
             },
-            () = sleep_until(connection.check_at) => Heard::Silence,
+            () = sleep_until(pubsub.check_at) => SubscriberEvent::Idle,
         }
     }
 
     async fn check(&mut self) -> Result<(), BackendError> {
-        self.confirmed(async |sink| sink.ping::<Value>().await).await?;
-        if let Some(connection) = &mut self.connection {
-            connection.check_at = Instant::now() + self.patience * 2;
+        self.run_command(async |sink| sink.ping::<Value>().await).await?;
+        if let Some(pubsub) = &mut self.pubsub {
+            pubsub.check_at = Instant::now() + self.confirm_timeout * 2;
         }
         Ok(())
     }

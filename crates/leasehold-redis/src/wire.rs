@@ -8,23 +8,23 @@
 //! The client's own connection has a task that writes and reads, so a request from another thread wakes that task before it is
 //! even sent. Here a request is encoded and written under one short lock, on the caller's thread, by a write that does not wait;
 //! the answers are read by the connection's task, which wakes whoever asked, directly. Requests are encoded by the client, and
-//! answers read by [`Answers`].
+//! answers read by [`RespParser`].
 //!
 //! **Order.** The server answers in the order of requests. Under the lock of `state` a request takes the next place in `waiting`
 //! and its bytes the next place in the stream, so both orders are one.
 //!
 //! **A full socket, and many at once.** What the socket does not take stays in `unsent`, and the task writes it when the socket
-//! is ready; until it is empty whoever comes later only appends. While [`MANY`] are unanswered, whoever comes leaves the writing
+//! is ready; until it is empty whoever comes later only appends. While [`MAX_DIRECT_WRITES`] are unanswered, whoever comes leaves the writing
 //! to the task as well, which takes all that has come by then in one write. The lock is held for one write that does not wait,
 //! and never across an await.
 //!
 //! **The end.** The task ends when the server closes the connection, when reading or writing fails, when an answer is none, or
 //! when it is dropped; in any case the socket is let go of and everybody in `waiting` is told, in one step. Who comes later is
-//! refused by [`Wire::send`]. What became of a request that nobody answered is not known here.
+//! refused by [`DirectConnection::send`]. What became of a request that nobody answered is not known here.
 //!
-//! **At each await.** [`Wire::send`] has none: the request is on its way when it returns. A receiver that is dropped keeps its
+//! **At each await.** [`DirectConnection::send`] has none: the request is on its way when it returns. A receiver that is dropped keeps its
 //! place, and its answer is dropped when it comes. The task's two halves, reading and writing, are dropped together, and end the
-//! connection, whoever still has the [`Wire`].
+//! connection, whoever still has the [`DirectConnection`].
 
 use std::collections::VecDeque;
 use std::io;
@@ -36,21 +36,21 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, oneshot};
 
-use crate::answers::Answers;
+use crate::answers::RespParser;
 
 /// With so many requests unanswered, writing them one by one costs more than the way to the task.
-const MANY: usize = 8;
+const MAX_DIRECT_WRITES: usize = 8;
 
 /// What is kept of the room for unsent bytes.
-const KEPT_ROOM: usize = 64 * 1024;
+const MAX_IDLE_CAPACITY: usize = 64 * 1024;
 
-pub(crate) struct Wire {
-    state: Mutex<State>,
+pub(crate) struct DirectConnection {
+    state: Mutex<PipelineState>,
     /// There is something to write for the task.
     to_write: Notify,
 }
 
-struct State {
+struct PipelineState {
     /// Until the end.
     writer: Option<Arc<OwnedWriteHalf>>,
     /// Who waits for an answer, in the order of the requests.
@@ -60,24 +60,24 @@ struct State {
     refusal: Option<Value>,
 }
 
-impl Wire {
+impl DirectConnection {
     /// Over a socket on which nothing is unanswered, and the future that its task is.
-    pub(crate) fn over(socket: TcpStream) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
+    pub(crate) fn new(socket: TcpStream) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
         let (reader, writer) = socket.into_split();
         let writer = Arc::new(writer);
-        let state = State {
+        let state = PipelineState {
             writer: Some(writer.clone()),
             waiting: VecDeque::new(),
             unsent: Vec::new(),
             refusal: None,
         };
-        let wire = Arc::new(Self { state: Mutex::new(state), to_write: Notify::new() });
-        let closing = Closing(wire.clone());
-        (wire, async move {
-            let wire = &closing.0;
+        let direct = Arc::new(Self { state: Mutex::new(state), to_write: Notify::new() });
+        let closing = CloseOnDrop(direct.clone());
+        (direct, async move {
+            let direct = &closing.0;
             tokio::select! {
-                () = wire.read(reader) => {}
-                _ = wire.write(&writer) => {}
+                () = direct.read_loop(reader) => {}
+                _ = direct.write_loop(&writer) => {}
             }
         })
     }
@@ -102,7 +102,7 @@ impl Wire {
         state.waiting.push_back(sender);
         // If there was something unsent the task knows of it.
         if is_first {
-            let written = state.waiting.len() <= MANY && state.write().unwrap_or(false);
+            let written = state.waiting.len() <= MAX_DIRECT_WRITES && state.flush().unwrap_or(false);
             drop(state);
             // An error shows there again.
             if !written {
@@ -121,19 +121,19 @@ impl Wire {
     }
 
     /// Reads answers until there will be no more.
-    async fn read(&self, mut reader: OwnedReadHalf) {
-        let mut answers = Answers::default();
+    async fn read_loop(&self, mut reader: OwnedReadHalf) {
+        let mut parser = RespParser::default();
         loop {
-            match answers.next(&mut reader).await {
+            match parser.next(&mut reader).await {
                 Ok(value) => {
                     let mut state = self.state.lock();
-                    let Some(asked) = state.waiting.pop_front() else {
+                    let Some(caller) = state.waiting.pop_front() else {
                         state.refusal = Some(value).filter(|value| matches!(value, Value::ServerError(_)));
                         return;
                     };
                     drop(state);
                     // Whoever asked may be gone.
-                    let _ = asked.send(Ok(value));
+                    let _ = caller.send(Ok(value));
                 }
                 Err(error) => return self.close(Some(error)),
             }
@@ -141,10 +141,10 @@ impl Wire {
     }
 
     /// Writes what others have left, until that fails.
-    async fn write(&self, writer: &OwnedWriteHalf) -> io::Result<()> {
+    async fn write_loop(&self, writer: &OwnedWriteHalf) -> io::Result<()> {
         loop {
             self.to_write.notified().await;
-            while !self.state.lock().write()? {
+            while !self.state.lock().flush()? {
                 writer.writable().await?;
             }
         }
@@ -164,9 +164,9 @@ impl Wire {
     }
 }
 
-impl State {
+impl PipelineState {
     /// Writes as much as the socket takes; whether that is all.
-    fn write(&mut self) -> io::Result<bool> {
+    fn flush(&mut self) -> io::Result<bool> {
         let Some(writer) = &self.writer else { return Err(io::ErrorKind::BrokenPipe.into()) };
         let mut sent = 0;
         let failure = loop {
@@ -181,16 +181,16 @@ impl State {
         };
         self.unsent.drain(..sent);
         if self.unsent.is_empty() {
-            self.unsent.shrink_to(KEPT_ROOM);
+            self.unsent.shrink_to(MAX_IDLE_CAPACITY);
         }
         failure.map_or(Ok(self.unsent.is_empty()), Err)
     }
 }
 
 /// Closes the connection with its task.
-struct Closing(Arc<Wire>);
+struct CloseOnDrop(Arc<DirectConnection>);
 
-impl Drop for Closing {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         self.0.close(None);
     }

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, Capabilities, Clock, KeyPath, Kind, LivenessCell, LockBackend, OpenSession, Queue,
-    RegisterWrite, RegisterWritten, ServerReport, Session, Versioned,
+    BackendError, Capabilities, Clock, KeyPath, Kind, LivenessCell, LockBackend, Queue, RegisterWrite,
+    RegisterWriteOutcome, ServerReport, Session, SessionOptions, VersionedValue,
 };
 
 /// What a test changes or observes in a backend. The default methods change nothing.
 #[async_trait]
-pub trait Alteration: Clone + Send + Sync + 'static {
+pub trait BackendHooks: Clone + Send + Sync + 'static {
     /// Returns what the backend promises.
     fn capabilities(&self, promised: Capabilities) -> Capabilities {
         promised
     }
 
     /// Called with each new session. If this returns an error, `open_session` fails with it.
-    async fn opened(&self, _session: &Arc<dyn Session>) -> Result<(), BackendError> {
+    async fn on_session_opened(&self, _session: &Arc<dyn Session>) -> Result<(), BackendError> {
         Ok(())
     }
 
@@ -29,40 +29,40 @@ pub trait Alteration: Clone + Send + Sync + 'static {
     }
 
     /// Called before each wait for a change of a register.
-    fn waits_for_register(&self) {}
+    fn on_register_wait(&self) {}
 
     /// Called when the owner closes a session, before it is closed.
-    fn closing(&self, _session: &Arc<dyn Session>) {}
+    fn on_session_close(&self, _session: &Arc<dyn Session>) {}
 }
 
 /// These capabilities instead of the backend's own.
-impl Alteration for Capabilities {
+impl BackendHooks for Capabilities {
     fn capabilities(&self, _promised: Capabilities) -> Capabilities {
         *self
     }
 }
 
-/// A backend with an [`Alteration`]. Everything else is passed on.
-pub struct Altered<A> {
+/// A backend with an [`BackendHooks`]. Everything else is passed on.
+pub struct HookedBackend<A> {
     backend: Arc<dyn LockBackend>,
-    alteration: A,
+    hooks: A,
 }
 
-impl<A: Alteration> Altered<A> {
+impl<A: BackendHooks> HookedBackend<A> {
     /// Alters a backend.
-    pub fn new(backend: impl LockBackend, alteration: A) -> Self {
-        Self { backend: Arc::new(backend), alteration }
+    pub fn new(backend: impl LockBackend, hooks: A) -> Self {
+        Self { backend: Arc::new(backend), hooks }
     }
 }
 
-impl<A> fmt::Debug for Altered<A> {
+impl<A> fmt::Debug for HookedBackend<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.backend.fmt(f)
     }
 }
 
 #[async_trait]
-impl<A: Alteration> LockBackend for Altered<A> {
+impl<A: BackendHooks> LockBackend for HookedBackend<A> {
     fn name(&self) -> &'static str {
         self.backend.name()
     }
@@ -72,31 +72,31 @@ impl<A: Alteration> LockBackend for Altered<A> {
     }
 
     fn capabilities(&self) -> Capabilities {
-        self.alteration.capabilities(self.backend.capabilities())
+        self.hooks.capabilities(self.backend.capabilities())
     }
 
     fn clock(&self) -> Clock {
         self.backend.clock()
     }
 
-    async fn examine(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        self.backend.examine(limit).await
+    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        self.backend.server_reports(limit).await
     }
 
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let session = self.backend.open_session(options).await?;
-        self.alteration.opened(&session).await?;
-        Ok(Arc::new(AlteredSession { session, alteration: self.alteration.clone() }))
+        self.hooks.on_session_opened(&session).await?;
+        Ok(Arc::new(HookedSession { session, hooks: self.hooks.clone() }))
     }
 }
 
-struct AlteredSession<A> {
+struct HookedSession<A> {
     session: Arc<dyn Session>,
-    alteration: A,
+    hooks: A,
 }
 
 #[async_trait]
-impl<A: Alteration> Session for AlteredSession<A> {
+impl<A: BackendHooks> Session for HookedSession<A> {
     fn id(&self) -> String {
         self.session.id()
     }
@@ -110,28 +110,32 @@ impl<A: Alteration> Session for AlteredSession<A> {
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
-        self.alteration.queue(&self.session, path)
+        self.hooks.queue(&self.session, path)
     }
 
     async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
         self.session.queues(kind).await
     }
 
-    async fn read(&self, register: &KeyPath) -> Result<Option<Versioned>, BackendError> {
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         self.session.read(register).await
     }
 
-    async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWritten, BackendError> {
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
         self.session.write(register, write).await
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
-        self.alteration.waits_for_register();
+        self.hooks.on_register_wait();
         self.session.register_changed(register, seen).await
     }
 
     async fn close(&self) {
-        self.alteration.closing(&self.session);
+        self.hooks.on_session_close(&self.session);
         self.session.close().await;
     }
 }

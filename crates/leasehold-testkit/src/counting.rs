@@ -5,43 +5,43 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use leasehold_core::{
-    AttemptId, BackendError, Certainty, Contenders, Enqueued, Entry, Interest, KeyPath, Look, NewEntry,
-    Publish, Published, Queue, Session, Withdrawn,
+    AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry, Queue,
+    Session, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 
-use crate::altered::Alteration;
+use crate::altered::BackendHooks;
 
 /// How often each operation was asked for.
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct CallCounter {
     enqueues: AtomicUsize,
-    looks: AtomicUsize,
+    reads: AtomicUsize,
     wake_ups: AtomicUsize,
     withdrawals: AtomicUsize,
     waiting: AtomicUsize,
-    shown: AtomicUsize,
-    followed: AtomicUsize,
+    last_read_len: AtomicUsize,
+    watched_queue_len: AtomicUsize,
     register_waits: AtomicUsize,
 }
 
 /// Somebody who waits for a change.
-struct Waiting<'a>(&'a Counts);
+struct WaiterGuard<'a>(&'a CallCounter);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
-impl Counts {
+impl CallCounter {
     /// Calls of `enqueue`.
     pub(crate) fn enqueues(&self) -> usize {
         self.enqueues.load(Ordering::SeqCst)
     }
 
     /// Calls of `contenders`.
-    pub(crate) fn looks(&self) -> usize {
-        self.looks.load(Ordering::SeqCst)
+    pub(crate) fn reads(&self) -> usize {
+        self.reads.load(Ordering::SeqCst)
     }
 
     /// How often `changed` resolved: how many waiters were woken.
@@ -60,8 +60,8 @@ impl Counts {
     }
 
     /// How many contenders had been seen by whoever waited last for a change of a whole queue.
-    pub(crate) fn followed(&self) -> usize {
-        self.followed.load(Ordering::SeqCst)
+    pub(crate) fn watched_queue_len(&self) -> usize {
+        self.watched_queue_len.load(Ordering::SeqCst)
     }
 
     /// Calls of `register_changed`.
@@ -70,9 +70,12 @@ impl Counts {
     }
 
     /// Waits for a change, and counts that.
-    async fn wait(&self, change: impl Future<Output = Result<(), BackendError>>) -> Result<(), BackendError> {
+    async fn count_wait(
+        &self,
+        change: impl Future<Output = Result<(), BackendError>>,
+    ) -> Result<(), BackendError> {
         self.waiting.fetch_add(1, Ordering::SeqCst);
-        let waiting = Waiting(self);
+        let waiting = WaiterGuard(self);
         let changed = change.await;
         drop(waiting);
         self.wake_ups.fetch_add(1, Ordering::SeqCst);
@@ -80,65 +83,71 @@ impl Counts {
     }
 
     /// Passes a look on, and counts it and what it shows.
-    fn look<'a>(&'a self, look: Look<'a>) -> impl FnMut(&Contenders) + Send + 'a {
-        self.looks.fetch_add(1, Ordering::SeqCst);
+    fn count_read<'a>(&'a self, look: VisitContenders<'a>) -> impl FnMut(&Contenders) + Send + 'a {
+        self.reads.fetch_add(1, Ordering::SeqCst);
         |contenders| {
             look(contenders);
-            self.shown.store(contenders.len(), Ordering::SeqCst);
+            self.last_read_len.store(contenders.len(), Ordering::SeqCst);
         }
     }
 }
 
 /// Counts the operations on queues, and the waits for registers.
 #[async_trait]
-impl Alteration for Arc<Counts> {
+impl BackendHooks for Arc<CallCounter> {
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
         Arc::new(CountingQueue { inner: session.queue(path), counts: self.clone() })
     }
 
-    fn waits_for_register(&self) {
+    fn on_register_wait(&self) {
         self.register_waits.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 struct CountingQueue {
     inner: Arc<dyn Queue>,
-    counts: Arc<Counts>,
+    counts: Arc<CallCounter>,
 }
 
 #[async_trait]
 impl Queue for CountingQueue {
-    async fn enqueue(&self, entry: NewEntry) -> Result<Enqueued, BackendError> {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         self.counts.enqueues.fetch_add(1, Ordering::SeqCst);
         self.inner.enqueue(entry).await
     }
 
-    async fn contenders(&self, look: Look<'_>) -> Result<(), BackendError> {
-        self.inner.contenders(&mut self.counts.look(look)).await
+    async fn contenders(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.inner.contenders(&mut self.counts.count_read(look)).await
     }
 
-    async fn changed(&self, interest: Interest) -> Result<(), BackendError> {
-        if matches!(interest, Interest::Queue { .. }) {
-            self.counts.followed.store(self.counts.shown.load(Ordering::SeqCst), Ordering::SeqCst);
+    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+        if matches!(interest, WatchTarget::Queue { .. }) {
+            self.counts
+                .watched_queue_len
+                .store(self.counts.last_read_len.load(Ordering::SeqCst), Ordering::SeqCst);
         }
-        self.counts.wait(self.inner.changed(interest)).await
+        self.counts.count_wait(self.inner.changed(interest)).await
     }
 
-    async fn near(&self, look: Look<'_>) -> Result<(), BackendError> {
-        self.inner.near(&mut self.counts.look(look)).await
+    async fn predecessor(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.inner.predecessor(&mut self.counts.count_read(look)).await
     }
 
-    async fn near_changed(&self, interest: Interest) -> Result<(), BackendError> {
-        self.counts.wait(self.inner.near_changed(interest)).await
+    async fn predecessor_changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+        self.counts.count_wait(self.inner.predecessor_changed(interest)).await
     }
 
-    async fn withdraw(&self, attempt: AttemptId, certainty: Certainty) -> Result<Withdrawn, BackendError> {
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
         self.counts.withdrawals.fetch_add(1, Ordering::SeqCst);
         self.inner.withdraw(attempt, certainty).await
     }
 
-    async fn publish(&self, change: Publish) -> Result<Published, BackendError> {
-        self.inner.publish(change).await
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        self.inner.update_entry(change).await
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {

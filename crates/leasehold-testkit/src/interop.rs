@@ -1,19 +1,19 @@
 //! Which other programs' clients the locks were shared with, and how often: a table of the tests that ran.
 //!
-//! A test begins with a [`meets`], and says what was acquired as it goes; how it ended is in the record once that is dropped.
+//! A test begins with a [`record_interop`], and says what was acquired as it goes; how it ended is in the record once that is dropped.
 //! `leasehold-interop-table` prints the table.
 //!
 //! ```
-//! use leasehold_testkit::interop::{Meeting, Table};
+//! use leasehold_testkit::interop::{InteropRun, InteropTable};
 //!
-//! let meeting = |acquisitions| Meeting {
+//! let meeting = |acquisitions| InteropRun {
 //!     client: "etcdctl".into(),
 //!     version: "3.4.23".into(),
 //!     recipe: "mutex".into(),
 //!     acquisitions,
 //!     passed: true,
 //! };
-//! let (table, failed) = Table::of([meeting(2), meeting(3)]);
+//! let (table, failed) = InteropTable::from_runs([meeting(2), meeting(3)]);
 //! assert!(table.to_string().ends_with("| etcdctl | 3.4.23 | mutex | 2 | 5 |\n"));
 //! assert_eq!(failed, 0);
 //! ```
@@ -30,7 +30,7 @@ use crate::conformance::{is_nightly, lines};
 
 /// One test in which a lock was shared.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Meeting {
+pub struct InteropRun {
     /// What the other client is called, with its language where that is not plain.
     pub client: String,
     /// Its version, as it says or as it was installed.
@@ -43,7 +43,7 @@ pub struct Meeting {
     pub passed: bool,
 }
 
-impl fmt::Display for Meeting {
+impl fmt::Display for InteropRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let outcome = if self.passed { "ok" } else { "failed" };
         let acquisitions = self.acquisitions.to_string();
@@ -51,7 +51,7 @@ impl fmt::Display for Meeting {
     }
 }
 
-impl Meeting {
+impl InteropRun {
     /// Reads a line back; `None` if it is none of ours.
     pub fn parse(line: &str) -> Option<Self> {
         let [client, version, recipe, acquisitions, outcome] =
@@ -74,29 +74,29 @@ pub const FOLDER: &str = "interop";
 ///
 /// # Errors
 /// If a file cannot be read, or holds a line that is none of ours.
-pub fn read(dir: &Path) -> io::Result<Vec<Meeting>> {
-    lines::read(&dir.join(FOLDER), Meeting::parse)
+pub fn read(dir: &Path) -> io::Result<Vec<InteropRun>> {
+    lines::read(&dir.join(FOLDER), InteropRun::parse)
 }
 
 /// At the head of a test: the client that it meets, the client's version, and what is shared.
 #[must_use = "the test is recorded when this is dropped"]
-pub fn meets(client: &str, version: &str, recipe: &str) -> Meets {
+pub fn record_interop(client: &str, version: &str, recipe: &str) -> InteropRecorder {
     let [client, version, recipe] = [client, version, recipe].map(str::to_owned);
-    Meets(Meeting { client, version, recipe, acquisitions: 0, passed: true })
+    InteropRecorder(InteropRun { client, version, recipe, acquisitions: 0, passed: true })
 }
 
-/// See [`meets`].
+/// See [`record_interop`].
 #[derive(Debug)]
-pub struct Meets(Meeting);
+pub struct InteropRecorder(InteropRun);
 
-impl Meets {
+impl InteropRecorder {
     /// So many acquisitions more, of either side.
-    pub fn acquired(&mut self, count: u64) {
+    pub fn add_acquisitions(&mut self, count: u64) {
         self.0.acquisitions += count;
     }
 }
 
-impl Drop for Meets {
+impl Drop for InteropRecorder {
     fn drop(&mut self) {
         self.0.passed = !std::thread::panicking();
         lines::append(&crate::conformance::directory().join(FOLDER), &self.0.to_string());
@@ -104,28 +104,28 @@ impl Drop for Meets {
 }
 
 /// How often the two sides take turns in a test of that: 500 times in the [nightly run](is_nightly), else 100 times.
-pub fn turns() -> u64 {
+pub fn handover_rounds() -> u64 {
     if is_nightly() { 500 } else { 100 }
 }
 
-const HEAD: &str = "| Client | Version | Recipe | Tests | Acquisitions |";
+const TABLE_HEADER: &str = "| Client | Version | Recipe | Tests | Acquisitions |";
 
 /// How often each recipe was shared with each client. A row counts the tests that passed.
 #[derive(Debug, Clone, Default)]
-pub struct Table(BTreeMap<[String; 3], (usize, u64)>);
+pub struct InteropTable(BTreeMap<[String; 3], (usize, u64)>);
 
-impl Table {
+impl InteropTable {
     /// The table of these meetings, and how many of them failed.
-    pub fn of(meetings: impl IntoIterator<Item = Meeting>) -> (Self, usize) {
+    pub fn from_runs(runs: impl IntoIterator<Item = InteropRun>) -> (Self, usize) {
         let (mut table, mut failed) = (Self::default(), 0);
-        for meeting in meetings {
-            if !meeting.passed {
+        for run in runs {
+            if !run.passed {
                 failed += 1;
                 continue;
             }
-            let row = table.0.entry([meeting.client, meeting.version, meeting.recipe]).or_default();
+            let row = table.0.entry([run.client, run.version, run.recipe]).or_default();
             row.0 += 1;
-            row.1 += meeting.acquisitions;
+            row.1 += run.acquisitions;
         }
         (table, failed)
     }
@@ -136,7 +136,7 @@ impl Table {
         let claims: BTreeSet<[&str; 2]> = markdown
             .lines()
             .map(str::trim)
-            .skip_while(|line| *line != HEAD)
+            .skip_while(|line| *line != TABLE_HEADER)
             .skip(2)
             .map_while(|line| {
                 let mut cells = line.strip_prefix('|')?.split('|').map(str::trim);
@@ -157,9 +157,9 @@ impl Table {
     }
 }
 
-impl fmt::Display for Table {
+impl fmt::Display for InteropTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{HEAD}")?;
+        writeln!(f, "{TABLE_HEADER}")?;
         writeln!(f, "|---|---|---|---|---|")?;
         for ([client, version, recipe], (tests, acquisitions)) in &self.0 {
             writeln!(f, "| {client} | {version} | {recipe} | {tests} | {acquisitions} |")?;
@@ -172,28 +172,34 @@ impl fmt::Display for Table {
 mod tests {
     use super::*;
 
-    fn meeting(passed: bool) -> Meeting {
+    fn sample_run(passed: bool) -> InteropRun {
         let [client, version, recipe] = ["kazoo", "2.10", "read/write lock"].map(str::to_owned);
-        Meeting { client, version, recipe, acquisitions: 7, passed }
+        InteropRun { client, version, recipe, acquisitions: 7, passed }
     }
 
     #[test]
     fn lines_read_back_and_nothing_else_is_accepted() {
         for passed in [true, false] {
-            assert_eq!(Meeting::parse(&meeting(passed).to_string()), Some(meeting(passed)));
+            assert_eq!(InteropRun::parse(&sample_run(passed).to_string()), Some(sample_run(passed)));
         }
-        let torn = Meeting { recipe: "a\tb\nc".into(), ..meeting(true) };
-        assert_eq!(Meeting::parse(&torn.to_string()).unwrap().recipe, "a b c", "one line, whatever it holds");
+        let torn = InteropRun { recipe: "a\tb\nc".into(), ..sample_run(true) };
+        assert_eq!(
+            InteropRun::parse(&torn.to_string()).unwrap().recipe,
+            "a b c",
+            "one line, whatever it holds"
+        );
         for foreign in ["", "a\tb\tc\t1", "a\tb\tc\tx\tok", "a\tb\tc\t1\tperhaps"] {
-            assert_eq!(Meeting::parse(foreign), None, "{foreign:?}");
+            assert_eq!(InteropRun::parse(foreign), None, "{foreign:?}");
         }
     }
 
     #[test]
-    fn a_document_claims_what_was_shown_and_no_more() {
-        let (table, _) = Table::of([meeting(true)]);
+    fn differences_lists_missing_and_untested_rows() {
+        let (table, _) = InteropTable::from_runs([sample_run(true)]);
         let document = |rows: &str| {
-            format!("# Title\n\n| a | b |\n|---|---|\n\n{HEAD}\n|---|---|---|---|---|\n{rows}\nmore | text\n")
+            format!(
+                "# Title\n\n| a | b |\n|---|---|\n\n{TABLE_HEADER}\n|---|---|---|---|---|\n{rows}\nmore | text\n"
+            )
         };
         let same = "| kazoo | 9 | read/write lock | 1 | 1 |\n";
         assert!(table.differences(&document(same)).is_empty());
@@ -205,10 +211,11 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_is_counted_and_not_shown() {
-        let (table, failed) = Table::of([meeting(false)]);
+    fn failed_runs_are_counted_but_not_listed() {
+        let (table, failed) = InteropTable::from_runs([sample_run(false)]);
         assert!(table.is_empty() && failed == 1);
-        let (table, failed) = Table::of([meeting(true), meeting(false), meeting(true)]);
+        let (table, failed) =
+            InteropTable::from_runs([sample_run(true), sample_run(false), sample_run(true)]);
         assert_eq!(failed, 1);
         assert!(table.to_string().ends_with("| kazoo | 2.10 | read/write lock | 2 | 14 |\n"), "{table}");
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The time after which an event that must come is taken for lost. It is long, so that a busy machine fails no test.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits for an event that must come.
 ///
@@ -19,6 +19,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 pub fn soon<T>(event: impl Future<Output = T>) -> impl Future<Output = T> {
     let caller = Location::caller();
     async move {
-        timeout(PATIENCE, event).await.unwrap_or_else(|_| panic!("{caller}: nothing within {PATIENCE:?}"))
+        timeout(TEST_TIMEOUT, event)
+            .await
+            .unwrap_or_else(|_| panic!("{caller}: nothing within {TEST_TIMEOUT:?}"))
     }
 }

@@ -37,14 +37,14 @@ use tokio::sync::Notify;
 ///
 /// # Cancel safety
 /// Dropping it drops the future.
-pub async fn poll_times<F: Future>(future: F, polls: usize, pace: Duration) -> Option<F::Output> {
-    let woken = Arc::new(Woken(Notify::new()));
+pub async fn poll_times<F: Future>(future: F, polls: usize, poll_interval: Duration) -> Option<F::Output> {
+    let woken = Arc::new(NotifyWaker(Notify::new()));
     let waker = Waker::from(Arc::clone(&woken));
     let mut future = pin!(future);
     for poll in 0..polls {
         if poll > 0 {
             // Whether it was a wake-up or the pace, the next thing is a poll.
-            let _ = tokio::time::timeout(pace, woken.0.notified()).await;
+            let _ = tokio::time::timeout(poll_interval, woken.0.notified()).await;
         }
         if let Poll::Ready(output) = poll_once(future.as_mut(), &waker).await {
             return Some(output);
@@ -75,12 +75,12 @@ pub fn poll_counts() -> impl Iterator<Item = usize> {
 /// # Cancel safety
 /// Dropping it drops the future of the moment.
 pub async fn drop_at_every_poll<T>(
-    pace: Duration,
+    poll_interval: Duration,
     mut make_future: impl AsyncFnMut() -> T,
     mut after_each: impl AsyncFnMut(usize),
 ) -> T {
     for polls in poll_counts() {
-        if let Some(output) = poll_times(make_future(), polls, pace).await {
+        if let Some(output) = poll_times(make_future(), polls, poll_interval).await {
             return output;
         }
         after_each(polls).await;
@@ -89,9 +89,9 @@ pub async fn drop_at_every_poll<T>(
 }
 
 /// Remembers one wake-up.
-struct Woken(Notify);
+struct NotifyWaker(Notify);
 
-impl Wake for Woken {
+impl Wake for NotifyWaker {
     fn wake(self: Arc<Self>) {
         self.0.notify_one();
     }
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_wake_up_comes_before_the_pace() {
+    async fn a_wake_up_polls_before_the_interval_ends() {
         let start = tokio::time::Instant::now();
         let slow = tokio::time::sleep(Duration::from_secs(5));
         assert_eq!(poll_times(slow, 2, NEVER).await, Some(()));
@@ -140,14 +140,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_pace_polls_what_nobody_wakes() {
+    async fn a_future_without_wake_ups_is_polled_every_interval() {
         let start = tokio::time::Instant::now();
         assert_eq!(poll_times(std::future::pending::<()>(), 4, Duration::from_secs(1)).await, None);
         assert_eq!(start.elapsed(), Duration::from_secs(3));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn every_poll_is_a_place_to_drop() {
+    async fn the_future_is_dropped_after_each_poll_count() {
         let mut dropped_at = Vec::new();
         let output = drop_at_every_poll(NEVER, || ready_at(4), async |polls| dropped_at.push(polls)).await;
         assert_eq!(output, 4);

@@ -29,15 +29,15 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 
-use crate::patience::PATIENCE;
+use crate::patience::TEST_TIMEOUT;
 use crate::signals;
 
 /// Argument: the worker's process id.
-const LEASH: &str = r#"read -r _; kill -9 "$1""#;
+const WATCHDOG_SCRIPT: &str = r#"read -r _; kill -9 "$1""#;
 
 /// Whether a process of this number runs, or is stopped; one that has ended and was not collected yet does not.
-pub fn runs(pid: u32) -> bool {
-    signals::runs(pid)
+pub fn is_running(pid: u32) -> bool {
+    signals::is_running(pid)
 }
 
 /// A child process that a test talks with and does violence to. It is killed when this is dropped and when the test
@@ -49,7 +49,7 @@ pub struct Worker {
     child: Child,
     commands: Option<ChildStdin>,
     lines: Lines<BufReader<ChildStdout>>,
-    leash: std::process::Child,
+    watchdog: std::process::Child,
     program: String,
 }
 
@@ -70,15 +70,15 @@ impl Worker {
         else {
             panic!("{program} was started without its pipes");
         };
-        let leash = std::process::Command::new("sh")
+        let watchdog = std::process::Command::new("sh")
             .process_group(0)
-            .args(["-c", LEASH, "leasehold-leash", &pid.to_string()])
+            .args(["-c", WATCHDOG_SCRIPT, "leasehold-leash", &pid.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
             .unwrap_or_else(|error| panic!("cannot run `sh`: {error}"));
-        Self { child, commands: Some(commands), lines: BufReader::new(output).lines(), leash, program }
+        Self { child, commands: Some(commands), lines: BufReader::new(output).lines(), watchdog, program }
     }
 
     /// The process id; `None` once its end was [waited for](Self::wait).
@@ -112,10 +112,10 @@ impl Worker {
     /// # Cancel safety
     /// Dropping it loses no line.
     pub async fn line(&mut self) -> Option<String> {
-        match tokio::time::timeout(PATIENCE, self.lines.next_line()).await {
+        match tokio::time::timeout(TEST_TIMEOUT, self.lines.next_line()).await {
             Ok(Ok(line)) => line,
             Ok(Err(error)) => panic!("cannot read from {}: {error}", self.program),
-            Err(_) => panic!("{} said nothing for {PATIENCE:?}", self.program),
+            Err(_) => panic!("{} said nothing for {TEST_TIMEOUT:?}", self.program),
         }
     }
 
@@ -144,7 +144,7 @@ impl Worker {
     ///
     /// # Cancel safety
     /// As those.
-    pub async fn ask(&mut self, line: &str, prefix: &str) -> String {
+    pub async fn request(&mut self, line: &str, prefix: &str) -> String {
         self.send(line).await;
         self.expect(prefix).await
     }
@@ -187,7 +187,7 @@ impl Worker {
     pub async fn wait(&mut self) -> ExitStatus {
         // Waiting collects the process, after which its id may become another's.
         let status = self.child.wait().await;
-        self.dismiss_leash();
+        self.stop_watchdog();
         status.unwrap_or_else(|error| panic!("cannot wait for {}: {error}", self.program))
     }
 
@@ -198,10 +198,10 @@ impl Worker {
         }
     }
 
-    fn dismiss_leash(&mut self) {
+    fn stop_watchdog(&mut self) {
         // Neither fails but on a shell that was collected before.
-        let _ = self.leash.kill();
-        let _ = self.leash.wait();
+        let _ = self.watchdog.kill();
+        let _ = self.watchdog.wait();
     }
 }
 
@@ -209,7 +209,7 @@ impl Drop for Worker {
     fn drop(&mut self) {
         // The runtime collects it later; until then it keeps its id.
         let _ = self.child.start_kill();
-        self.dismiss_leash();
+        self.stop_watchdog();
     }
 }
 

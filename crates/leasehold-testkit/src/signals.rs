@@ -6,7 +6,7 @@ use std::{fs, io, thread};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// What the kernel may take to stop the last thread of a busy process.
-const LONGEST_STOP: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn pid(number: u32) -> io::Result<Pid> {
     i32::try_from(number)
@@ -22,7 +22,7 @@ pub(crate) fn send(number: u32, signal: Signal) -> io::Result<()> {
 /// Stops a process and returns when it has stopped: the signal alone takes effect some time later.
 pub(crate) fn stop(number: u32) -> io::Result<()> {
     send(number, Signal::STOP)?;
-    let deadline = Instant::now() + LONGEST_STOP;
+    let deadline = Instant::now() + STOP_TIMEOUT;
     while !matches!(state(number), Some('T' | 't' | 'Z' | 'X') | None) {
         if Instant::now() > deadline {
             return Err(io::Error::new(io::ErrorKind::TimedOut, format!("process {number} does not stop")));
@@ -33,7 +33,7 @@ pub(crate) fn stop(number: u32) -> io::Result<()> {
 }
 
 /// Whether a process runs (or is stopped), rather than being gone or about to be collected.
-pub(crate) fn runs(number: u32) -> bool {
+pub(crate) fn is_running(number: u32) -> bool {
     !matches!(state(number), None | Some('Z' | 'X'))
 }
 

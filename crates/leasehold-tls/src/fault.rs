@@ -9,11 +9,11 @@ use tokio_rustls::rustls::{self, AlertDescription, CertificateError};
 /// Why a connection was not secured, for programs: it is among the [sources](StdError::source) of the error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum TlsFault {
+pub enum TlsErrorKind {
     /// The server's certificate is by an authority that is not trusted.
-    UnknownAuthority,
+    UntrustedIssuer,
     /// The server's certificate is for another host.
-    OtherHost,
+    HostnameMismatch,
     /// The server's certificate has expired.
     Expired,
     /// The server's certificate is not valid yet.
@@ -21,128 +21,140 @@ pub enum TlsFault {
     /// The server's certificate cannot be used, for another reason.
     UnusableCertificate,
     /// The server asks for a certificate of ours, and none was given.
-    OurCertificateMissing,
+    ClientCertificateRequired,
     /// The server does not accept the certificate that was shown.
-    OurCertificateRefused,
+    ClientCertificateRejected,
     /// The server refused the handshake without a reason: a client certificate is missing or not accepted, or there is no common cipher.
     HandshakeRefused,
     /// The server does not speak TLS.
-    NotTls,
+    ServerNotTls,
     /// The two sides did not agree on how to secure the connection.
-    NoAgreement,
+    NegotiationFailed,
     /// The connection ended before it was secured.
     Interrupted,
 }
 
-impl TlsFault {
+impl TlsErrorKind {
     /// What an error of the handshake, or of the first answer after it, means. `shown` says whether we have a certificate to show.
-    pub fn of(error: &io::Error, shown: bool) -> Self {
+    pub fn of(error: &io::Error, has_identity: bool) -> Self {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
-        cause.map_or(TlsFault::Interrupted, |cause| Self::of_rustls(cause, shown))
+        cause.map_or(TlsErrorKind::Interrupted, |cause| Self::of_rustls(cause, has_identity))
     }
 
-    fn of_rustls(error: &rustls::Error, shown: bool) -> Self {
+    fn of_rustls(error: &rustls::Error, has_identity: bool) -> Self {
         use CertificateError as Flaw;
         match error {
             rustls::Error::InvalidCertificate(flaw) => match flaw {
-                Flaw::UnknownIssuer | Flaw::BadSignature => TlsFault::UnknownAuthority,
-                Flaw::NotValidForName | Flaw::NotValidForNameContext { .. } => TlsFault::OtherHost,
-                Flaw::Expired | Flaw::ExpiredContext { .. } => TlsFault::Expired,
-                Flaw::NotValidYet | Flaw::NotValidYetContext { .. } => TlsFault::NotYetValid,
-                _ => TlsFault::UnusableCertificate,
+                Flaw::UnknownIssuer | Flaw::BadSignature => TlsErrorKind::UntrustedIssuer,
+                Flaw::NotValidForName | Flaw::NotValidForNameContext { .. } => TlsErrorKind::HostnameMismatch,
+                Flaw::Expired | Flaw::ExpiredContext { .. } => TlsErrorKind::Expired,
+                Flaw::NotValidYet | Flaw::NotValidYetContext { .. } => TlsErrorKind::NotYetValid,
+                _ => TlsErrorKind::UnusableCertificate,
             },
             rustls::Error::AlertReceived(alert) => match alert {
                 AlertDescription::ProtocolVersion
                 | AlertDescription::InsufficientSecurity
                 | AlertDescription::NoApplicationProtocol
                 | AlertDescription::UnrecognisedName
-                | AlertDescription::InternalError => TlsFault::NoAgreement,
-                AlertDescription::HandshakeFailure => TlsFault::HandshakeRefused,
+                | AlertDescription::InternalError => TlsErrorKind::NegotiationFailed,
+                AlertDescription::HandshakeFailure => TlsErrorKind::HandshakeRefused,
                 // Some servers of TLS 1.2 say that a missing certificate is bad.
-                _ if !shown => TlsFault::OurCertificateMissing,
-                _ => TlsFault::OurCertificateRefused,
+                _ if !has_identity => TlsErrorKind::ClientCertificateRequired,
+                _ => TlsErrorKind::ClientCertificateRejected,
             },
-            rustls::Error::InvalidMessage(_) => TlsFault::NotTls,
-            _ => TlsFault::NoAgreement,
+            rustls::Error::InvalidMessage(_) => TlsErrorKind::ServerNotTls,
+            _ => TlsErrorKind::NegotiationFailed,
         }
     }
 
     /// The kind of the error that a backend answers.
-    pub fn kind(self) -> BackendErrorKind {
+    pub fn backend_kind(self) -> BackendErrorKind {
         match self {
-            TlsFault::UnknownAuthority
-            | TlsFault::OtherHost
-            | TlsFault::Expired
-            | TlsFault::NotYetValid
-            | TlsFault::UnusableCertificate => BackendErrorKind::Untrusted,
-            TlsFault::OurCertificateMissing
-            | TlsFault::OurCertificateRefused
-            | TlsFault::HandshakeRefused => BackendErrorKind::Unauthenticated,
-            TlsFault::NotTls | TlsFault::NoAgreement => BackendErrorKind::InvalidConfig,
-            TlsFault::Interrupted => BackendErrorKind::Unavailable,
+            TlsErrorKind::UntrustedIssuer
+            | TlsErrorKind::HostnameMismatch
+            | TlsErrorKind::Expired
+            | TlsErrorKind::NotYetValid
+            | TlsErrorKind::UnusableCertificate => BackendErrorKind::Untrusted,
+            TlsErrorKind::ClientCertificateRequired
+            | TlsErrorKind::ClientCertificateRejected
+            | TlsErrorKind::HandshakeRefused => BackendErrorKind::Unauthenticated,
+            TlsErrorKind::ServerNotTls | TlsErrorKind::NegotiationFailed => BackendErrorKind::InvalidConfig,
+            TlsErrorKind::Interrupted => BackendErrorKind::Unavailable,
         }
     }
 }
 
-impl fmt::Display for TlsFault {
+impl fmt::Display for TlsErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            TlsFault::UnknownAuthority => "its certificate is by an authority that is not trusted",
-            TlsFault::OtherHost => "its certificate is for another host",
-            TlsFault::Expired => "its certificate has expired",
-            TlsFault::NotYetValid => "its certificate is not valid yet",
-            TlsFault::UnusableCertificate => "its certificate cannot be used",
-            TlsFault::OurCertificateMissing => "it asks for a certificate of ours",
-            TlsFault::OurCertificateRefused => "it does not accept our certificate",
-            TlsFault::HandshakeRefused => {
+            TlsErrorKind::UntrustedIssuer => "its certificate is by an authority that is not trusted",
+            TlsErrorKind::HostnameMismatch => "its certificate is for another host",
+            TlsErrorKind::Expired => "its certificate has expired",
+            TlsErrorKind::NotYetValid => "its certificate is not valid yet",
+            TlsErrorKind::UnusableCertificate => "its certificate cannot be used",
+            TlsErrorKind::ClientCertificateRequired => "it asks for a certificate of ours",
+            TlsErrorKind::ClientCertificateRejected => "it does not accept our certificate",
+            TlsErrorKind::HandshakeRefused => {
                 "it refused the TLS handshake: it requires a client certificate that it accepts, or the two sides have no cipher in common"
             }
-            TlsFault::NotTls => "it does not speak TLS",
-            TlsFault::NoAgreement => "the connection cannot be secured",
-            TlsFault::Interrupted => "the connection ended before it was secured",
+            TlsErrorKind::ServerNotTls => "it does not speak TLS",
+            TlsErrorKind::NegotiationFailed => "the connection cannot be secured",
+            TlsErrorKind::Interrupted => "the connection ended before it was secured",
         })
     }
 }
 
-impl StdError for TlsFault {}
+impl StdError for TlsErrorKind {}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn fault(error: rustls::Error, shown: bool) -> TlsFault {
-        TlsFault::of(&io::Error::new(io::ErrorKind::InvalidData, error), shown)
+    fn classify(error: rustls::Error, has_identity: bool) -> TlsErrorKind {
+        TlsErrorKind::of(&io::Error::new(io::ErrorKind::InvalidData, error), has_identity)
     }
 
     #[test]
-    fn each_error_has_its_meaning() {
+    fn every_error_has_its_kind() {
         use BackendErrorKind as Kind;
         use rustls::Error::{AlertReceived, InvalidCertificate};
-        for (error, means, kind) in [
+        for (error, expected, kind) in [
             (
                 InvalidCertificate(CertificateError::UnknownIssuer),
-                TlsFault::UnknownAuthority,
+                TlsErrorKind::UntrustedIssuer,
                 Kind::Untrusted,
             ),
-            (InvalidCertificate(CertificateError::NotValidForName), TlsFault::OtherHost, Kind::Untrusted),
-            (InvalidCertificate(CertificateError::Expired), TlsFault::Expired, Kind::Untrusted),
-            (InvalidCertificate(CertificateError::NotValidYet), TlsFault::NotYetValid, Kind::Untrusted),
-            (InvalidCertificate(CertificateError::Revoked), TlsFault::UnusableCertificate, Kind::Untrusted),
-            (AlertReceived(AlertDescription::ProtocolVersion), TlsFault::NoAgreement, Kind::InvalidConfig),
-            (rustls::Error::NoApplicationProtocol, TlsFault::NoAgreement, Kind::InvalidConfig),
+            (
+                InvalidCertificate(CertificateError::NotValidForName),
+                TlsErrorKind::HostnameMismatch,
+                Kind::Untrusted,
+            ),
+            (InvalidCertificate(CertificateError::Expired), TlsErrorKind::Expired, Kind::Untrusted),
+            (InvalidCertificate(CertificateError::NotValidYet), TlsErrorKind::NotYetValid, Kind::Untrusted),
+            (
+                InvalidCertificate(CertificateError::Revoked),
+                TlsErrorKind::UnusableCertificate,
+                Kind::Untrusted,
+            ),
+            (
+                AlertReceived(AlertDescription::ProtocolVersion),
+                TlsErrorKind::NegotiationFailed,
+                Kind::InvalidConfig,
+            ),
+            (rustls::Error::NoApplicationProtocol, TlsErrorKind::NegotiationFailed, Kind::InvalidConfig),
         ] {
-            assert_eq!(fault(error.clone(), false), means, "{error}");
-            assert_eq!(means.kind(), kind, "{means}");
+            assert_eq!(classify(error.clone(), false), expected, "{error}");
+            assert_eq!(expected.backend_kind(), kind, "{expected}");
         }
         assert_eq!(
-            fault(AlertReceived(AlertDescription::HandshakeFailure), false),
-            TlsFault::HandshakeRefused
+            classify(AlertReceived(AlertDescription::HandshakeFailure), false),
+            TlsErrorKind::HandshakeRefused
         );
         let bad = || AlertReceived(AlertDescription::BadCertificate);
-        assert_eq!(fault(bad(), false), TlsFault::OurCertificateMissing);
-        assert_eq!(fault(bad(), true), TlsFault::OurCertificateRefused);
-        assert_eq!(TlsFault::of(&io::ErrorKind::ConnectionReset.into(), true), TlsFault::Interrupted);
-        assert_eq!(TlsFault::Interrupted.kind(), Kind::Unavailable);
-        assert_eq!(TlsFault::OurCertificateMissing.kind(), Kind::Unauthenticated);
+        assert_eq!(classify(bad(), false), TlsErrorKind::ClientCertificateRequired);
+        assert_eq!(classify(bad(), true), TlsErrorKind::ClientCertificateRejected);
+        assert_eq!(TlsErrorKind::of(&io::ErrorKind::ConnectionReset.into(), true), TlsErrorKind::Interrupted);
+        assert_eq!(TlsErrorKind::Interrupted.backend_kind(), Kind::Unavailable);
+        assert_eq!(TlsErrorKind::ClientCertificateRequired.backend_kind(), Kind::Unauthenticated);
     }
 }

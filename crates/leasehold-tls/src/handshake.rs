@@ -6,7 +6,7 @@
 //! the cryptography is chosen here and installed nowhere, so that it is no matter what else the process uses.
 //!
 //! Clients of services that secure their connections themselves do not tell why that failed, or not reliably. So when one could not
-//! open any, [`Handshake::explain`] makes connections of its own and looks. With TLS 1.3 a server sees our certificate after
+//! open any, [`TlsClient::diagnose`] makes connections of its own and looks. With TLS 1.3 a server sees our certificate after
 //! the handshake has ended here, so the look includes the first answer to something harmless.
 
 use std::sync::Arc;
@@ -25,24 +25,24 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, TrustAnchor};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use crate::fault::TlsFault;
+use crate::fault::TlsErrorKind;
 use crate::pem;
 use crate::tls::Tls;
 
 /// How long it may take to see why no connection could be secured.
-const LONGEST_LOOK: Duration = Duration::from_secs(2);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The settings, checked and ready.
 #[derive(Clone)]
-pub struct Handshake {
+pub struct TlsClient {
     connector: TlsConnector,
     authorities: Arc<[TrustAnchor<'static>]>,
     authorities_pem: Arc<str>,
     server_name: Option<ServerName<'static>>,
-    shown: bool,
+    has_identity: bool,
 }
 
-impl Handshake {
+impl TlsClient {
     /// Checks the settings. `protocols` are those that the service has in TLS (ALPN), such as `h2`.
     ///
     /// # Errors
@@ -52,7 +52,7 @@ impl Handshake {
             Some(pem) => certificates("the authorities' certificates", pem)?,
             None => rustls_native_certs::load_native_certs().certs,
         };
-        let authorities_pem = pem::of_certificates(&authorities).into();
+        let authorities_pem = pem::encode_certificates(&authorities).into();
         let mut trusted = RootCertStore::empty();
         trusted.add_parsable_certificates(authorities);
         if trusted.is_empty() {
@@ -90,7 +90,7 @@ impl Handshake {
             authorities: anchors,
             authorities_pem,
             server_name: server_name.transpose()?,
-            shown: tls.has_identity(),
+            has_identity: tls.has_identity(),
         })
     }
 
@@ -116,7 +116,7 @@ impl Handshake {
     /// Secures a connection to `host`, a name or an address without brackets. `server` is how errors call it.
     ///
     /// # Errors
-    /// As [`TlsFault::kind`] says; a [`TlsFault`] is its source. `InvalidConfig` without one if no certificate can be for that host.
+    /// As [`TlsErrorKind::backend_kind`] says; a [`TlsErrorKind`] is its source. `InvalidConfig` without one if no certificate can be for that host.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.
@@ -131,28 +131,29 @@ impl Handshake {
             None => ServerName::try_from(host.to_owned())
                 .map_err(|error| invalid(format!("{server}: no certificate can be for that host"), error))?,
         };
-        self.connector.connect(name, socket).await.map_err(|error| self.refused(server, &error))
+        self.connector.connect(name, socket).await.map_err(|error| self.handshake_error(server, &error))
     }
 
     /// The error of a connection that was not secured, or on which the server ended what was meant to be.
-    pub fn refused(&self, server: &str, error: &io::Error) -> BackendError {
-        let fault = TlsFault::of(error, self.shown);
+    pub fn handshake_error(&self, server: &str, error: &io::Error) -> BackendError {
+        let kind = TlsErrorKind::of(error, self.has_identity);
         // The library's words, where they say more.
-        let more = match fault {
-            TlsFault::NotTls
-            | TlsFault::UnknownAuthority
-            | TlsFault::OurCertificateMissing
-            | TlsFault::OurCertificateRefused
-            | TlsFault::HandshakeRefused => String::new(),
+        let more = match kind {
+            TlsErrorKind::ServerNotTls
+            | TlsErrorKind::UntrustedIssuer
+            | TlsErrorKind::ClientCertificateRequired
+            | TlsErrorKind::ClientCertificateRejected
+            | TlsErrorKind::HandshakeRefused => String::new(),
             _ => format!(": {error}"),
         };
-        let error = BackendError::new(fault.kind(), format!("{server}: {fault}{more}")).with_source(fault);
-        match fault {
-            TlsFault::OurCertificateMissing => {
-                error.with_remedy(fault.kind(), "show one by the URL's options tls_cert and tls_key")
+        let error =
+            BackendError::new(kind.backend_kind(), format!("{server}: {kind}{more}")).with_source(kind);
+        match kind {
+            TlsErrorKind::ClientCertificateRequired => {
+                error.with_remedy(kind.backend_kind(), "show one by the URL's options tls_cert and tls_key")
             }
-            TlsFault::HandshakeRefused if !self.shown => error.with_remedy(
-                fault.kind(),
+            TlsErrorKind::HandshakeRefused if !self.has_identity => error.with_remedy(
+                kind.backend_kind(),
                 "if the server asks for a certificate, show one by the URL's options tls_cert and tls_key",
             ),
             _ => error,
@@ -168,21 +169,21 @@ impl Handshake {
     ///
     /// # Cancel safety
     /// Dropping the future closes the connections.
-    pub async fn explain<'a>(
+    pub async fn diagnose<'a>(
         &self,
         servers: impl IntoIterator<Item = (String, (&'a str, u16))>,
         greeting: &[u8],
         limit: Duration,
     ) -> Option<BackendError> {
-        let limit = LONGEST_LOOK.min(limit);
-        let looks = servers.into_iter().map(async |(server, at)| {
-            let looked = timeout(limit, self.diagnose(&server, at, greeting)).await;
-            looked.ok().flatten()
+        let limit = DIAGNOSIS_TIMEOUT.min(limit);
+        let probes = servers.into_iter().map(async |(server, at)| {
+            let probed = timeout(limit, self.diagnose_server(&server, at, greeting)).await;
+            probed.ok().flatten()
         });
-        join_all(looks).await.into_iter().flatten().next()
+        join_all(probes).await.into_iter().flatten().next()
     }
 
-    async fn diagnose(
+    async fn diagnose_server(
         &self,
         server: &str,
         (host, port): (&str, u16),
@@ -197,7 +198,7 @@ impl Handshake {
                 };
                 // The server may have said why, and closed the connection before it was greeted.
                 let _ = greeted.await;
-                stream.read(&mut [0; 1]).await.map_err(|error| self.refused(server, &error)).err()?
+                stream.read(&mut [0; 1]).await.map_err(|error| self.handshake_error(server, &error)).err()?
             }
             Err(error) => error,
         };
@@ -206,11 +207,11 @@ impl Handshake {
     }
 }
 
-impl fmt::Debug for Handshake {
+impl fmt::Debug for TlsClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Handshake")
+        f.debug_struct("TlsClient")
             .field("server_name", &self.server_name)
-            .field("shown", &self.shown)
+            .field("shown", &self.has_identity)
             .finish()
     }
 }
@@ -242,13 +243,13 @@ mod tests {
             "-----BEGIN ENCRYPTED PRIVATE KEY-----",
             "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED",
         ] {
-            let error = Handshake::new(&Tls::new().identity("x", key), &[]).map(drop).unwrap_err();
+            let error = TlsClient::new(&Tls::new().identity("x", key), &[]).map(drop).unwrap_err();
             assert!(error.to_string().contains("openssl pkey"), "{error}");
         }
     }
 
     #[test]
-    fn what_cannot_be_used_is_said_before_anything_is_sent() {
+    fn invalid_settings_are_rejected_without_a_connection() {
         for tls in [
             Tls::new().authorities(""),
             Tls::new().authorities("-----BEGIN CERTIFICATE-----\nAA\n-----END CERTIFICATE-----\n"),
@@ -256,7 +257,7 @@ mod tests {
             Tls::new().identity("certificate", "hunter2"),
             Tls::new().server_name("no name"),
         ] {
-            let error = Handshake::new(&tls, &[]).map(drop).unwrap_err();
+            let error = TlsClient::new(&tls, &[]).map(drop).unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{tls:?}: {error}");
             assert!(!format!("{error:?}").contains("hunter2"));
         }

@@ -1,5 +1,5 @@
-//! What the backends of leasehold share of TLS: the [settings](Tls), the [handshake](Handshake), and what its
-//! [errors](TlsFault) mean.
+//! What the backends of leasehold share of TLS: the [settings](Tls), the [handshake](TlsClient), and what its
+//! [errors](TlsErrorKind) mean.
 //!
 //! Applications use [`Tls`] by way of the crate `leasehold`, or write it into a URL. The rest is for backends.
 //!
@@ -18,8 +18,8 @@ mod handshake;
 mod pem;
 mod tls;
 
-pub use fault::TlsFault;
-pub use handshake::Handshake;
+pub use fault::TlsErrorKind;
+pub use handshake::TlsClient;
 pub use tls::Tls;
 #[doc(no_inline)]
 pub use tokio_rustls::{client::TlsStream, rustls};

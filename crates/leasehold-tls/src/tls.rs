@@ -95,12 +95,12 @@ impl Tls {
     }
 
     /// The certificate and the key that it shows to servers that ask for one, in PEM.
-    pub fn shown(&self) -> Option<(&[u8], &[u8])> {
+    pub fn client_identity(&self) -> Option<(&[u8], &[u8])> {
         self.identity.as_ref().map(|(certificates, key)| (&**certificates, &**key))
     }
 
     /// The authorities that it trusts, in PEM, if it is not those of the system.
-    pub fn trusted(&self) -> Option<&[u8]> {
+    pub fn trusted_authorities(&self) -> Option<&[u8]> {
         self.authorities.as_deref()
     }
 
@@ -110,7 +110,7 @@ impl Tls {
     }
 
     /// The name that the certificates have to be for, if it is not the host's.
-    pub fn expected_name(&self) -> Option<&str> {
+    pub fn expected_server_name(&self) -> Option<&str> {
         self.server_name.as_deref()
     }
 }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_says_it() {
+    fn tls_options_are_read_from_a_url() {
         let from = |options: &str| {
             let mut url = ServiceUrl::parse(&format!("a://b?{options}")).unwrap();
             Tls::from_url(&mut url).and_then(|tls| url.finish().map(|()| tls))

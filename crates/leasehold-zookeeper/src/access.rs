@@ -7,16 +7,16 @@ use zookeeper_client::{Acl, Acls, AuthId, Permission};
 
 /// Who may do what with the nodes that are created.
 #[derive(Debug, Clone)]
-pub(crate) struct Access {
-    own: Vec<Acl>,
-    above: Vec<Acl>,
+pub(crate) struct AclPolicy {
+    namespace: Vec<Acl>,
+    ancestors: Vec<Acl>,
 }
 
-impl Access {
+impl AclPolicy {
     /// Everything to everybody.
     pub(crate) fn open() -> Self {
         let everybody = Acl::new(Permission::ALL, AuthId::anyone());
-        Self { own: vec![everybody.clone()], above: vec![everybody] }
+        Self { namespace: vec![everybody.clone()], ancestors: vec![everybody] }
     }
 
     /// Everything to the creator, and to these.
@@ -26,16 +26,16 @@ impl Access {
         let own: Vec<_> = std::iter::once(all(AuthId::authed())).chain(others).collect();
         let mut above = own.clone();
         above.push(Acl::new(Permission::READ | Permission::CREATE, AuthId::anyone()));
-        Self { own, above }
+        Self { namespace: own, ancestors: above }
     }
 
     /// Of the namespace and what is in it.
-    pub(crate) fn own(&self) -> Acls<'_> {
-        Acls::new(&self.own)
+    pub(crate) fn for_namespace(&self) -> Acls<'_> {
+        Acls::new(&self.namespace)
     }
 
     /// Of what is missing above.
-    pub(crate) fn above(&self) -> Acls<'_> {
-        Acls::new(&self.above)
+    pub(crate) fn for_ancestors(&self) -> Acls<'_> {
+        Acls::new(&self.ancestors)
     }
 }

@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, BackendErrorKind, Capabilities, Clock, LivenessCell, LockBackend, Namespace, OpenSession,
-    ServerReport, Session, Severity, Timestamp,
+    BackendError, BackendErrorKind, Capabilities, Clock, LivenessCell, LockBackend, Namespace, ServerReport,
+    Session, SessionOptions, Severity, Timestamp,
 };
 use zookeeper_client::{Client, Connector, CreateMode, Error};
 
-use crate::access::Access;
-use crate::config::{self, LoginBy, Sharing, ZooKeeperConfig};
+use crate::access::AclPolicy;
+use crate::config::{self, AuthMethod, Sharing, ZooKeeperConfig};
 use crate::ending::Dialer;
-use crate::failure::{self, Effect};
-use crate::link::{self, Link, Ownership};
+use crate::failure::{self, Idempotency};
+use crate::link::{self, ClientOwnership, Connection};
 #[cfg(feature = "tls")]
-use crate::secured::Secured;
+use crate::secured::TlsSettings;
 use crate::session::ZooKeeperSession;
 use crate::{examination, layout, renewal};
 
@@ -27,11 +27,11 @@ pub(crate) const MAX_VALUE_BYTES: usize = 0xf_ffff - 8 * 1024;
 
 /// How long a server may be silent before the client tries another one: a fifth of the TTL, within these bounds. By itself, the client would wait for two fifths:
 /// one frozen server would cost a session with a long TTL most of it.
-const SHORTEST_SILENCE: Duration = Duration::from_secs(2);
-const LONGEST_SILENCE: Duration = Duration::from_secs(5);
+const MIN_SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the servers are asked at most why no session was opened.
-const LONGEST_EXPLANATION: Duration = Duration::from_secs(1);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 
 const OPENING: &str = "opening a session";
 
@@ -54,22 +54,22 @@ const OPENING: &str = "opening a session";
 /// promised and what it looks like at the service.
 #[derive(Clone)]
 pub struct ZooKeeperBackend {
-    source: Source,
+    source: ClientSource,
     tick: Option<Duration>,
 }
 
 #[derive(Clone)]
-enum Source {
-    Config(Box<Settings>),
-    Client(Client),
+enum ClientSource {
+    Config(Box<ValidatedConfig>),
+    Provided(Client),
 }
 
 /// A configuration that was checked.
 #[derive(Clone)]
-struct Settings {
+struct ValidatedConfig {
     config: ZooKeeperConfig,
     #[cfg(feature = "tls")]
-    secured: Option<Secured>,
+    tls_settings: Option<TlsSettings>,
 }
 
 impl ZooKeeperBackend {
@@ -79,14 +79,14 @@ impl ZooKeeperBackend {
     /// `InvalidConfig` if a host, the chroot, the user, whom nodes are shared with, or the tick cannot be right, or the certificates, the key or a
     /// name of the server for TLS.
     pub fn new(config: ZooKeeperConfig) -> Result<Self, BackendError> {
-        config.check()?;
+        config.validate()?;
         let tick = config.tick;
-        let settings = Settings {
+        let settings = ValidatedConfig {
             #[cfg(feature = "tls")]
-            secured: config.tls.as_ref().map(|tls| Secured::new(tls, &config.hosts)).transpose()?,
+            tls_settings: config.tls.as_ref().map(|tls| TlsSettings::new(tls, &config.hosts)).transpose()?,
             config,
         };
-        Ok(Self { tick, source: Source::Config(Box::new(settings)) })
+        Ok(Self { tick, source: ClientSource::Config(Box::new(settings)) })
     }
 
     /// A backend over a client that the application has connected.
@@ -95,7 +95,7 @@ impl ZooKeeperBackend {
     /// removes what it created. Opening one takes about a [tick](ZooKeeperConfig::tick), to prove that the session
     /// is alive. Once the client's session is over, none can be opened.
     pub fn from_client(client: Client) -> Self {
-        Self { source: Source::Client(client), tick: None }
+        Self { source: ClientSource::Provided(client), tick: None }
     }
 
     /// The same with another belief in the servers' `tickTime`; see [`ZooKeeperConfig::tick`].
@@ -105,50 +105,61 @@ impl ZooKeeperBackend {
     }
 
     /// Connects, or takes the application's client; and proves since when its session is alive.
-    async fn connect(&self, options: &OpenSession) -> Result<Connected, BackendError> {
+    async fn connect(&self, options: &SessionOptions) -> Result<ConnectedClient, BackendError> {
         match &self.source {
-            Source::Config(settings) => self.connect_anew(settings, options).await,
-            Source::Client(client) => {
-                link::connected(client).await.map_err(not_usable)?;
+            ClientSource::Config(settings) => self.connect_new_client(settings, options).await,
+            ClientSource::Provided(client) => {
+                link::wait_connected(client).await.map_err(open_error)?;
                 self.check_tick(client.session_timeout())?;
-                let tick = config::tick(self.tick, client.session_timeout());
-                let renewed_at = renewal::prove(client, &options.clock, tick).await.map_err(not_usable)?;
-                let access = access_of(client, &Sharing::With(Vec::new())).await.map_err(not_usable)?;
-                create_namespace(client, &options.namespace, &access).await?;
-                Ok(Connected { client: client.clone(), ownership: Ownership::Shared, access, renewed_at })
+                let tick = config::effective_tick(self.tick, client.session_timeout());
+                let renewed_at =
+                    renewal::prove_alive(client, &options.clock, tick).await.map_err(open_error)?;
+                let acl = acl_for_client(client, &Sharing::With(Vec::new())).await.map_err(open_error)?;
+                create_namespace(client, &options.namespace, &acl).await?;
+                Ok(ConnectedClient {
+                    client: client.clone(),
+                    ownership: ClientOwnership::Provided,
+                    acl,
+                    renewed_at,
+                })
             }
         }
     }
 
-    async fn connect_anew(
+    async fn connect_new_client(
         &self,
-        settings: &Settings,
-        options: &OpenSession,
-    ) -> Result<Connected, BackendError> {
+        settings: &ValidatedConfig,
+        options: &SessionOptions,
+    ) -> Result<ConnectedClient, BackendError> {
         let (renewed_at, cluster) = (options.clock.now(), settings.config.connect_string());
         let connector = connector(settings, options.ttl);
-        let client = connector.connect(&cluster).await.map_err(|error| self.not_connected(error))?;
+        let client = connector.connect(&cluster).await.map_err(|error| self.not_connected_error(error))?;
         self.check_tick(client.session_timeout())?;
-        let access = access(&settings.config, &client).await.map_err(not_usable)?;
-        create_namespace(&client, &options.namespace, &access).await?;
-        create_session_node(&client, &options.namespace, &access).await.map_err(|error| {
+        let acl = acl_for_config(&settings.config, &client).await.map_err(open_error)?;
+        create_namespace(&client, &options.namespace, &acl).await?;
+        create_session_node(&client, &options.namespace, &acl).await.map_err(|error| {
             let remedy = format!(
                 "the nodes below /{} belong to another user, or to this one with another password; their owner can share them by the option share of the URL",
                 options.namespace.as_str()
             );
-            not_usable(error).with_remedy(BackendErrorKind::PermissionDenied, &remedy)
+            open_error(error).with_remedy(BackendErrorKind::PermissionDenied, &remedy)
         })?;
         let ttl = client.session_timeout();
-        let (connector, silence) = (self::connector(settings, ttl), silence(settings, ttl));
-        let ownership = Ownership::Ours(Box::new(Dialer { connector, cluster, silence, ttl }));
-        Ok(Connected { client, ownership, access, renewed_at })
+        let (connector, silence) = (self::connector(settings, ttl), silence_timeout(settings, ttl));
+        let ownership = ClientOwnership::Owned(Box::new(Dialer {
+            connector,
+            connect_string: cluster,
+            silence_timeout: silence,
+            ttl,
+        }));
+        Ok(ConnectedClient { client, ownership, acl, renewed_at })
     }
 
-    fn not_connected(&self, error: Error) -> BackendError {
+    fn not_connected_error(&self, error: Error) -> BackendError {
         match error {
             // What the client gives up with after it has tried every host.
             Error::NoHosts | Error::Timeout | Error::ConnectionLoss => self.unavailable().with_source(error),
-            error => failure::failed(OPENING, Effect::Read, error),
+            error => failure::backend_error(OPENING, Idempotency::ReadOnly, error),
         }
     }
 
@@ -160,62 +171,63 @@ impl ZooKeeperBackend {
     }
 }
 
-struct Connected {
+struct ConnectedClient {
     client: Client,
-    ownership: Ownership,
-    access: Access,
+    ownership: ClientOwnership,
+    acl: AclPolicy,
     renewed_at: Timestamp,
 }
 
-fn not_usable(error: Error) -> BackendError {
-    failure::failed(OPENING, Effect::Read, error)
+fn open_error(error: Error) -> BackendError {
+    failure::backend_error(OPENING, Idempotency::ReadOnly, error)
 }
 
 /// How long a server may be silent before the client gives it up. A single server may take its time.
-fn silence(settings: &Settings, timeout: Duration) -> Duration {
+fn silence_timeout(settings: &ValidatedConfig, timeout: Duration) -> Duration {
     let longest = timeout * 2 / 5;
     match settings.config.hosts.len() {
         1 => longest,
-        _ => (timeout / 5).clamp(SHORTEST_SILENCE, LONGEST_SILENCE).min(longest),
+        _ => (timeout / 5).clamp(MIN_SILENCE_TIMEOUT, MAX_SILENCE_TIMEOUT).min(longest),
     }
 }
 
 /// How to connect with a session of that time-out.
-fn connector(settings: &Settings, timeout: Duration) -> Connector {
-    let connector =
-        Client::connector().with_session_timeout(timeout).with_connection_timeout(silence(settings, timeout));
+fn connector(settings: &ValidatedConfig, timeout: Duration) -> Connector {
+    let connector = Client::connector()
+        .with_session_timeout(timeout)
+        .with_connection_timeout(silence_timeout(settings, timeout));
     #[cfg(feature = "tls")]
-    let connector = match &settings.secured {
-        Some(secured) => connector.with_tls(secured.options()),
+    let connector = match &settings.tls_settings {
+        Some(tls_settings) => connector.with_tls(tls_settings.options()),
         None => connector,
     };
     let Some(login) = &settings.config.login else { return connector.with_fail_eagerly() };
     let (user, password) = (&login.user, login.password.expose());
-    match login.by {
-        LoginBy::Digest => {
+    match login.method {
+        AuthMethod::Digest => {
             connector.with_fail_eagerly().with_auth("digest", format!("{user}:{password}").as_bytes())
         }
         // This login takes several messages, and the client sends a ping that may come between them: a server that insists on a login
         // before anything else ends the connection then. So every server may have to be tried again.
         #[cfg(feature = "sasl")]
-        LoginBy::Sasl => {
+        AuthMethod::Sasl => {
             connector.with_sasl(zookeeper_client::SaslOptions::digest_md5(user.clone(), password.to_owned()))
         }
     }
 }
 
 /// Whose the nodes are that a session of that configuration creates.
-async fn access(config: &ZooKeeperConfig, client: &Client) -> Result<Access, Error> {
+async fn acl_for_config(config: &ZooKeeperConfig, client: &Client) -> Result<AclPolicy, Error> {
     match &config.sharing {
-        Sharing::WithEverybody => Ok(Access::open()),
-        Sharing::With(others) if config.login.is_some() => Ok(Access::creator_and(others)),
+        Sharing::WithEverybody => Ok(AclPolicy::open()),
+        Sharing::With(others) if config.login.is_some() => Ok(AclPolicy::creator_and(others)),
         // It may have shown a certificate.
-        sharing => access_of(client, sharing).await,
+        sharing => acl_for_client(client, sharing).await,
     }
 }
 
 /// Whose the nodes are that a client creates: its user's, where it is one.
-async fn access_of(client: &Client, sharing: &Sharing) -> Result<Access, Error> {
+async fn acl_for_client(client: &Client, sharing: &Sharing) -> Result<AclPolicy, Error> {
     let users = match client.list_auth_users().await {
         // Servers before 3.7 do not tell.
         Err(Error::Unimplemented) => Vec::new(),
@@ -223,8 +235,8 @@ async fn access_of(client: &Client, sharing: &Sharing) -> Result<Access, Error> 
     };
     let authenticated = users.iter().any(|user| user.scheme() != "ip");
     Ok(match sharing {
-        Sharing::With(others) if authenticated => Access::creator_and(others),
-        _ => Access::open(),
+        Sharing::With(others) if authenticated => AclPolicy::creator_and(others),
+        _ => AclPolicy::open(),
     })
 }
 
@@ -232,26 +244,26 @@ async fn access_of(client: &Client, sharing: &Sharing) -> Result<Access, Error> 
 async fn create_namespace(
     client: &Client,
     namespace: &Namespace,
-    access: &Access,
+    acl: &AclPolicy,
 ) -> Result<(), BackendError> {
     let path = format!("/{}", namespace.as_str());
     let refused = |error| match error {
-        Error::NoNode => link::no_chroot(),
+        Error::NoNode => link::missing_chroot_error(),
         error => {
             let remedy =
                 format!("the user needs all rights at {path}, or at the node above it if it is missing");
-            failure::failed(OPENING, Effect::Read, error)
+            failure::backend_error(OPENING, Idempotency::ReadOnly, error)
                 .with_remedy(BackendErrorKind::PermissionDenied, &remedy)
         }
     };
     if client.check_stat(&path).await.map_err(refused)?.is_some() {
         return Ok(());
     }
-    let own = CreateMode::Persistent.with_acls(access.own());
+    let own = CreateMode::Persistent.with_acls(acl.for_namespace());
     let mut created = client.create(&path, &[], &own).await;
     // Only what is missing: the user may have no right to create above what is there.
     if let (Err(Error::NoNode), Some(above @ 1..)) = (&created, path.rfind('/')) {
-        let options = CreateMode::Persistent.with_acls(access.above());
+        let options = CreateMode::Persistent.with_acls(acl.for_ancestors());
         client.mkdir(&path[..above], &options).await.map_err(refused)?;
         created = client.create(&path, &[], &own).await;
     }
@@ -263,14 +275,17 @@ async fn create_namespace(
 
 /// Creates an ephemeral node for the session. It shows that the session can have entries in this namespace, and tells administrators which
 /// sessions there are.
-async fn create_session_node(client: &Client, namespace: &Namespace, access: &Access) -> Result<(), Error> {
+async fn create_session_node(client: &Client, namespace: &Namespace, acl: &AclPolicy) -> Result<(), Error> {
     let directory = format!("/{}/!sessions", namespace.as_str());
     let path = format!("{directory}/{:x}", client.session_id().0);
     loop {
-        match client.create(&path, &[], &CreateMode::Ephemeral.with_acls(access.own())).await {
+        match client.create(&path, &[], &CreateMode::Ephemeral.with_acls(acl.for_namespace())).await {
             // The directory is not there yet, or was removed after it had been empty for a while.
             Err(Error::NoNode) => {
-                match client.create(&directory, &[], &CreateMode::Container.with_acls(access.own())).await {
+                match client
+                    .create(&directory, &[], &CreateMode::Container.with_acls(acl.for_namespace()))
+                    .await
+                {
                     Ok(_) | Err(Error::NodeExists) => {}
                     Err(error) => return Err(error),
                 }
@@ -288,8 +303,10 @@ impl LockBackend for ZooKeeperBackend {
 
     fn endpoint(&self) -> String {
         match &self.source {
-            Source::Config(settings) => settings.config.endpoint(),
-            Source::Client(client) => format!("session {} of the application's client", client.session_id()),
+            ClientSource::Config(settings) => settings.config.endpoint(),
+            ClientSource::Provided(client) => {
+                format!("session {} of the application's client", client.session_id())
+            }
         }
     }
 
@@ -297,24 +314,27 @@ impl LockBackend for ZooKeeperBackend {
         // The servers' smallest TTL is two of their ticks, which nobody tells beforehand.
         let mut capabilities = Capabilities::full(Duration::ZERO, MAX_VALUE_BYTES);
         capabilities.direct_requests = false;
-        capabilities.wire = layout::SPOKEN;
+        capabilities.client_layouts = layout::SUPPORTED_LAYOUTS;
         capabilities
     }
 
     /// Of an application's client nothing is known, since it does not tell where its servers are.
-    async fn examine(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         Ok(match &self.source {
             #[cfg(feature = "tls")]
-            Source::Config(settings) => {
-                examination::examine(&settings.config.hosts, settings.secured.as_ref(), limit).await
+            ClientSource::Config(settings) => {
+                examination::server_reports(&settings.config.hosts, settings.tls_settings.as_ref(), limit)
+                    .await
             }
             #[cfg(not(feature = "tls"))]
-            Source::Config(settings) => examination::examine(&settings.config.hosts, limit).await,
-            Source::Client(_) => Vec::new(),
+            ClientSource::Config(settings) => {
+                examination::server_reports(&settings.config.hosts, limit).await
+            }
+            ClientSource::Provided(_) => Vec::new(),
         })
     }
 
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         if options.ttl.is_zero() || i32::try_from(options.ttl.as_millis()).is_err() {
             let message = format!("a ZooKeeper session cannot have a TTL of {:?}", options.ttl);
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
@@ -326,8 +346,8 @@ impl LockBackend for ZooKeeperBackend {
         match connected {
             Ok(connected) => Ok(Arc::new(self.start(connected, options))),
             Err(error) => {
-                let left = options.connect_timeout.saturating_sub(begun.elapsed());
-                Err(self.explain(error, options.connect_timeout, left).await)
+                let remaining = options.connect_timeout.saturating_sub(begun.elapsed());
+                Err(self.diagnose(error, options.connect_timeout, remaining).await)
             }
         }
     }
@@ -336,8 +356,8 @@ impl LockBackend for ZooKeeperBackend {
 impl ZooKeeperBackend {
     /// A session counts as renewed a tick late, so one whose TTL is no longer than that is lost as soon as it begins.
     fn check_tick(&self, ttl: Duration) -> Result<(), BackendError> {
-        let tick = config::tick(self.tick, ttl);
-        if tick < renewal::longest_tick(ttl) {
+        let tick = config::effective_tick(self.tick, ttl);
+        if tick < renewal::max_tick(ttl) {
             return Ok(());
         }
         let message = format!("with a tick of {tick:?} nothing is left of the granted TTL of {ttl:?}");
@@ -346,29 +366,29 @@ impl ZooKeeperBackend {
 
     /// The error of an opening; where no server was reached, why, which the client does not tell.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-    async fn explain(&self, error: BackendError, limit: Duration, left: Duration) -> BackendError {
-        let Source::Config(settings) = &self.source else { return error };
+    async fn diagnose(&self, error: BackendError, limit: Duration, remaining: Duration) -> BackendError {
+        let ClientSource::Config(settings) = &self.source else { return error };
         if error.kind() != BackendErrorKind::Unavailable {
             return error;
         }
         #[cfg(feature = "tls")]
-        if let Some(secured) = &settings.secured
-            && let Some(explained) = secured.explain(OPENING, &settings.config.hosts, limit).await
+        if let Some(tls_settings) = &settings.tls_settings
+            && let Some(explained) = tls_settings.diagnose(OPENING, &settings.config.hosts, limit).await
         {
             return explained;
         }
         let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
         let Some(cause @ (Error::NoHosts | Error::ConnectionLoss)) = cause else { return error };
-        let limit = left.min(LONGEST_EXPLANATION);
-        let Ok(Ok(reports)) = tokio::time::timeout(limit, self.examine(limit / 2)).await else {
+        let limit = remaining.min(DIAGNOSIS_TIMEOUT);
+        let Ok(Ok(reports)) = tokio::time::timeout(limit, self.server_reports(limit / 2)).await else {
             return error;
         };
         let problem_of = |server: &ServerReport| {
             server.findings.iter().find(|finding| finding.severity == Severity::Problem).cloned()
         };
         let found = reports.iter().map(|server| {
-            let what =
-                problem_of(server).map_or("it answers, but opens no session".into(), |found| found.what);
+            let what = problem_of(server)
+                .map_or("it answers, but opens no session".into(), |found| found.description);
             format!("{}: {what}", server.endpoint)
         });
         let message =
@@ -378,15 +398,15 @@ impl ZooKeeperBackend {
         BackendError::new(kind, message).with_remedy(kind, &remedy).with_source(cause.clone())
     }
 
-    fn start(&self, connected: Connected, options: OpenSession) -> ZooKeeperSession {
-        let Connected { client, ownership, access, renewed_at } = connected;
+    fn start(&self, connected: ConnectedClient, options: SessionOptions) -> ZooKeeperSession {
+        let ConnectedClient { client, ownership, acl, renewed_at } = connected;
         let ttl = client.session_timeout();
-        let tick = config::tick(self.tick, ttl);
+        let tick = config::effective_tick(self.tick, ttl);
         let clock: Clock = options.clock;
         let liveness = Arc::new(LivenessCell::new(clock, renewed_at, ttl));
-        let link = Arc::new(Link::new(client, ownership, access, liveness, options.request_timeout));
-        tokio::spawn(renewal::keep_alive(link.clone(), ttl, tick, renewed_at));
-        ZooKeeperSession::new(link, options.namespace, ttl)
+        let connection = Arc::new(Connection::new(client, ownership, acl, liveness, options.request_timeout));
+        tokio::spawn(renewal::keep_renewed(connection.clone(), ttl, tick, renewed_at));
+        ZooKeeperSession::new(connection, options.namespace, ttl)
     }
 }
 
@@ -394,9 +414,9 @@ impl fmt::Debug for ZooKeeperBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut debug = f.debug_struct("ZooKeeperBackend");
         match &self.source {
-            Source::Config(settings) => debug.field("config", &settings.config),
+            ClientSource::Config(settings) => debug.field("config", &settings.config),
             // The client's own Debug is not ours to vouch for.
-            Source::Client(client) => debug.field("client_session", &client.session_id()),
+            ClientSource::Provided(client) => debug.field("client_session", &client.session_id()),
         };
         debug.field("tick", &self.tick).finish()
     }

@@ -7,20 +7,20 @@ use zookeeper_client::{Client, Error};
 
 use crate::failure;
 use crate::layout::{Directory, NodeName};
-use crate::ledger::Trace;
-use crate::link::connected;
+use crate::ledger::CreateStatus;
+use crate::link::wait_connected;
 
 /// Removes the entries of attempts; ends when they are gone or the client's session is, or when the server
 /// refuses for good.
-pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, AttemptId, Trace)>) {
-    for (directory, attempt, trace) in left {
+pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, AttemptId, CreateStatus)>) {
+    for (directory, attempt, status) in left {
         loop {
-            if connected(&client).await.is_err() {
+            if wait_connected(&client).await.is_err() {
                 return;
             }
-            match remove_entry(&client, &directory, attempt, trace).await {
+            match remove_entry(&client, &directory, attempt, status).await {
                 // Deleting is idempotent, so doubt is resolved by doing it again on the next connection.
-                Err(error) if !failure::is_decided(&error) => continue,
+                Err(error) if !failure::is_definite(&error) => continue,
                 _ => break,
             }
         }
@@ -31,24 +31,28 @@ async fn remove_entry(
     client: &Client,
     directory: &Directory,
     attempt: AttemptId,
-    trace: Trace,
+    status: CreateStatus,
 ) -> Result<(), Error> {
-    match trace {
-        Trace::Placed { name, .. } if delete(client, directory, &name).await? => Ok(()),
-        _ => sweep(client, directory, attempt).await.map(|_| ()),
+    match status {
+        CreateStatus::Created { name, .. } if delete(client, directory, &name).await? => Ok(()),
+        _ => delete_attempt_nodes(client, directory, attempt).await.map(|_| ()),
     }
 }
 
 /// Removes every node of an attempt that exists, or that a creation handed to the client before can still
 /// bring into being. Whether there was one.
-pub(crate) async fn sweep(client: &Client, directory: &Directory, attempt: AttemptId) -> Result<bool, Error> {
+pub(crate) async fn delete_attempt_nodes(
+    client: &Client,
+    directory: &Directory,
+    attempt: AttemptId,
+) -> Result<bool, Error> {
     client.sync(&directory.path).await?;
     let children = match client.list_children(&directory.path).await {
         Err(Error::NoNode) => return Ok(false),
         children => children?,
     };
     let mut any = false;
-    for name in children.iter().filter_map(|child| directory.layout.entry(child)) {
+    for name in children.iter().filter_map(|child| directory.layout.parse_entry(child)) {
         if name.attempt == attempt {
             any |= delete(client, directory, &name).await?;
         }

@@ -8,7 +8,7 @@ use leasehold_core::{BackendError, BackendErrorKind, Secret};
 use leasehold_tls::Tls;
 
 /// The tick that is assumed where none is configured: ZooKeeper's own sample configuration has 2 s, its documentation 3 s.
-const LARGEST_ASSUMED_TICK: Duration = Duration::from_secs(3);
+const MAX_ASSUMED_TICK: Duration = Duration::from_secs(3);
 
 /// How to reach a ZooKeeper ensemble.
 ///
@@ -36,14 +36,14 @@ pub struct ZooKeeperConfig {
 /// Who we are, and how it is said.
 #[derive(Clone)]
 pub(crate) struct Login {
-    pub(crate) by: LoginBy,
+    pub(crate) method: AuthMethod,
     pub(crate) user: String,
     pub(crate) password: Secret,
 }
 
 /// How a user is authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LoginBy {
+pub(crate) enum AuthMethod {
     Digest,
     #[cfg(feature = "sasl")]
     Sasl,
@@ -84,8 +84,8 @@ impl ZooKeeperConfig {
     /// closed. The password goes over the network as it is.
     #[must_use]
     pub fn digest(self, user: impl Into<String>, password: impl Into<Secret>) -> Self {
-        let (by, user, password) = (LoginBy::Digest, user.into(), password.into());
-        Self { login: Some(Login { by, user, password }), ..self }
+        let (method, user, password) = (AuthMethod::Digest, user.into(), password.into());
+        Self { login: Some(Login { method, user, password }), ..self }
     }
 
     /// Authenticates by SASL, with the mechanism DIGEST-MD5; the servers' JAAS file names the users. All nodes that are created then belong
@@ -93,8 +93,8 @@ impl ZooKeeperConfig {
     #[cfg(feature = "sasl")]
     #[must_use]
     pub fn sasl(self, user: impl Into<String>, password: impl Into<Secret>) -> Self {
-        let (by, user, password) = (LoginBy::Sasl, user.into(), password.into());
-        Self { login: Some(Login { by, user, password }), ..self }
+        let (method, user, password) = (AuthMethod::Sasl, user.into(), password.into());
+        Self { login: Some(Login { method, user, password }), ..self }
     }
 
     /// Has all connections secured by TLS. A server that asks for a certificate takes its subject for a user of the scheme `x509`;
@@ -139,7 +139,7 @@ impl ZooKeeperConfig {
 
     /// The servers, for messages.
     pub(crate) fn endpoint(&self) -> String {
-        self.joined("", &self.hosts)
+        self.join_hosts("", &self.hosts)
     }
 
     /// Returns the connect string of the client crate.
@@ -152,17 +152,17 @@ impl ZooKeeperConfig {
         #[cfg(not(feature = "tls"))]
         let prefix = "";
         match &self.hosts[..] {
-            [host] => self.joined(prefix, &[host, host, host]),
-            hosts => self.joined(prefix, hosts),
+            [host] => self.join_hosts(prefix, &[host, host, host]),
+            hosts => self.join_hosts(prefix, hosts),
         }
     }
 
-    fn joined(&self, prefix: &str, hosts: &[impl Display]) -> String {
+    fn join_hosts(&self, prefix: &str, hosts: &[impl Display]) -> String {
         let hosts: Vec<_> = hosts.iter().map(|host| format!("{prefix}{host}")).collect();
         format!("{}{}", hosts.join(","), self.chroot.as_deref().unwrap_or_default())
     }
 
-    pub(crate) fn check(&self) -> Result<(), BackendError> {
+    pub(crate) fn validate(&self) -> Result<(), BackendError> {
         let bad = |why: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
         if self.hosts.is_empty() {
             return bad("a ZooKeeper ensemble has at least one host".into());
@@ -179,7 +179,7 @@ impl ZooKeeperConfig {
             }
         }
         if let Some(login) = &self.login {
-            login.check()?;
+            login.validate()?;
         }
         if let Sharing::With(others) = &self.sharing
             && let Some((scheme, id)) = others.iter().find(|(scheme, id)| scheme.is_empty() || id.is_empty())
@@ -194,12 +194,12 @@ impl ZooKeeperConfig {
 }
 
 impl Login {
-    fn check(&self) -> Result<(), BackendError> {
-        let unsound = match self.by {
-            LoginBy::Digest => self.user.contains(':'),
+    fn validate(&self) -> Result<(), BackendError> {
+        let unsound = match self.method {
+            AuthMethod::Digest => self.user.contains(':'),
             // The client puts the name between quotation marks.
             #[cfg(feature = "sasl")]
-            LoginBy::Sasl => self.user.contains(['"', '\\', ',']) || self.user.contains(char::is_control),
+            AuthMethod::Sasl => self.user.contains(['"', '\\', ',']) || self.user.contains(char::is_control),
         };
         if self.user.is_empty() || unsound {
             return Err(invalid(
@@ -239,8 +239,8 @@ fn is_host(text: &str) -> bool {
 }
 
 /// The tick to count with.
-pub(crate) fn tick(configured: Option<Duration>, ttl: Duration) -> Duration {
-    configured.unwrap_or_else(|| LARGEST_ASSUMED_TICK.min(ttl / 2))
+pub(crate) fn effective_tick(configured: Option<Duration>, ttl: Duration) -> Duration {
+    configured.unwrap_or_else(|| MAX_ASSUMED_TICK.min(ttl / 2))
 }
 
 impl fmt::Debug for ZooKeeperConfig {
@@ -248,7 +248,7 @@ impl fmt::Debug for ZooKeeperConfig {
         f.debug_struct("ZooKeeperConfig")
             .field("hosts", &self.hosts)
             .field("chroot", &self.chroot)
-            .field("login", &self.login.as_ref().map(|login| (login.by, &login.user)))
+            .field("login", &self.login.as_ref().map(|login| (login.method, &login.user)))
             .field("sharing", &self.sharing)
             .field("tick", &self.tick)
             .finish_non_exhaustive()
@@ -260,8 +260,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sound_and_unsound_configurations() {
-        let check = |config: ZooKeeperConfig| config.check().map_err(|e| e.kind());
+    fn valid_and_invalid_configurations() {
+        let check = |config: ZooKeeperConfig| config.validate().map_err(|e| e.kind());
         for host in ["a", "a:2181", "127.0.0.1:1", "[::1]:2181", "[::1]"] {
             assert_eq!(check(ZooKeeperConfig::new([host])), Ok(()), "{host}");
         }
@@ -270,15 +270,15 @@ mod tests {
         {
             assert_eq!(check(ZooKeeperConfig::new([host])), Err(BackendErrorKind::InvalidConfig), "{host}");
         }
-        assert!(ZooKeeperConfig::new(Vec::<String>::new()).check().is_err());
+        assert!(ZooKeeperConfig::new(Vec::<String>::new()).validate().is_err());
         for chroot in ["/a", "/a/b"] {
             assert_eq!(check(ZooKeeperConfig::new(["a"]).chroot(chroot)), Ok(()), "{chroot}");
         }
         for chroot in ["", "a", "/", "/a/", "//a", "/a/../b", "/."] {
-            assert!(ZooKeeperConfig::new(["a"]).chroot(chroot).check().is_err(), "{chroot}");
+            assert!(ZooKeeperConfig::new(["a"]).chroot(chroot).validate().is_err(), "{chroot}");
         }
-        assert!(ZooKeeperConfig::new(["a"]).digest("a:b", "c").check().is_err());
-        assert!(ZooKeeperConfig::new(["a"]).tick(Duration::ZERO).check().is_err());
+        assert!(ZooKeeperConfig::new(["a"]).digest("a:b", "c").validate().is_err());
+        assert!(ZooKeeperConfig::new(["a"]).tick(Duration::ZERO).validate().is_err());
         assert_eq!(
             ["a", "a:1", "[::1]", "[::1]:2"].map(host_and_port),
             [("a", 2181), ("a", 1), ("::1", 2181), ("::1", 2)]
@@ -294,17 +294,17 @@ mod tests {
         }
         #[cfg(feature = "sasl")]
         for bad in ["", "a\"b", "a,b", "a\\"] {
-            assert!(ZooKeeperConfig::new(["a"]).sasl(bad, "c").check().is_err(), "{bad}");
+            assert!(ZooKeeperConfig::new(["a"]).sasl(bad, "c").validate().is_err(), "{bad}");
         }
-        assert!(ZooKeeperConfig::new(["a"]).share_with("x509", "").check().is_err());
+        assert!(ZooKeeperConfig::new(["a"]).share_with("x509", "").validate().is_err());
         assert!(format!("{config:?}").contains("\"u\"") && !format!("{config:?}").contains("hidden"));
     }
 
     #[test]
     fn the_assumed_tick_is_never_more_than_half_the_ttl() {
         let seconds = Duration::from_secs;
-        assert_eq!(tick(None, seconds(10)), seconds(3));
-        assert_eq!(tick(None, seconds(4)), seconds(2));
-        assert_eq!(tick(Some(seconds(9)), seconds(4)), seconds(9));
+        assert_eq!(effective_tick(None, seconds(10)), seconds(3));
+        assert_eq!(effective_tick(None, seconds(4)), seconds(2));
+        assert_eq!(effective_tick(Some(seconds(9)), seconds(4)), seconds(9));
     }
 }

@@ -11,20 +11,20 @@ use crate::layout::{Layout, NodeName};
 use crate::listing::{Children, Listing};
 
 /// The failure of a transaction, with the index of the operation that failed, if one did.
-pub(crate) type Failed = (Option<usize>, Error);
+pub(crate) type TxnFailure = (Option<usize>, Error);
 
 /// Commits a transaction of the operations that `fill` adds; there is at least one.
 pub(crate) fn commit<'a>(
     client: &'a Client,
     fill: impl FnOnce(&mut MultiWriter<'a>) -> Result<(), Error>,
-) -> impl Future<Output = Result<Vec<MultiWriteResult>, Failed>> + Send + 'a {
+) -> impl Future<Output = Result<Vec<MultiWriteResult>, TxnFailure>> + Send + 'a {
     let mut writer = client.new_multi_writer();
     let reply = fill(&mut writer).map(|()| writer.commit());
-    async move { reply.map_err(|error| (None, error))?.await.map_err(failure::split) }
+    async move { reply.map_err(|error| (None, error))?.await.map_err(failure::split_txn_error) }
 }
 
 /// An entry that was created.
-pub(crate) struct Created {
+pub(crate) struct CreatedEntry {
     pub(crate) name: NodeName,
     /// The transaction that created it.
     pub(crate) zxid: i64,
@@ -32,12 +32,12 @@ pub(crate) struct Created {
     directory: Option<Stat>,
 }
 
-impl Created {
+impl CreatedEntry {
     /// Creates a sequential node of a layout.
     ///
     /// # Errors
     /// `NoNode` if the directory does not exist.
-    pub(crate) fn entry<'a>(
+    pub(crate) fn create<'a>(
         client: &'a Client,
         layout: Layout,
         prefix: &'a str,
@@ -56,14 +56,14 @@ impl Created {
     ///
     /// # Errors
     /// `NoNode` if the directory does not exist; of the second operation, if the session may not write to it.
-    pub(crate) fn entry_and_count<'a>(
+    pub(crate) fn create_and_count<'a>(
         client: &'a Client,
         directory: &str,
         layout: Layout,
         prefix: &str,
         value: &[u8],
         options: &CreateOptions<'_>,
-    ) -> impl Future<Output = Result<Self, Failed>> + Send + 'a {
+    ) -> impl Future<Output = Result<Self, TxnFailure>> + Send + 'a {
         let committed = commit(client, |writer| {
             writer.add_create(prefix, value, options)?;
             writer.add_set_data(directory, &[], None)
@@ -73,20 +73,20 @@ impl Created {
                 [MultiWriteResult::Create { path, .. }, MultiWriteResult::SetData { stat }] => {
                     Self::new(layout, path, stat.mzxid, Some(*stat)).map_err(|error| (None, error))
                 }
-                _ => Err((None, answered_in_part())),
+                _ => Err((None, incomplete_response_error())),
             }
         }
     }
 
     fn new(layout: Layout, path: &str, zxid: i64, directory: Option<Stat>) -> Result<Self, Error> {
-        let name = path.rsplit('/').next().and_then(|name| layout.entry(name));
-        Ok(Self { name: name.ok_or_else(answered_in_part)?, zxid, directory })
+        let name = path.rsplit('/').next().and_then(|name| layout.parse_entry(name));
+        Ok(Self { name: name.ok_or_else(incomplete_response_error)?, zxid, directory })
     }
 
     /// Returns the queue, if the entry is the only one in it.
-    pub(crate) fn alone(&self) -> Option<Listing> {
+    pub(crate) fn listing_if_only_entry(&self) -> Option<Listing> {
         let directory = self.directory.filter(|stat| stat.num_children == 1)?;
-        let children = Children::of_one(self.name, directory.pzxid);
+        let children = Children::single(self.name, directory.pzxid);
         Some(if children.is_saturated() {
             children.by_creation([(self.name, directory.mzxid)].into())
         } else {
@@ -96,6 +96,6 @@ impl Created {
 }
 
 /// Leaves a write in doubt.
-pub(crate) fn answered_in_part() -> Error {
+pub(crate) fn incomplete_response_error() -> Error {
     Error::UnexpectedError("a transaction was answered in part".into())
 }

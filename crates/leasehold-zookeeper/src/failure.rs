@@ -1,6 +1,6 @@
 //! What the client crate's errors mean for the contract.
 
-pub(crate) use leasehold_core::Effect;
+pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
 use zookeeper_client::{Error, MultiWriteError};
 
@@ -11,10 +11,10 @@ const LOCAL_SESSION: i32 = -120;
 ///
 /// The client reports a connection that was closed in an orderly way as `ConnectionLoss`; a reset, a failed write and an
 /// idle time-out come as `Custom`. All of these leave a write in doubt, even one that was never sent.
-pub(crate) fn kind_of(error: &Error, effect: Effect) -> BackendErrorKind {
+pub(crate) fn kind_of(error: &Error, effect: Idempotency) -> BackendErrorKind {
     let unanswered = |otherwise| match effect {
-        Effect::Read => otherwise,
-        Effect::RepeatedWrite | Effect::Write => BackendErrorKind::Indeterminate,
+        Idempotency::ReadOnly => otherwise,
+        Idempotency::Idempotent | Idempotency::AtMostOnce => BackendErrorKind::Indeterminate,
     };
     match error {
         Error::UnexpectedErrorCode(LOCAL_SESSION) => BackendErrorKind::InvalidConfig,
@@ -53,12 +53,12 @@ pub(crate) fn kind_of(error: &Error, effect: Effect) -> BackendErrorKind {
 }
 
 /// Whether the server has decided: nothing of the request will happen any more.
-pub(crate) fn is_decided(error: &Error) -> bool {
-    kind_of(error, Effect::Write) != BackendErrorKind::Indeterminate
+pub(crate) fn is_definite(error: &Error) -> bool {
+    kind_of(error, Idempotency::AtMostOnce) != BackendErrorKind::Indeterminate
 }
 
 /// The contract's error for an error of the client crate.
-pub(crate) fn failed(what: &str, effect: Effect, error: Error) -> BackendError {
+pub(crate) fn backend_error(what: &str, effect: Idempotency, error: Error) -> BackendError {
     let kind = kind_of(&error, effect);
     let message = match kind {
         BackendErrorKind::InvalidConfig if error == Error::InvalidAcl => {
@@ -84,7 +84,7 @@ pub(crate) fn failed(what: &str, effect: Effect, error: Error) -> BackendError {
 }
 
 /// Which operation of a transaction failed, or why the whole did.
-pub(crate) fn split(error: MultiWriteError) -> (Option<usize>, Error) {
+pub(crate) fn split_txn_error(error: MultiWriteError) -> (Option<usize>, Error) {
     match error {
         MultiWriteError::OperationFailed { index, source } => (Some(index), source),
         MultiWriteError::RequestFailed { source } => (None, source),
@@ -97,7 +97,7 @@ mod tests {
     use BackendErrorKind as Kind;
 
     #[test]
-    fn every_error_has_its_meaning() {
+    fn every_error_has_its_kind() {
         let table = [
             (Error::ConnectionLoss, Kind::Unavailable, Kind::Indeterminate),
             (Error::Timeout, Kind::Unavailable, Kind::Indeterminate),
@@ -128,9 +128,9 @@ mod tests {
             (Error::RuntimeInconsistent, Kind::Corrupt, Kind::Corrupt),
         ];
         for (error, read, write) in table {
-            assert_eq!(kind_of(&error, Effect::Read), read, "{error}");
-            assert_eq!(kind_of(&error, Effect::Write), write, "{error}");
-            assert_eq!(is_decided(&error), write != Kind::Indeterminate, "{error}");
+            assert_eq!(kind_of(&error, Idempotency::ReadOnly), read, "{error}");
+            assert_eq!(kind_of(&error, Idempotency::AtMostOnce), write, "{error}");
+            assert_eq!(is_definite(&error), write != Kind::Indeterminate, "{error}");
         }
     }
 }

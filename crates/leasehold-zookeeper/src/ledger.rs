@@ -16,7 +16,7 @@
 //! `sync` and then a listing shows every creation that can ever be applied.
 //!
 //! When a session ends, the servers log the paths of all its entries in one record. A server cannot read a record of more than
-//! `jute.maxbuffer`, 1 MiB by default, and so does not start again (ZOOKEEPER-4306). So the entries of a session have a [`BUDGET`]. It is lower than
+//! `jute.maxbuffer`, 1 MiB by default, and so does not start again (ZOOKEEPER-4306). So the entries of a session have a [`MAX_PATH_BYTES`]. It is lower than
 //! that, since most entries beyond the budget of [`watches`](crate::watches) cost a request each second.
 
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -29,21 +29,21 @@ use crate::layout::{Directory, NodeName};
 
 /// How many withdrawals are remembered. It bounds the memory, and is far more than there can be enqueues under way
 /// whose attempts were withdrawn meanwhile.
-const REMEMBERED_WITHDRAWALS: usize = 1 << 16;
+const MAX_WITHDRAWALS: usize = 1 << 16;
 
 /// How many bytes the paths of a session's entries have at most, without a chroot.
-const BUDGET: usize = 256 * 1024;
+const MAX_PATH_BYTES: usize = 256 * 1024;
 
 /// How long the name of an entry is at most, with what a path takes beside its characters.
 const NAME_BYTES: usize = 72;
 
 /// What is known of an attempt's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trace {
+pub(crate) enum CreateStatus {
     /// A creation was sent and not answered.
-    InDoubt,
+    Unknown,
     /// The entry was created.
-    Placed {
+    Created {
         /// Its node.
         name: NodeName,
         /// Its order.
@@ -52,18 +52,18 @@ pub(crate) enum Trace {
 }
 
 /// One turn at a time: two enqueues of one attempt must not both create.
-pub(crate) type Turn = Arc<tokio::sync::Mutex<()>>;
+pub(crate) type AttemptLock = Arc<tokio::sync::Mutex<()>>;
 
 #[derive(Debug)]
-struct Record {
+struct AttemptRecord {
     directory: Directory,
-    turn: Turn,
-    trace: Option<Trace>,
+    attempt_lock: AttemptLock,
+    status: Option<CreateStatus>,
 }
 
 #[derive(Debug, Default)]
-struct Books {
-    records: HashMap<AttemptId, Record>,
+struct AttemptTableState {
+    records: HashMap<AttemptId, AttemptRecord>,
     /// Of the paths of all records.
     bytes: usize,
     withdrawn: HashSet<AttemptId>,
@@ -71,27 +71,27 @@ struct Books {
     closed: bool,
 }
 
-impl Record {
+impl AttemptRecord {
     fn bytes(&self) -> usize {
         self.directory.path.len() + NAME_BYTES
     }
 }
 
-impl Books {
-    fn open(&mut self, attempt: AttemptId, record: Record) {
+impl AttemptTableState {
+    fn insert(&mut self, attempt: AttemptId, record: AttemptRecord) {
         self.bytes += record.bytes();
         if let Some(replaced) = self.records.insert(attempt, record) {
             self.bytes -= replaced.bytes();
         }
     }
 
-    fn close(&mut self, attempt: AttemptId) {
+    fn remove(&mut self, attempt: AttemptId) {
         if let Some(record) = self.records.remove(&attempt) {
             self.bytes -= record.bytes();
         }
     }
 
-    fn admit(&self, attempt: AttemptId) -> Result<(), BackendError> {
+    fn check_may_create(&self, attempt: AttemptId) -> Result<(), BackendError> {
         if self.withdrawn.contains(&attempt) {
             let message = format!("the attempt {attempt} was withdrawn");
             return Err(BackendError::new(BackendErrorKind::Withdrawn, message));
@@ -105,51 +105,63 @@ impl Books {
 
 /// The attempts of one session.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
-    books: Mutex<Books>,
+pub(crate) struct AttemptTable {
+    state: Mutex<AttemptTableState>,
 }
 
-impl Ledger {
+impl AttemptTable {
     /// Opens the record of an attempt.
-    pub(crate) fn turn(&self, attempt: AttemptId, directory: &Directory) -> Result<Turn, BackendError> {
-        let mut books = self.books.lock();
-        books.admit(attempt)?;
-        if let Some(record) = books.records.get(&attempt) {
-            return Ok(record.turn.clone());
+    pub(crate) fn register(
+        &self,
+        attempt: AttemptId,
+        directory: &Directory,
+    ) -> Result<AttemptLock, BackendError> {
+        let mut state = self.state.lock();
+        state.check_may_create(attempt)?;
+        if let Some(record) = state.records.get(&attempt) {
+            return Ok(record.attempt_lock.clone());
         }
-        let record = Record { directory: directory.clone(), turn: Turn::default(), trace: None };
-        if books.bytes + record.bytes() > BUDGET {
+        let record = AttemptRecord {
+            directory: directory.clone(),
+            attempt_lock: AttemptLock::default(),
+            status: None,
+        };
+        if state.bytes + record.bytes() > MAX_PATH_BYTES {
             let message = format!(
                 "the session has {} entries, and the paths of all entries of a session may have {} KiB; \
                  take further locks in another session, by coordinator.session().connect()",
-                books.records.len(),
-                BUDGET / 1024
+                state.records.len(),
+                MAX_PATH_BYTES / 1024
             );
             return Err(BackendError::new(BackendErrorKind::TooLarge, message));
         }
-        let turn = record.turn.clone();
-        books.open(attempt, record);
-        Ok(turn)
+        let attempt_lock = record.attempt_lock.clone();
+        state.insert(attempt, record);
+        Ok(attempt_lock)
     }
 
-    pub(crate) fn trace(&self, attempt: AttemptId) -> Option<Trace> {
-        self.books.lock().records.get(&attempt)?.trace
+    pub(crate) fn status(&self, attempt: AttemptId) -> Option<CreateStatus> {
+        self.state.lock().records.get(&attempt)?.status
     }
 
     /// Notes that a creation is in doubt and calls `send`, which hands it to the client.
-    pub(crate) fn send<T>(&self, attempt: AttemptId, send: impl FnOnce() -> T) -> Result<T, BackendError> {
-        let mut books = self.books.lock();
-        books.admit(attempt)?;
-        if let Some(record) = books.records.get_mut(&attempt) {
-            record.trace = Some(Trace::InDoubt);
+    pub(crate) fn send_create<T>(
+        &self,
+        attempt: AttemptId,
+        send: impl FnOnce() -> T,
+    ) -> Result<T, BackendError> {
+        let mut state = self.state.lock();
+        state.check_may_create(attempt)?;
+        if let Some(record) = state.records.get_mut(&attempt) {
+            record.status = Some(CreateStatus::Unknown);
         }
         Ok(send())
     }
 
     /// Notes that nothing of the attempt exists or is under way.
-    pub(crate) fn settle(&self, attempt: AttemptId) {
-        if let Some(record) = self.books.lock().records.get_mut(&attempt) {
-            record.trace = None;
+    pub(crate) fn clear_status(&self, attempt: AttemptId) {
+        if let Some(record) = self.state.lock().records.get_mut(&attempt) {
+            record.status = None;
         }
     }
 
@@ -157,55 +169,56 @@ impl Ledger {
     ///
     /// # Errors
     /// `Withdrawn` if the attempt was withdrawn meanwhile; the withdrawal has removed the entry or is about to.
-    pub(crate) fn placed(&self, name: NodeName, order: u64) -> Result<(), BackendError> {
-        let mut books = self.books.lock();
-        books.admit(name.attempt)?;
-        if let Some(record) = books.records.get_mut(&name.attempt) {
-            record.trace = Some(Trace::Placed { name, order });
+    pub(crate) fn set_created(&self, name: NodeName, order: u64) -> Result<(), BackendError> {
+        let mut state = self.state.lock();
+        state.check_may_create(name.attempt)?;
+        if let Some(record) = state.records.get_mut(&name.attempt) {
+            record.status = Some(CreateStatus::Created { name, order });
         }
         Ok(())
     }
 
     /// Notes that the entry's node is another now, if the entry is one of this session's and not withdrawn.
-    pub(crate) fn replaced(&self, name: NodeName, order: u64) {
-        let mut books = self.books.lock();
-        if let Some(record) = books.records.get_mut(&name.attempt) {
-            record.trace = Some(Trace::Placed { name, order });
+    pub(crate) fn set_replaced(&self, name: NodeName, order: u64) {
+        let mut state = self.state.lock();
+        if let Some(record) = state.records.get_mut(&name.attempt) {
+            record.status = Some(CreateStatus::Created { name, order });
         }
     }
 
     /// Closes the record of an attempt that has no entry and never will.
-    pub(crate) fn forget(&self, attempt: AttemptId) {
-        self.books.lock().close(attempt);
+    pub(crate) fn remove(&self, attempt: AttemptId) {
+        self.state.lock().remove(attempt);
     }
 
     /// Closes the record of an attempt unless there is a trace of an entry.
-    pub(crate) fn forget_untraced(&self, attempt: AttemptId) {
-        let mut books = self.books.lock();
-        if books.records.get(&attempt).is_some_and(|record| record.trace.is_none()) {
-            books.close(attempt);
+    pub(crate) fn remove_if_not_created(&self, attempt: AttemptId) {
+        let mut state = self.state.lock();
+        if state.records.get(&attempt).is_some_and(|record| record.status.is_none()) {
+            state.remove(attempt);
         }
     }
 
     /// Bars an attempt: no creation of it is sent any more.
-    pub(crate) fn withdraw(&self, attempt: AttemptId) {
-        let mut books = self.books.lock();
-        if books.withdrawn.insert(attempt) {
-            books.withdrawn_in_order.push_back(attempt);
-            if books.withdrawn_in_order.len() > REMEMBERED_WITHDRAWALS
-                && let Some(oldest) = books.withdrawn_in_order.pop_front()
+    pub(crate) fn mark_withdrawn(&self, attempt: AttemptId) {
+        let mut state = self.state.lock();
+        if state.withdrawn.insert(attempt) {
+            state.withdrawn_in_order.push_back(attempt);
+            if state.withdrawn_in_order.len() > MAX_WITHDRAWALS
+                && let Some(oldest) = state.withdrawn_in_order.pop_front()
             {
-                books.withdrawn.remove(&oldest);
+                state.withdrawn.remove(&oldest);
             }
         }
     }
 
     /// Bars all attempts, and answers those that may have an entry, each with its queue's directory.
-    pub(crate) fn close(&self) -> Vec<(Directory, AttemptId, Trace)> {
-        let mut books = self.books.lock();
-        books.closed = true;
-        let records = std::mem::take(&mut books.records);
-        let traced = |(attempt, record): (_, Record)| Some((record.directory, attempt, record.trace?));
+    pub(crate) fn close(&self) -> Vec<(Directory, AttemptId, CreateStatus)> {
+        let mut state = self.state.lock();
+        state.closed = true;
+        let records = std::mem::take(&mut state.records);
+        let traced =
+            |(attempt, record): (_, AttemptRecord)| Some((record.directory, attempt, record.status?));
         records.into_iter().filter_map(traced).collect()
     }
 }
@@ -217,64 +230,69 @@ mod tests {
     use leasehold_core::{AttemptIds, Mode};
 
     fn directory() -> Directory {
-        Directory { path: "/q".into(), layout: Layout::Own }
+        Directory { path: "/q".into(), layout: Layout::Native }
     }
 
     #[test]
-    fn doubt_is_noted_before_the_request_is_sent() {
-        let ledger = Ledger::default();
+    fn status_is_unknown_from_send_until_creation_is_confirmed() {
+        let attempts = AttemptTable::default();
         let attempt = AttemptIds::new().unwrap().next();
-        ledger.turn(attempt, &directory()).unwrap();
-        assert_eq!(ledger.trace(attempt), None);
-        ledger.send(attempt, || ()).unwrap();
-        assert_eq!(ledger.trace(attempt), Some(Trace::InDoubt));
-        let name = NodeName { attempt, mode: Mode::Exclusive, origin: None, sequence: 7 };
-        ledger.placed(name, 99).unwrap();
-        assert_eq!(ledger.trace(attempt), Some(Trace::Placed { name, order: 99 }));
-        assert_eq!(ledger.close().len(), 1);
-        assert_eq!(ledger.send(attempt, || ()).unwrap_err().kind(), BackendErrorKind::SessionLost);
+        attempts.register(attempt, &directory()).unwrap();
+        assert_eq!(attempts.status(attempt), None);
+        attempts.send_create(attempt, || ()).unwrap();
+        assert_eq!(attempts.status(attempt), Some(CreateStatus::Unknown));
+        let name = NodeName { attempt, mode: Mode::Exclusive, original_zxid: None, sequence: 7 };
+        attempts.set_created(name, 99).unwrap();
+        assert_eq!(attempts.status(attempt), Some(CreateStatus::Created { name, order: 99 }));
+        assert_eq!(attempts.close().len(), 1);
+        assert_eq!(attempts.send_create(attempt, || ()).unwrap_err().kind(), BackendErrorKind::SessionLost);
     }
 
     #[test]
     fn a_withdrawn_attempt_stays_withdrawn() {
-        let ledger = Ledger::default();
+        let attempts = AttemptTable::default();
         let attempt = AttemptIds::new().unwrap().next();
-        ledger.turn(attempt, &directory()).unwrap();
-        ledger.send(attempt, || ()).unwrap();
-        ledger.withdraw(attempt);
+        attempts.register(attempt, &directory()).unwrap();
+        attempts.send_create(attempt, || ()).unwrap();
+        attempts.mark_withdrawn(attempt);
         let mut sent = false;
-        assert_eq!(ledger.send(attempt, || sent = true).unwrap_err().kind(), BackendErrorKind::Withdrawn);
+        assert_eq!(
+            attempts.send_create(attempt, || sent = true).unwrap_err().kind(),
+            BackendErrorKind::Withdrawn
+        );
         assert!(!sent);
-        let name = NodeName { attempt, mode: Mode::Exclusive, origin: None, sequence: 7 };
-        assert_eq!(ledger.placed(name, 1).unwrap_err().kind(), BackendErrorKind::Withdrawn);
-        assert_eq!(ledger.trace(attempt), Some(Trace::InDoubt), "until the withdrawal is through");
-        ledger.forget(attempt);
-        assert_eq!(ledger.turn(attempt, &directory()).unwrap_err().kind(), BackendErrorKind::Withdrawn);
+        let name = NodeName { attempt, mode: Mode::Exclusive, original_zxid: None, sequence: 7 };
+        assert_eq!(attempts.set_created(name, 1).unwrap_err().kind(), BackendErrorKind::Withdrawn);
+        assert_eq!(attempts.status(attempt), Some(CreateStatus::Unknown), "until the withdrawal is through");
+        attempts.remove(attempt);
+        assert_eq!(attempts.register(attempt, &directory()).unwrap_err().kind(), BackendErrorKind::Withdrawn);
     }
 
     #[test]
     fn the_memory_of_withdrawals_is_bounded() {
-        let (ledger, ids) = (Ledger::default(), AttemptIds::new().unwrap());
-        for _ in 0..REMEMBERED_WITHDRAWALS + 10 {
-            ledger.withdraw(ids.next());
+        let (attempts, ids) = (AttemptTable::default(), AttemptIds::new().unwrap());
+        for _ in 0..MAX_WITHDRAWALS + 10 {
+            attempts.mark_withdrawn(ids.next());
         }
-        let books = ledger.books.lock();
-        assert_eq!(books.withdrawn.len(), REMEMBERED_WITHDRAWALS);
-        assert_eq!(books.withdrawn_in_order.len(), REMEMBERED_WITHDRAWALS);
+        let state = attempts.state.lock();
+        assert_eq!(state.withdrawn.len(), MAX_WITHDRAWALS);
+        assert_eq!(state.withdrawn_in_order.len(), MAX_WITHDRAWALS);
     }
 
     #[test]
-    fn the_entries_of_a_session_have_a_budget_and_give_back_what_they_took() {
-        let (ledger, ids) = (Ledger::default(), AttemptIds::new().unwrap());
-        let opened: Vec<_> =
-            (0..BUDGET).map(|_| ids.next()).take_while(|id| ledger.turn(*id, &directory()).is_ok()).collect();
+    fn path_bytes_are_limited_and_freed_with_their_entries() {
+        let (attempts, ids) = (AttemptTable::default(), AttemptIds::new().unwrap());
+        let opened: Vec<_> = (0..MAX_PATH_BYTES)
+            .map(|_| ids.next())
+            .take_while(|id| attempts.register(*id, &directory()).is_ok())
+            .collect();
         assert!((3_000..4_000).contains(&opened.len()), "{}", opened.len());
-        let error = ledger.turn(ids.next(), &directory()).unwrap_err();
+        let error = attempts.register(ids.next(), &directory()).unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::TooLarge);
-        assert!(ledger.turn(opened[0], &directory()).is_ok(), "it is there already");
-        ledger.forget(opened[0]);
-        ledger.turn(ids.next(), &directory()).unwrap();
-        opened[1..].iter().for_each(|id| ledger.forget(*id));
-        assert_eq!(ledger.books.lock().bytes, directory().path.len() + NAME_BYTES);
+        assert!(attempts.register(opened[0], &directory()).is_ok(), "it is there already");
+        attempts.remove(opened[0]);
+        attempts.register(ids.next(), &directory()).unwrap();
+        opened[1..].iter().for_each(|id| attempts.remove(*id));
+        assert_eq!(attempts.state.lock().bytes, directory().path.len() + NAME_BYTES);
     }
 }

@@ -144,5 +144,5 @@ mod watches;
 pub use backend::ZooKeeperBackend;
 pub use config::ZooKeeperConfig;
 #[cfg(feature = "tls")]
-pub use leasehold_tls::{Tls, TlsFault};
+pub use leasehold_tls::{Tls, TlsErrorKind};
 pub use scheme::ZooKeeperScheme;

@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! The link owns the only lasting handle of the client; a request borrows it for as long as it runs. Taking the handle out
-//! ([`Link::retire`]) and cancelling `retired` makes every request and every wait end at its next poll, the last borrowed
+//! ([`Connection::shut_down`]) and cancelling `retired` makes every request and every wait end at its next poll, the last borrowed
 //! handle falls, and the client closes the session at the service. A task that outlives the link waits
 //! for that (see [`ending`](crate::ending)): that is how entries of a session that was closed, dropped
 //! or lost go away there. A client that belongs to the application is not ended; there the
@@ -24,45 +24,45 @@ use leasehold_core::{BackendError, BackendErrorKind, LivenessCell, LossReason};
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, SessionState, StateWatcher};
 
-use crate::access::Access;
+use crate::access::AclPolicy;
 use crate::cleanup;
-use crate::ending::{self, Dialer, Ending};
-use crate::failure::{self, Effect};
+use crate::ending::{self, Dialer, SessionCloser};
+use crate::failure::{self, Idempotency};
 use crate::layout::{Directory, Layout};
-use crate::ledger::Ledger;
+use crate::ledger::AttemptTable;
 use crate::watches::Watches;
 
 /// Whose the client is.
-pub(crate) enum Ownership {
+pub(crate) enum ClientOwnership {
     /// The backend made it; it ends with the session.
-    Ours(Box<Dialer>),
+    Owned(Box<Dialer>),
     /// The application's; it stays.
-    Shared,
+    Provided,
 }
 
 /// What all parts of a session share.
-pub(crate) struct Link {
+pub(crate) struct Connection {
     client: Mutex<Option<Arc<Client>>>,
     states: StateWatcher,
-    retired: CancellationToken,
+    closing: CancellationToken,
     /// What the session had at the service is gone, or cannot be removed from here.
-    ended: CancellationToken,
+    closed: CancellationToken,
     /// What a retirement could not do, because the service was not reached.
-    unfinished: Arc<Mutex<Option<Ending>>>,
-    ownership: Ownership,
+    pending_close: Arc<Mutex<Option<SessionCloser>>>,
+    ownership: ClientOwnership,
     request_timeout: Duration,
-    access: Access,
+    acl: AclPolicy,
     session_id: i64,
     pub(crate) liveness: Arc<LivenessCell>,
-    pub(crate) ledger: Ledger,
+    pub(crate) attempts: AttemptTable,
     pub(crate) watches: Arc<Watches>,
 }
 
-impl Link {
+impl Connection {
     pub(crate) fn new(
         client: Client,
-        ownership: Ownership,
-        access: Access,
+        ownership: ClientOwnership,
+        acl: AclPolicy,
         liveness: Arc<LivenessCell>,
         request_timeout: Duration,
     ) -> Self {
@@ -70,14 +70,14 @@ impl Link {
             states: client.state_watcher(),
             session_id: client.session_id().0,
             client: Mutex::new(Some(Arc::new(client))),
-            retired: CancellationToken::new(),
-            ended: CancellationToken::new(),
-            unfinished: Arc::default(),
+            closing: CancellationToken::new(),
+            closed: CancellationToken::new(),
+            pending_close: Arc::default(),
             ownership,
             request_timeout,
-            access,
+            acl,
             liveness,
-            ledger: Ledger::default(),
+            attempts: AttemptTable::default(),
             watches: Arc::default(),
         }
     }
@@ -97,83 +97,83 @@ impl Link {
     }
 
     /// Resolves when the session has ended here.
-    pub(crate) async fn retired(&self) {
-        self.retired.cancelled().await;
+    pub(crate) async fn wait_shutdown(&self) {
+        self.closing.cancelled().await;
     }
 
     /// The client, while the session lives.
     pub(crate) fn client(&self) -> Result<Arc<Client>, BackendError> {
         let client = self.client.lock().clone();
-        client.filter(|_| self.liveness.is_alive()).ok_or_else(session_is_over)
+        client.filter(|_| self.liveness.is_alive()).ok_or_else(session_lost)
     }
 
     /// Connects other clients to the session, if its own client is not the application's.
     pub(crate) fn dialer(&self) -> Option<&Dialer> {
         match &self.ownership {
-            Ownership::Ours(dialer) => Some(dialer),
-            Ownership::Shared => None,
+            ClientOwnership::Owned(dialer) => Some(dialer),
+            ClientOwnership::Provided => None,
         }
     }
 
     /// Begins a request about entries, which do not outlive the session.
     pub(crate) fn request(&self, what: &'static str) -> Result<Request<'_>, BackendError> {
         Ok(Request {
-            link: self,
+            connection: self,
             client: self.client()?,
             what,
-            lasting: false,
-            in_doubt: AtomicBool::new(false),
+            persistent: false,
+            indeterminate: AtomicBool::new(false),
         })
     }
 
     /// Begins a request whose effect outlives the session.
-    pub(crate) fn lasting_request(&self, what: &'static str) -> Result<Request<'_>, BackendError> {
-        Ok(Request { lasting: true, ..self.request(what)? })
+    pub(crate) fn persistent_request(&self, what: &'static str) -> Result<Request<'_>, BackendError> {
+        Ok(Request { persistent: true, ..self.request(what)? })
     }
 
     /// How nodes of a kind are created.
-    pub(crate) fn options(&self, mode: CreateMode) -> CreateOptions<'_> {
-        mode.with_acls(self.access.own())
+    pub(crate) fn create_options(&self, mode: CreateMode) -> CreateOptions<'_> {
+        mode.with_acls(self.acl.for_namespace())
     }
 
     /// Ends the session here. A task that is spawned ends it at the service too, or, where the client is the application's,
     /// removes what it has there.
-    pub(crate) fn retire(&self, reason: LossReason) {
+    pub(crate) fn shut_down(&self, reason: LossReason) {
         self.liveness.end(reason);
         let client = self.client.lock().take();
-        let left = self.ledger.close();
-        self.retired.cancel();
+        let left = self.attempts.close();
+        self.closing.cancel();
         let Some(client) = client else { return };
-        let ended = self.ended.clone().drop_guard();
+        let ended = self.closed.clone().drop_guard();
         // Without a runtime there is no driver either: what is left goes when the session expires, or with the client's.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         match &self.ownership {
-            Ownership::Ours(dialer) => {
-                let end = ending::end(client, (**dialer).clone());
-                let unfinished = self.unfinished.clone();
+            ClientOwnership::Owned(dialer) => {
+                let end = ending::close_session(client, (**dialer).clone());
+                let unfinished = self.pending_close.clone();
                 runtime.spawn(async move {
                     let _ended = ended;
                     let left = end.await;
                     *unfinished.lock() = left;
                 });
             }
-            Ownership::Shared if !left.is_empty() => {
+            ClientOwnership::Provided if !left.is_empty() => {
                 runtime.spawn(async move {
                     let _ended = ended;
                     cleanup::remove_entries(client, left).await;
                 });
             }
-            Ownership::Shared => {}
+            ClientOwnership::Provided => {}
         }
     }
 
     /// Resolves after a retirement, when nothing is left to do at the service, or the service is not reached.
-    pub(crate) async fn ended(&self) {
-        self.ended.cancelled().await;
-        let unfinished = || self.unfinished.lock();
+    pub(crate) async fn finish_close(&self) {
+        self.closed.cancelled().await;
+        let unfinished = || self.pending_close.lock();
         let left = unfinished().clone();
         if let Some(left) = left
-            && left.finish().await
+            && left.close().await
         {
             *unfinished() = None;
         }
@@ -181,12 +181,12 @@ impl Link {
 }
 
 /// The error of whatever is asked of a session that has ended.
-pub(crate) fn session_is_over() -> BackendError {
+pub(crate) fn session_lost() -> BackendError {
     BackendError::new(BackendErrorKind::SessionLost, "the ZooKeeper session has ended")
 }
 
 /// Resolves once the client is connected.
-pub(crate) async fn connected(client: &Client) -> Result<(), Error> {
+pub(crate) async fn wait_connected(client: &Client) -> Result<(), Error> {
     if client.state() == SessionState::SyncConnected {
         return Ok(());
     }
@@ -204,11 +204,11 @@ pub(crate) async fn connected(client: &Client) -> Result<(), Error> {
 
 /// One operation of the contract under way, which may take several requests to the server.
 pub(crate) struct Request<'a> {
-    link: &'a Link,
+    connection: &'a Connection,
     client: Arc<Client>,
     what: &'static str,
-    lasting: bool,
-    in_doubt: AtomicBool,
+    persistent: bool,
+    indeterminate: AtomicBool,
 }
 
 impl Request<'_> {
@@ -226,19 +226,19 @@ impl Request<'_> {
         work: impl Future<Output = Result<T, BackendError>> + Send,
     ) -> Result<T, BackendError> {
         let connected_work = async {
-            connected(&self.client).await.map_err(|error| self.unread(error))?;
+            wait_connected(&self.client).await.map_err(|error| self.read_error(error))?;
             work.await
         };
         let what = self.what;
         tokio::select! {
             biased;
             outcome = connected_work => outcome,
-            () = self.link.retired() => Err(if self.lasting && self.is_in_doubt() {
+            () = self.connection.wait_shutdown() => Err(if self.persistent && self.is_indeterminate() {
                 BackendError::new(BackendErrorKind::Indeterminate, format!("{what}: the session ended before the reply"))
             } else {
-                session_is_over()
+                session_lost()
             }),
-            () = tokio::time::sleep(self.link.request_timeout) => Err(if self.is_in_doubt() {
+            () = tokio::time::sleep(self.connection.request_timeout) => Err(if self.is_indeterminate() {
                 BackendError::new(BackendErrorKind::Indeterminate, format!("{what}: no reply in time"))
             } else {
                 BackendError::new(BackendErrorKind::Unavailable, format!("{what}: no ZooKeeper server answered in time"))
@@ -251,43 +251,46 @@ impl Request<'_> {
         &self,
         reply: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, BackendError> {
-        reply.await.map_err(|error| self.unread(error))
+        reply.await.map_err(|error| self.read_error(error))
     }
 
     /// The reply to a write; until the server has decided, the operation is in doubt. The client's error is
     /// answered as it is, for the caller to make out the decisions that it expects.
     pub(crate) async fn write<T>(&self, reply: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        self.doubt(true);
+        self.set_indeterminate(true);
         let outcome = reply.await;
-        self.doubt(outcome.as_ref().is_err_and(|error| !failure::is_decided(error)));
+        self.set_indeterminate(outcome.as_ref().is_err_and(|error| !failure::is_definite(error)));
         outcome
     }
 
     /// Notes whether a write is in doubt.
-    pub(crate) fn doubt(&self, in_doubt: bool) {
-        self.in_doubt.store(in_doubt, Ordering::Relaxed);
+    pub(crate) fn set_indeterminate(&self, indeterminate: bool) {
+        self.indeterminate.store(indeterminate, Ordering::Relaxed);
     }
 
-    fn is_in_doubt(&self) -> bool {
-        self.in_doubt.load(Ordering::Relaxed)
+    fn is_indeterminate(&self) -> bool {
+        self.indeterminate.load(Ordering::Relaxed)
     }
 
     /// The error of a read that failed, and that leaves what was written before in doubt if it was.
-    pub(crate) fn unread(&self, error: Error) -> BackendError {
-        let effect = if self.is_in_doubt() { Effect::Write } else { Effect::Read };
-        failure::failed(self.what, effect, error)
+    pub(crate) fn read_error(&self, error: Error) -> BackendError {
+        let effect = if self.is_indeterminate() { Idempotency::AtMostOnce } else { Idempotency::ReadOnly };
+        failure::backend_error(self.what, effect, error)
     }
 
     /// The error of a write that failed.
-    pub(crate) fn unwritten(&self, error: Error) -> BackendError {
-        failure::failed(self.what, Effect::Write, error)
+    pub(crate) fn write_error(&self, error: Error) -> BackendError {
+        failure::backend_error(self.what, Idempotency::AtMostOnce, error)
     }
 
     /// Creates the directory of a queue.
     pub(crate) async fn create_queue_directory(&self, directory: &Directory) -> Result<(), BackendError> {
         // Where other clients' locks are, what is above is not ours either.
-        let above =
-            if directory.layout == Layout::Own { self.link.access.own() } else { self.link.access.above() };
+        let above = if directory.layout == Layout::Native {
+            self.connection.acl.for_namespace()
+        } else {
+            self.connection.acl.for_ancestors()
+        };
         self.create_directory(&directory.path, directory.layout.directory_mode(), above).await
     }
 
@@ -296,7 +299,12 @@ impl Request<'_> {
         match path.rfind('/') {
             None | Some(0) => Ok(()),
             Some(end) => {
-                self.create_directory(&path[..end], CreateMode::Persistent, self.link.access.own()).await
+                self.create_directory(
+                    &path[..end],
+                    CreateMode::Persistent,
+                    self.connection.acl.for_namespace(),
+                )
+                .await
             }
         }
     }
@@ -308,14 +316,15 @@ impl Request<'_> {
         mode: CreateMode,
         above: Acls<'_>,
     ) -> Result<(), BackendError> {
-        let missing = |error| failure::failed(self.what, Effect::Read, error);
+        let missing = |error| failure::backend_error(self.what, Idempotency::ReadOnly, error);
         loop {
-            match self.client.create(directory, &[], &self.link.options(mode)).await {
+            match self.client.create(directory, &[], &self.connection.create_options(mode)).await {
                 Ok(_) | Err(Error::NodeExists) => return Ok(()),
                 Err(Error::NoNode) => {
                     let end = directory.rfind('/').unwrap_or(0);
                     // What is missing above the first level is the chroot.
-                    let parent = directory.get(1..end).map(|_| &directory[..end]).ok_or_else(no_chroot)?;
+                    let parent =
+                        directory.get(1..end).map(|_| &directory[..end]).ok_or_else(missing_chroot_error)?;
                     let options = CreateMode::Persistent.with_acls(above);
                     self.client.mkdir(parent, &options).await.map_err(missing)?;
                 }
@@ -326,6 +335,6 @@ impl Request<'_> {
 }
 
 /// The error of a chroot that does not exist.
-pub(crate) fn no_chroot() -> BackendError {
+pub(crate) fn missing_chroot_error() -> BackendError {
     BackendError::new(BackendErrorKind::InvalidConfig, "the ZooKeeper chroot does not exist")
 }

@@ -24,31 +24,31 @@ use crate::layout::{Child, Directory, Layout, NodeName};
 pub(crate) struct Children {
     /// The entries.
     pub(crate) names: Vec<NodeName>,
-    stranger: Option<String>,
+    foreign_node: Option<String>,
     pzxid: i64,
 }
 
 impl Children {
     pub(crate) fn new(layout: Layout, children: &[String], pzxid: i64) -> Self {
-        let mut read = Self { names: Vec::with_capacity(children.len()), stranger: None, pzxid };
+        let mut read = Self { names: Vec::with_capacity(children.len()), foreign_node: None, pzxid };
         for child in children {
-            match layout.read(child) {
+            match layout.parse_name(child) {
                 Child::Entry(name) => read.names.push(name),
                 Child::Ignored => {}
-                Child::Stranger => read.stranger = Some(child.clone()),
+                Child::Foreign => read.foreign_node = Some(child.clone()),
             }
         }
         read
     }
 
     /// Of a directory that holds this entry alone.
-    pub(crate) fn of_one(name: NodeName, pzxid: i64) -> Self {
-        Self { names: vec![name], stranger: None, pzxid }
+    pub(crate) fn single(name: NodeName, pzxid: i64) -> Self {
+        Self { names: vec![name], foreign_node: None, pzxid }
     }
 
     /// Whether sequences do not tell the order.
     pub(crate) fn is_saturated(&self) -> bool {
-        self.names.iter().any(NodeName::is_past_the_end)
+        self.names.iter().any(NodeName::is_sequence_saturated)
     }
 
     /// The revision of the queue. Only for children that are not saturated.
@@ -61,7 +61,7 @@ impl Children {
         let revision = self.revision();
         // Not saturated, so no sequence is negative.
         let placed = self.names.into_iter().map(|name| (name, u64::from(name.sequence.unsigned_abs())));
-        Listing { stranger: self.stranger, ..Listing::new(placed, revision, HashMap::new()) }
+        Listing { foreign_node: self.foreign_node, ..Listing::new(placed, revision, HashMap::new()) }
     }
 
     /// The queue in the order of the creations. An entry whose creation is not known is one that has gone meanwhile.
@@ -74,17 +74,17 @@ impl Children {
             .into_iter()
             .filter_map(|name| created.get(&name).map(|&zxid| (name, order(&name, zxid))))
             .collect();
-        Listing { stranger: self.stranger, ..Listing::new(placed, revision, created) }
+        Listing { foreign_node: self.foreign_node, ..Listing::new(placed, revision, created) }
     }
 }
 
 /// The order of an entry for its fencing token, from the creation zxid of its present node.
 pub(crate) fn order(name: &NodeName, czxid: i64) -> u64 {
-    as_unsigned(name.origin.unwrap_or(czxid))
+    as_unsigned(name.original_zxid.unwrap_or(czxid))
 }
 
 /// The revision of a queue that was last changed by this zxid: an even number, so that there is one between any two for a
-/// listing less an entry that has gone since ([`Listing::depart`]).
+/// listing less an entry that has gone since ([`Listing::remove`]).
 fn revision_at(zxid: i64) -> u64 {
     as_unsigned(zxid) * 2
 }
@@ -95,7 +95,7 @@ pub(crate) fn as_unsigned(zxid: i64) -> u64 {
 }
 
 /// What the names of a listing are sorted by.
-fn place((name, position): &(NodeName, u64)) -> (u64, AttemptId) {
+fn sort_key((name, position): &(NodeName, u64)) -> (u64, AttemptId) {
     (*position, name.attempt)
 }
 
@@ -107,7 +107,7 @@ pub(crate) struct Listing {
     names: Vec<(NodeName, u64)>,
     created: HashMap<NodeName, i64>,
     /// A child by which the directory is not safe to lock in.
-    stranger: Option<String>,
+    foreign_node: Option<String>,
 }
 
 impl Listing {
@@ -117,8 +117,8 @@ impl Listing {
         created: HashMap<NodeName, i64>,
     ) -> Self {
         let mut names: Vec<_> = placed.into_iter().collect();
-        names.sort_by_key(place);
-        names.dedup_by_key(|name| place(name));
+        names.sort_by_key(sort_key);
+        names.dedup_by_key(|name| sort_key(name));
         // Should an attempt ever have two nodes, the earlier one is its place: the last that is collected.
         let contender = |&(name, position): &(NodeName, u64)| Contender {
             attempt: name.attempt,
@@ -127,12 +127,12 @@ impl Listing {
         };
         let mut contenders: Contenders = names.iter().rev().map(contender).collect();
         contenders.set_revision(revision);
-        Self { contenders, names, created, stranger: None }
+        Self { contenders, names, created, foreign_node: None }
     }
 
     /// Takes out an entry that is known to have gone since. Answers whether the outcome has a revision of its own:
     /// there is a number for one departure only.
-    pub(crate) fn depart(&mut self, attempt: AttemptId) -> bool {
+    pub(crate) fn remove(&mut self, attempt: AttemptId) -> bool {
         if !self.contenders.remove(attempt) {
             return true;
         }
@@ -142,7 +142,7 @@ impl Listing {
     }
 
     /// Whether an attempt's entry is there, and not the first.
-    pub(crate) fn shows_ahead_of(&self, attempt: AttemptId) -> bool {
+    pub(crate) fn has_predecessor(&self, attempt: AttemptId) -> bool {
         self.contenders.iter().next().is_some_and(|first| first.attempt != attempt)
             && self.contenders.get(attempt).is_some()
     }
@@ -151,17 +151,18 @@ impl Listing {
     ///
     /// # Errors
     /// `Corrupt`, with the child that is none of the layout's.
-    pub(crate) fn check(&self, directory: &Directory) -> Result<(), BackendError> {
-        let Some(stranger) = &self.stranger else { return Ok(()) };
+    pub(crate) fn check_no_foreign_node(&self, directory: &Directory) -> Result<(), BackendError> {
+        let Some(foreign_node) = &self.foreign_node else { return Ok(()) };
         let Directory { path, layout } = directory;
-        let message = format!("{path} holds {stranger:?}, which {} has no place for", layout.title());
+        let message =
+            format!("{path} holds {foreign_node:?}, which {} has no place for", layout.display_name());
         Err(BackendError::new(BackendErrorKind::Corrupt, message))
     }
 
     /// The node of an attempt.
     pub(crate) fn name_of(&self, attempt: AttemptId) -> Option<NodeName> {
         let wanted = (self.contenders.get(attempt)?.position, attempt);
-        let found = self.names.binary_search_by_key(&wanted, place).ok()?;
+        let found = self.names.binary_search_by_key(&wanted, sort_key).ok()?;
         self.names.get(found).map(|(name, _)| *name)
     }
 
@@ -176,7 +177,7 @@ impl Listing {
     }
 
     /// The creation zxid of a node, where this listing had to ask for it.
-    pub(crate) fn created(&self, name: &NodeName) -> Option<i64> {
+    pub(crate) fn creation_zxid(&self, name: &NodeName) -> Option<i64> {
         self.created.get(name).copied()
     }
 
@@ -191,14 +192,14 @@ mod tests {
     use leasehold_core::{AttemptIds, Mode};
 
     fn children(names: &[NodeName], pzxid: i64) -> Children {
-        let mut texts: Vec<_> = names.iter().map(|name| Layout::Own.text(name)).collect();
+        let mut texts: Vec<_> = names.iter().map(|name| Layout::Native.format_name(name)).collect();
         texts.push("foreign-0000000000".into());
         texts.sort();
-        Children::new(Layout::Own, &texts, pzxid)
+        Children::new(Layout::Native, &texts, pzxid)
     }
 
     fn name(attempt: AttemptId, sequence: i32) -> NodeName {
-        NodeName { attempt, mode: Mode::Exclusive, origin: None, sequence }
+        NodeName { attempt, mode: Mode::Exclusive, original_zxid: None, sequence }
     }
 
     fn order_of(listing: &Listing) -> Vec<AttemptId> {
@@ -261,7 +262,7 @@ mod tests {
     fn a_replaced_node_keeps_its_place_and_its_order() {
         let ids = AttemptIds::new().unwrap();
         let [a, b] = [ids.next(), ids.next()];
-        let replaced = NodeName { mode: Mode::Shared, origin: Some(10), ..name(a, i32::MAX) };
+        let replaced = NodeName { mode: Mode::Shared, original_zxid: Some(10), ..name(a, i32::MAX) };
         let listed = children(&[replaced, name(b, i32::MAX)], 30);
         assert!(listed.is_saturated());
         let listing = listed.by_creation([(replaced, 30), (name(b, i32::MAX), 20)].into());
@@ -271,20 +272,20 @@ mod tests {
     }
 
     #[test]
-    fn a_departure_has_a_revision_of_its_own_once() {
+    fn only_the_first_removal_gets_a_new_revision() {
         let ids = AttemptIds::new().unwrap();
         let [a, b, c] = [ids.next(), ids.next(), ids.next()];
         let mut listing = children(&[name(a, 0), name(b, 1), name(c, 2)], 5).by_sequence();
-        assert!(listing.depart(ids.next()), "nothing has changed");
+        assert!(listing.remove(ids.next()), "nothing has changed");
         assert_eq!(listing.revision(), 10);
-        assert!(listing.depart(a));
+        assert!(listing.remove(a));
         assert_eq!((listing.revision(), listing.name_of(a)), (11, None));
-        assert!(!listing.depart(b), "the server's next revision is 12 at least");
+        assert!(!listing.remove(b), "the server's next revision is 12 at least");
         assert_eq!(order_of(&listing), [c]);
     }
 
     #[test]
-    fn an_entry_that_went_while_its_creation_was_asked_for_is_left_out() {
+    fn an_entry_deleted_before_its_zxid_is_read_is_skipped() {
         let ids = AttemptIds::new().unwrap();
         let [a, b] = [ids.next(), ids.next()];
         let listed = children(&[name(a, i32::MAX), name(b, -5)], 1);

@@ -9,7 +9,7 @@ use crate::listing::Children;
 
 /// Every layout that a directory can have.
 const LAYOUTS: [Layout; 8] = [
-    Layout::Own,
+    Layout::Native,
     Layout::Curator(Recipe::Mutex),
     Layout::Curator(Recipe::RwLock),
     Layout::Curator(Recipe::Semaphore(1)),
@@ -24,13 +24,13 @@ fn node_name(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     let mut clients = HashSet::new();
     for layout in LAYOUTS {
-        let Some(name) = layout.entry(text) else { continue };
-        assert_eq!(layout.text(&name), text, "{layout:?}");
-        assert!(name.origin.is_none_or(|origin| origin >= 0));
-        clients.insert(layout.title());
-        for other in LAYOUTS.into_iter().filter(|other| other.title() != layout.title()) {
-            let expected = if other == Layout::Own { Child::Ignored } else { Child::Stranger };
-            assert_eq!(other.read(text), expected, "{text:?} of {layout:?} in {other:?}");
+        let Some(name) = layout.parse_entry(text) else { continue };
+        assert_eq!(layout.format_name(&name), text, "{layout:?}");
+        assert!(name.original_zxid.is_none_or(|origin| origin >= 0));
+        clients.insert(layout.display_name());
+        for other in LAYOUTS.into_iter().filter(|other| other.display_name() != layout.display_name()) {
+            let expected = if other == Layout::Native { Child::Ignored } else { Child::Foreign };
+            assert_eq!(other.parse_name(text), expected, "{text:?} of {layout:?} in {other:?}");
         }
     }
     assert!(clients.len() <= 1, "{clients:?}");
@@ -54,8 +54,8 @@ fn directory_of(layout: Layout, lines: &[String]) -> bool {
     assert_eq!(listed.iter().copied().collect::<HashSet<_>>(), attempts);
     assert_eq!(listed.len(), attempts.len(), "each has one place");
     assert!(listed.iter().all(|attempt| listing.name_of(*attempt).is_some()));
-    let refused = listing.check(&Directory { path: "/".into(), layout }).is_err();
-    assert_eq!(refused, lines.iter().any(|line| layout.read(line) == Child::Stranger));
+    let refused = listing.check_no_foreign_node(&Directory { path: "/".into(), layout }).is_err();
+    assert_eq!(refused, lines.iter().any(|line| layout.parse_name(line) == Child::Foreign));
     !listed.is_empty()
 }
 
@@ -90,7 +90,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_the_service_holds(bytes: Vec<u8>, text in "[-_0-9a-fgopsx\n]{0,120}") {
+        fn decoders_handle_arbitrary_input(bytes: Vec<u8>, text in "[-_0-9a-fgopsx\n]{0,120}") {
             check(&bytes);
             check(text.as_bytes());
         }
@@ -104,27 +104,27 @@ mod tests {
             origin in option::of(0..=i64::MAX),
         ) {
             for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count: 1, limit, granted }] {
-                let name = NodeName { attempt: attempt(id), mode, origin, sequence };
-                prop_assert_eq!(Layout::Own.entry(&Layout::Own.text(&name)), Some(name));
+                let name = NodeName { attempt: attempt(id), mode, original_zxid: origin, sequence };
+                prop_assert_eq!(Layout::Native.parse_entry(&Layout::Native.format_name(&name)), Some(name));
             }
         }
 
         /// Any UUID, one that another client has made or a count of ours.
         #[test]
         fn names_of_other_clients_read_back(id: u128, sequence: i32, again: i32, shared: bool) {
-            for layout in LAYOUTS.into_iter().filter(|layout| *layout != Layout::Own) {
+            for layout in LAYOUTS.into_iter().filter(|layout| *layout != Layout::Native) {
                 let shared = shared && matches!(layout, Layout::Curator(Recipe::RwLock) | Layout::Kazoo(Recipe::RwLock));
                 let mode = match layout {
                     Layout::Curator(Recipe::Semaphore(limit)) => Mode::Permits { count: 1, limit, granted: false },
                     _ if shared => Mode::Shared,
                     _ => Mode::Exclusive,
                 };
-                let created = layout.to_create(attempt(id), mode).unwrap();
+                let created = layout.name_prefix(attempt(id), mode).unwrap();
                 let (first, second) = (format!("{created}{sequence:010}"), format!("{created}{again:010}"));
-                let Child::Entry(entry) = layout.read(&first) else { panic!("{first} in {layout:?}") };
+                let Child::Entry(entry) = layout.parse_name(&first) else { panic!("{first} in {layout:?}") };
                 prop_assert_eq!((entry.mode, entry.sequence), (mode, sequence));
-                prop_assert_eq!(layout.text(&entry), first);
-                let later = layout.entry(&second).unwrap();
+                prop_assert_eq!(layout.format_name(&entry), first);
+                let later = layout.parse_entry(&second).unwrap();
                 if id >> 63 & 1 == 0 {
                     prop_assert_eq!((entry.attempt, later.attempt), (attempt(id), attempt(id)), "it may be ours");
                 } else if id >> 62 & 1 == 0 {
@@ -152,23 +152,23 @@ mod tests {
                     Err(_) if in_pipeline == 0 => i32::MAX,
                     Err(_) => i32::MIN + in_pipeline - 1,
                 };
-                created.push((NodeName { attempt: attempt(id), mode: Mode::Exclusive, origin: None, sequence }, zxid));
+                created.push((NodeName { attempt: attempt(id), mode: Mode::Exclusive, original_zxid: None, sequence }, zxid));
             }
             let kept = created.iter().zip(kept).filter(|(_, kept)| *kept);
             let mut kept: Vec<_> = kept.map(|(child, _)| *child).collect();
             let expected: Vec<_> = kept.iter().map(|(name, _)| name.attempt).collect();
             kept.sort_by_key(|(name, _)| name.attempt.session_nonce().wrapping_mul(shuffle | 1));
-            let names: Vec<_> = kept.iter().map(|(name, _)| Layout::Own.text(name)).collect();
-            prop_assert_eq!(order_of(Children::new(Layout::Own, &names, 900), &kept), expected);
+            let names: Vec<_> = kept.iter().map(|(name, _)| Layout::Native.format_name(name)).collect();
+            prop_assert_eq!(order_of(Children::new(Layout::Native, &names, 900), &kept), expected);
         }
 
         #[test]
         fn versions_of_registers_rise_and_read_back(earlier: u32, later: u32) {
-            let of = |version: u32| version::of_data(version.cast_signed());
+            let of = |version: u32| version::from_data_version(version.cast_signed());
             prop_assert_eq!(of(earlier).cmp(&of(later)), earlier.cmp(&later));
             prop_assert!(of(earlier) > 0, "0 is for an absent one");
             let asked = (earlier != u32::MAX).then_some(earlier.cast_signed());
-            prop_assert_eq!(version::to_data(of(earlier)), asked);
+            prop_assert_eq!(version::to_data_version(of(earlier)), asked);
         }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! A queue keeps nothing but its [`View`]; what its session knows of its own
-//! attempts stands in the session's [`Ledger`](crate::ledger). A future that is dropped at any point leaves at most a
+//! A queue keeps nothing but its [`QueueReader`]; what its session knows of its own
+//! attempts stands in the session's [`AttemptTable`](crate::ledger). A future that is dropped at any point leaves at most a
 //! creation in doubt there, which the withdrawal of the attempt, or the end of the session, clears up.
 
 use std::sync::Arc;
@@ -13,50 +13,54 @@ use bytes::Bytes;
 use futures::future::OptionFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, join, stream};
 use leasehold_core::{
-    AttemptId, BackendError, BackendErrorKind, Certainty, Enqueued, Entry, Interest, KeyPath, Look, NewEntry,
-    Publish, Published, Queue, Withdrawn,
+    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry,
+    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };
 use zookeeper_client::{CreateMode, Error};
 
 use crate::backend::MAX_VALUE_BYTES;
-use crate::creation::Created;
+use crate::creation::CreatedEntry;
 use crate::layout::{Directory, Layout, NodeName};
-use crate::ledger::Trace;
-use crate::link::{Link, Request};
+use crate::ledger::CreateStatus;
+use crate::link::{Connection, Request};
 use crate::listing::{Listing, as_unsigned, order};
-use crate::session::PIPELINED;
-use crate::view::View;
+use crate::session::MAX_IN_FLIGHT;
+use crate::view::QueueReader;
 use crate::{changes, cleanup, publishing};
 
 pub(crate) struct ZooKeeperQueue {
-    pub(crate) link: Arc<Link>,
+    pub(crate) connection: Arc<Connection>,
     pub(crate) directory: Directory,
-    pub(crate) view: Arc<View>,
+    pub(crate) reader: Arc<QueueReader>,
 }
 
 impl ZooKeeperQueue {
-    pub(crate) fn new(link: Arc<Link>, path: &KeyPath) -> Self {
+    pub(crate) fn new(connection: Arc<Connection>, path: &KeyPath) -> Self {
         let directory = Directory::of(path);
-        Self { view: Arc::new(View::new(link.clone(), directory.clone())), link, directory }
+        Self {
+            reader: Arc::new(QueueReader::new(connection.clone(), directory.clone())),
+            connection,
+            directory,
+        }
     }
 
     pub(crate) fn path_of(&self, name: &NodeName) -> String {
-        self.view.path_of(name)
+        self.reader.path_of(name)
     }
 
     /// Lists the queue for one request.
     pub(crate) async fn list(&self, request: &Request<'_>) -> Result<Arc<Listing>, BackendError> {
-        request.read(self.view.list(request.client())).await
+        request.read(self.reader.list(request.client())).await
     }
 
     /// The node of an attempt: as the session placed it, or as a listing shows it.
-    pub(crate) async fn locate(
+    pub(crate) async fn locate_entry(
         &self,
         request: &Request<'_>,
         attempt: AttemptId,
     ) -> Result<Option<NodeName>, BackendError> {
-        match self.link.ledger.trace(attempt) {
-            Some(Trace::Placed { name, .. }) => Ok(Some(name)),
+        match self.connection.attempts.status(attempt) {
+            Some(CreateStatus::Created { name, .. }) => Ok(Some(name)),
             _ => Ok(self.list(request).await?.name_of(attempt)),
         }
     }
@@ -65,113 +69,113 @@ impl ZooKeeperQueue {
         &self,
         request: &Request<'_>,
         entry: &NewEntry,
-    ) -> Result<Enqueued, BackendError> {
-        let ledger = &self.link.ledger;
-        let turn = ledger.turn(entry.attempt, &self.directory)?;
-        let _turn = turn.lock().await;
-        let there = match ledger.trace(entry.attempt) {
+    ) -> Result<EnqueueOutcome, BackendError> {
+        let attempts = &self.connection.attempts;
+        let attempt_lock = attempts.register(entry.attempt, &self.directory)?;
+        let _attempt_guard = attempt_lock.lock().await;
+        let recovered = match attempts.status(entry.attempt) {
             None => None,
-            Some(trace) => self.find_again(request, entry.attempt, trace).await?,
+            Some(status) => self.recover_entry(request, entry.attempt, status).await?,
         };
-        let Place { name, order, listing } = match there {
-            Some(place) => place,
+        let PlacedEntry { name, order, listing } = match recovered {
+            Some(placed) => placed,
             None => {
-                request.doubt(false);
-                if entry.only_if_free || self.is_shared() {
+                request.set_indeterminate(false);
+                if entry.only_if_free || self.is_foreign() {
                     // A look that is a little older does to see no stranger; who comes later shows behind the creation. It does not
                     // to see one, who may have gone.
-                    let known = self.unobjectionable().filter(|_| !entry.only_if_free);
+                    let known = self.valid_cached_listing().filter(|_| !entry.only_if_free);
                     let listing = match known {
                         Some(listing) => listing,
                         None => self.list(request).await?,
                     };
-                    listing.check(&self.directory)?;
+                    listing.check_no_foreign_node(&self.directory)?;
                     if entry.only_if_free && !listing.contenders.admits(entry.mode) {
-                        return Ok(Enqueued::Busy { contenders: Some(listing.contenders.clone()) });
+                        return Ok(EnqueueOutcome::Busy { contenders: Some(listing.contenders.clone()) });
                     }
                 }
-                self.create(request, entry).await?
+                self.create_entry(request, entry).await?
             }
         };
         let listing = match listing {
             Some(listing) => listing,
-            None if entry.only_if_free || self.is_shared() => self.list(request).await?,
-            None => return Ok(Enqueued::Placed { order, contenders: None }),
+            None if entry.only_if_free || self.is_foreign() => self.list(request).await?,
+            None => return Ok(EnqueueOutcome::Placed { order, contenders: None }),
         };
-        if let Err(objection) = self.check_place(&name, &listing) {
-            self.take_back(request, &name).await?;
-            return Err(objection);
+        if let Err(error) = self.check_entry(&name, &listing) {
+            self.roll_back_entry(request, &name).await?;
+            return Err(error);
         }
         if entry.only_if_free && !listing.ahead_of(entry.attempt).admits(entry.mode) {
-            self.take_back(request, &name).await?;
-            return Ok(Enqueued::Busy { contenders: Some(listing.ahead_of(entry.attempt)) });
+            self.roll_back_entry(request, &name).await?;
+            return Ok(EnqueueOutcome::Busy { contenders: Some(listing.ahead_of(entry.attempt)) });
         }
-        Ok(Enqueued::Placed { order, contenders: Some(listing.contenders.clone()) })
+        Ok(EnqueueOutcome::Placed { order, contenders: Some(listing.contenders.clone()) })
     }
 
     /// Whether other clients use the directory.
-    fn is_shared(&self) -> bool {
-        self.directory.layout != Layout::Own
+    fn is_foreign(&self) -> bool {
+        self.directory.layout != Layout::Native
     }
 
     /// The copy of the queue, if it is fresh and shows no stranger.
-    fn unobjectionable(&self) -> Option<Arc<Listing>> {
-        self.view.mirror.fresh().filter(|listing| listing.check(&self.directory).is_ok())
+    fn valid_cached_listing(&self) -> Option<Arc<Listing>> {
+        self.reader.cache.get_fresh().filter(|listing| listing.check_no_foreign_node(&self.directory).is_ok())
     }
 
     /// Nothing, if everybody who uses the directory takes this node for a contender and places it alike.
-    fn check_place(&self, name: &NodeName, listing: &Listing) -> Result<(), BackendError> {
-        if self.is_shared() && !name.has_room_behind() {
+    fn check_entry(&self, name: &NodeName, listing: &Listing) -> Result<(), BackendError> {
+        if self.is_foreign() && !name.has_sequence_headroom() {
             let message = format!(
                 "{}: its sequence is about to run out, and other clients are in no order after that",
                 self.directory.path
             );
             return Err(BackendError::new(BackendErrorKind::Unsupported, message));
         }
-        listing.check(&self.directory)
+        listing.check_no_foreign_node(&self.directory)
     }
 
     /// Removes an entry that is not to be.
-    async fn take_back(&self, request: &Request<'_>, name: &NodeName) -> Result<(), BackendError> {
+    async fn roll_back_entry(&self, request: &Request<'_>, name: &NodeName) -> Result<(), BackendError> {
         let removed = request.write(cleanup::delete(request.client(), &self.directory, name)).await;
-        removed.map_err(|error| request.unwritten(error))?;
-        self.link.ledger.settle(name.attempt);
-        self.view.departed(name.attempt);
+        removed.map_err(|error| request.write_error(error))?;
+        self.connection.attempts.clear_status(name.attempt);
+        self.reader.mark_deleted(name.attempt);
         Ok(())
     }
 
     /// What an earlier enqueue of the attempt has left: an entry, or nothing for certain.
-    async fn find_again(
+    async fn recover_entry(
         &self,
         request: &Request<'_>,
         attempt: AttemptId,
-        trace: Trace,
-    ) -> Result<Option<Place>, BackendError> {
+        status: CreateStatus,
+    ) -> Result<Option<PlacedEntry>, BackendError> {
         let client = request.client();
-        if trace == Trace::InDoubt {
+        if status == CreateStatus::Unknown {
             request.read(client.sync(&self.directory.path)).await?;
         }
         let listing = self.list(request).await?;
         let Some(name) = listing.name_of(attempt) else {
-            self.link.ledger.settle(attempt);
+            self.connection.attempts.clear_status(attempt);
             return Ok(None);
         };
         let path = self.path_of(&name);
         match request.read(client.check_stat(&path)).await? {
-            Some(stat) if stat.ephemeral_owner == self.link.session_id() => {
+            Some(stat) if stat.ephemeral_owner == self.connection.session_id() => {
                 let order = order(&name, stat.czxid);
-                self.link.ledger.placed(name, order)?;
-                Ok(Some(Place { name, order, listing: Some(listing) }))
+                self.connection.attempts.set_created(name, order)?;
+                Ok(Some(PlacedEntry { name, order, listing: Some(listing) }))
             }
             // Of another session, so not what this one created, and bound to go when that one ends.
             Some(_) => {
                 let removed = request.write(cleanup::delete(request.client(), &self.directory, &name)).await;
-                removed.map_err(|error| request.unwritten(error))?;
-                self.link.ledger.settle(attempt);
+                removed.map_err(|error| request.write_error(error))?;
+                self.connection.attempts.clear_status(attempt);
                 Ok(None)
             }
             None => {
-                self.link.ledger.settle(attempt);
+                self.connection.attempts.clear_status(attempt);
                 Ok(None)
             }
         }
@@ -179,59 +183,64 @@ impl ZooKeeperQueue {
 
     /// Creates the entry and looks who else is there: in a directory of ours by one transaction that also counts, which is all there is to know
     /// if nobody is; in another's by a listing that is sent at once.
-    async fn create(&self, request: &Request<'_>, entry: &NewEntry) -> Result<Place, BackendError> {
-        let (client, ledger) = (request.client(), &self.link.ledger);
+    async fn create_entry(
+        &self,
+        request: &Request<'_>,
+        entry: &NewEntry,
+    ) -> Result<PlacedEntry, BackendError> {
+        let (client, attempts) = (request.client(), &self.connection.attempts);
         let layout = self.directory.layout;
-        let prefix = format!("{}/{}", self.directory.path, layout.to_create(entry.attempt, entry.mode)?);
-        let options = self.link.options(CreateMode::EphemeralSequential);
+        let prefix = format!("{}/{}", self.directory.path, layout.name_prefix(entry.attempt, entry.mode)?);
+        let options = self.connection.create_options(CreateMode::EphemeralSequential);
         loop {
-            let counts = self.view.can_be_counted();
+            let counts = self.reader.can_count();
             // All of it is handed to the client here, not when it is polled.
-            let (sent, created, listed) = ledger.send(entry.attempt, || {
-                request.doubt(true);
+            let (sent, created, listed) = attempts.send_create(entry.attempt, || {
+                request.set_indeterminate(true);
                 let (path, value) = (&self.directory.path, &entry.value);
-                let (sent, created) = self.view.mirror.send(|| {
+                let (sent, created) = self.reader.cache.stamp_request(|| {
                     if counts {
-                        Created::entry_and_count(client, path, layout, &prefix, value, &options).left_future()
+                        CreatedEntry::create_and_count(client, path, layout, &prefix, value, &options)
+                            .left_future()
                     } else {
-                        let created = Created::entry(client, layout, &prefix, value, &options);
+                        let created = CreatedEntry::create(client, layout, &prefix, value, &options);
                         created.map_err(|error| (None, error)).right_future()
                     }
                 });
-                (sent, created, OptionFuture::from((!counts).then(|| self.view.list(client))))
+                (sent, created, OptionFuture::from((!counts).then(|| self.reader.list(client))))
             })?;
             match join!(created, listed) {
                 // It stays in doubt until the place is answered: who gives up before has to look for it.
                 (Ok(created), listed) => {
                     let order = as_unsigned(created.zxid);
-                    ledger.placed(created.name, order)?;
-                    let listing = match (listed, created.alone()) {
+                    attempts.set_created(created.name, order)?;
+                    let listing = match (listed, created.listing_if_only_entry()) {
                         (Some(listed), _) => listed,
-                        (None, Some(alone)) => Ok(self.view.mirror.keep(sent, alone)),
+                        (None, Some(alone)) => Ok(self.reader.cache.insert(sent, alone)),
                         // Shared by all who come in at once.
-                        (None, None) => self.view.look().await,
+                        (None, None) => self.reader.list_shared().await,
                     };
                     if listing.is_err() {
-                        self.view.mirror.distrust();
+                        self.reader.cache.invalidate();
                     }
-                    return Ok(Place { name: created.name, order, listing: listing.ok() });
+                    return Ok(PlacedEntry { name: created.name, order, listing: listing.ok() });
                 }
                 // The directory is not there yet, or was reaped after it had been empty for a while.
                 (Err((_, Error::NoNode)), _) => {
-                    ledger.settle(entry.attempt);
-                    request.doubt(false);
+                    attempts.clear_status(entry.attempt);
+                    request.set_indeterminate(false);
                     request.create_queue_directory(&self.directory).await?;
                 }
                 // Nothing was done.
                 (Err((Some(1), Error::NoAuth)), _) if counts => {
-                    ledger.settle(entry.attempt);
-                    request.doubt(false);
-                    self.view.cannot_be_counted();
+                    attempts.clear_status(entry.attempt);
+                    request.set_indeterminate(false);
+                    self.reader.disable_counting();
                 }
                 (Err((_, error)), _) => {
-                    let error = request.unwritten(error);
+                    let error = request.write_error(error);
                     if error.kind() != BackendErrorKind::Indeterminate {
-                        ledger.settle(entry.attempt);
+                        attempts.clear_status(entry.attempt);
                     }
                     return Err(error);
                 }
@@ -243,23 +252,23 @@ impl ZooKeeperQueue {
         &self,
         request: &Request<'_>,
         attempt: AttemptId,
-        certainty: Certainty,
+        certainty: EnqueueStatus,
     ) -> Result<bool, BackendError> {
-        let (client, trace) = (request.client(), self.link.ledger.trace(attempt));
+        let (client, status) = (request.client(), self.connection.attempts.status(attempt));
         let removal = async {
-            match (certainty, trace) {
+            match (certainty, status) {
                 // Also gone if a change of mode has replaced it; then the sweep finds the other one.
-                (Certainty::Placed, Some(Trace::Placed { name, .. }))
+                (EnqueueStatus::Confirmed, Some(CreateStatus::Created { name, .. }))
                     if cleanup::delete(client, &self.directory, &name).await? =>
                 {
                     Ok(true)
                 }
-                _ => cleanup::sweep(client, &self.directory, attempt).await,
+                _ => cleanup::delete_attempt_nodes(client, &self.directory, attempt).await,
             }
         };
-        let removed = request.write(removal).await.map_err(|error| request.unwritten(error))?;
-        self.link.ledger.forget(attempt);
-        self.view.departed(attempt);
+        let removed = request.write(removal).await.map_err(|error| request.write_error(error))?;
+        self.connection.attempts.remove(attempt);
+        self.reader.mark_deleted(attempt);
         Ok(removed)
     }
 
@@ -267,7 +276,7 @@ impl ZooKeeperQueue {
         loop {
             let listing = self.list(request).await?;
             let reads: Vec<_> = listing.names().map(|name| self.read_entry(request, name)).collect();
-            let entries: Vec<_> = stream::iter(reads).buffered(PIPELINED).try_collect().await?;
+            let entries: Vec<_> = stream::iter(reads).buffered(MAX_IN_FLIGHT).try_collect().await?;
             if entries.iter().all(Result::is_ok) {
                 return Ok(entries.into_iter().flatten().collect());
             }
@@ -288,7 +297,7 @@ impl ZooKeeperQueue {
         request: &Request<'_>,
         attempt: AttemptId,
     ) -> Result<Option<Entry>, BackendError> {
-        let mut found = self.locate(request, attempt).await?;
+        let mut found = self.locate_entry(request, attempt).await?;
         loop {
             let Some(name) = found else { return Ok(None) };
             if let Ok(entry) = self.read_entry(request, name).await? {
@@ -315,13 +324,13 @@ impl ZooKeeperQueue {
                 version: as_unsigned(stat.mzxid),
             })),
             Err(Error::NoNode) => Ok(Err(name.attempt)),
-            Err(error) => Err(request.unread(error)),
+            Err(error) => Err(request.read_error(error)),
         }
     }
 }
 
 /// Where an entry is.
-struct Place {
+struct PlacedEntry {
     name: NodeName,
     order: u64,
     listing: Option<Arc<Listing>>,
@@ -329,64 +338,70 @@ struct Place {
 
 #[async_trait]
 impl Queue for ZooKeeperQueue {
-    async fn enqueue(&self, entry: NewEntry) -> Result<Enqueued, BackendError> {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         const WHAT: &str = "entering the queue";
         BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
-        let request = self.link.request(WHAT)?;
+        let request = self.connection.request(WHAT)?;
         // What an earlier call may have left is in doubt until it was looked for.
-        request.doubt(self.link.ledger.trace(entry.attempt).is_some());
+        request.set_indeterminate(self.connection.attempts.status(entry.attempt).is_some());
         let outcome = request.run(self.enqueue_within(&request, &entry)).await;
-        self.link.ledger.forget_untraced(entry.attempt);
+        self.connection.attempts.remove_if_not_created(entry.attempt);
         outcome
     }
 
-    async fn contenders(&self, look: Look<'_>) -> Result<(), BackendError> {
-        let request = self.link.request("looking at the queue")?;
-        let listing = match self.unobjectionable() {
+    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        let request = self.connection.request("looking at the queue")?;
+        let listing = match self.valid_cached_listing() {
             Some(listing) => listing,
             None => {
-                let listing = request.run(request.read(self.view.look())).await?;
-                listing.check(&self.directory)?;
+                let listing = request.run(request.read(self.reader.list_shared())).await?;
+                listing.check_no_foreign_node(&self.directory)?;
                 listing
             }
         };
-        look(&listing.contenders);
+        visit(&listing.contenders);
         Ok(())
     }
 
-    async fn changed(&self, interest: Interest) -> Result<(), BackendError> {
+    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
         match interest {
-            Interest::Entry { attempt, mode, version } => {
-                changes::of_entry(&self.link, &self.view, attempt, mode, version).await
+            WatchTarget::Entry { attempt, mode, version } => {
+                changes::entry_changed(&self.connection, &self.reader, attempt, mode, version).await
             }
-            Interest::Queue { revision } => changes::of_queue(&self.link, &self.view, revision).await,
+            WatchTarget::Queue { revision } => {
+                changes::queue_changed(&self.connection, &self.reader, revision).await
+            }
         }
     }
 
-    async fn withdraw(&self, attempt: AttemptId, certainty: Certainty) -> Result<Withdrawn, BackendError> {
-        let request = self.link.request("leaving the queue")?;
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        let request = self.connection.request("leaving the queue")?;
         // Before anything else, so that no enqueue of this process creates behind our back.
-        self.link.ledger.withdraw(attempt);
+        self.connection.attempts.mark_withdrawn(attempt);
         let removed = request.run(self.withdraw_within(&request, attempt, certainty)).await?;
-        Ok(if removed { Withdrawn::Removed } else { Withdrawn::WasGone })
+        Ok(if removed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
     }
 
-    async fn publish(&self, change: Publish) -> Result<Published, BackendError> {
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
         const WHAT: &str = "changing an entry";
         BackendError::check_size(WHAT, &change.value, MAX_VALUE_BYTES)?;
-        let request = self.link.request(WHAT)?;
-        let outcome = request.run(publishing::publish(self, &request, &change)).await;
-        self.view.mirror.distrust();
+        let request = self.connection.request(WHAT)?;
+        let outcome = request.run(publishing::update_entry(self, &request, &change)).await;
+        self.reader.cache.invalidate();
         outcome
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        let request = self.link.request("reading an entry")?;
+        let request = self.connection.request("reading an entry")?;
         request.run(self.entry_within(&request, attempt)).await
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        let request = self.link.request("reading the queue")?;
+        let request = self.connection.request("reading the queue")?;
         request.run(self.entries_within(&request)).await
     }
 }

@@ -27,14 +27,14 @@ use zookeeper_client::{Client, Error, SessionState};
 
 #[cfg(doc)]
 use crate::ending::Dialer;
-use crate::link::Link;
+use crate::link::Connection;
 use crate::renewal_window::RenewalWindow;
 
 /// How often a TTL is renewed at least.
 const RENEWALS_PER_TTL: u32 = 6;
 
 /// The tick from which on a session cannot be renewed in time: a deadline is up to a tick, an interval and some round trips nearer than the TTL.
-pub(crate) fn longest_tick(ttl: Duration) -> Duration {
+pub(crate) fn max_tick(ttl: Duration) -> Duration {
     ttl - 2 * (ttl / RENEWALS_PER_TTL)
 }
 
@@ -45,15 +45,22 @@ fn interval(ttl: Duration, tick: Duration) -> Duration {
 }
 
 /// Renews the session of `link` until it ends. `opened_at` is what the TTL counts from at first.
-pub(crate) async fn keep_alive(link: Arc<Link>, ttl: Duration, tick: Duration, opened_at: Timestamp) {
+pub(crate) async fn keep_renewed(
+    connection: Arc<Connection>,
+    ttl: Duration,
+    tick: Duration,
+    opened_at: Timestamp,
+) {
     let interval = interval(ttl, tick);
     // A connected client finds a silent server out first, which it looks for eight times in that time.
-    let longest_quiet = |state| match (state, link.dialer()) {
-        (SessionState::SyncConnected, Some(dialer)) => (interval + dialer.silence * 5 / 4).max(ttl / 3),
+    let longest_quiet = |state| match (state, connection.dialer()) {
+        (SessionState::SyncConnected, Some(dialer)) => {
+            (interval + dialer.silence_timeout * 5 / 4).max(ttl / 3)
+        }
         _ => interval,
     };
-    let mut renewals = Renewals { window: RenewalWindow::new(tick), renewed_at: opened_at, ttl };
-    let mut states = link.states();
+    let mut renewals = RenewalTracker { window: RenewalWindow::new(tick), renewed_at: opened_at, ttl };
+    let mut states = connection.states();
     let mut state = states.state();
     let (mut sync, mut sync_at) = (None, Instant::now());
     let (mut touch, mut touch_at) = (None, Instant::now() + longest_quiet(state));
@@ -62,15 +69,15 @@ pub(crate) async fn keep_alive(link: Arc<Link>, ttl: Duration, tick: Duration, o
             SessionState::SyncConnected | SessionState::Disconnected | SessionState::ConnectedReadOnly => {}
             // The tasks that remove what is left are the service's in all three: the session is over there.
             SessionState::Expired | SessionState::AuthFailed | SessionState::Closed => {
-                link.retire(LossReason::SessionEnded);
+                connection.shut_down(LossReason::SessionEnded);
                 return;
             }
         }
         tokio::select! {
             biased;
-            () = link.retired() => return,
-            reason = link.liveness.lost() => {
-                link.retire(reason);
+            () = connection.wait_shutdown() => return,
+            reason = connection.liveness.lost() => {
+                connection.shut_down(reason);
                 return;
             }
             changed = states.changed() => {
@@ -79,34 +86,34 @@ pub(crate) async fn keep_alive(link: Arc<Link>, ttl: Duration, tick: Duration, o
                 if state == SessionState::SyncConnected {
                     (sync, sync_at, touch) = (None, Instant::now(), None);
                 } else {
-                    link.liveness.suspect();
+                    connection.liveness.mark_suspect();
                 }
             }
-            (sent_at, outcome) = answer(&mut sync) => {
+            (sent_at, outcome) = wait_response(&mut sync) => {
                 (sync, sync_at) = (None, Instant::now() + interval);
                 if outcome.is_ok() {
-                    sync_at -= link.liveness.clock().now().saturating_since(sent_at).min(interval);
+                    sync_at -= connection.liveness.clock().now().saturating_since(sent_at).min(interval);
                     (touch, touch_at) = (None, Instant::now() + longest_quiet(state));
                 }
-                renewals.answered(&link, outcome, |window, now| window.synced(sent_at, now));
+                renewals.handle_response(&connection, outcome, |window, now| window.on_synced(sent_at, now));
             }
-            (sent_at, outcome) = answer(&mut touch) => {
+            (sent_at, outcome) = wait_response(&mut touch) => {
                 (touch, touch_at) = (None, Instant::now() + interval);
                 if outcome == Err(Error::SessionExpired) {
-                    link.retire(LossReason::SessionEnded);
+                    connection.shut_down(LossReason::SessionEnded);
                     return;
                 }
-                renewals.answered(&link, outcome, |window, now| window.connected(sent_at, now));
+                renewals.handle_response(&connection, outcome, |window, now| window.on_connected(sent_at, now));
             }
             () = tokio::time::sleep_until(sync_at), if sync.is_none() => {
-                let Ok(client) = link.client() else { continue };
-                let sent_at = link.liveness.clock().now();
+                let Ok(client) = connection.client() else { continue };
+                let sent_at = connection.liveness.clock().now();
                 // The client keeps it until it has a connection.
                 sync = Some(async move { (sent_at, client.sync("/").await) }.boxed());
             }
-            () = tokio::time::sleep_until(touch_at), if touch.is_none() && link.dialer().is_some() => {
-                let (Ok(client), Some(dialer)) = (link.client(), link.dialer().cloned()) else { continue };
-                let (sent_at, session) = (link.liveness.clock().now(), client.session().clone());
+            () = tokio::time::sleep_until(touch_at), if touch.is_none() && connection.dialer().is_some() => {
+                let (Ok(client), Some(dialer)) = (connection.client(), connection.dialer().cloned()) else { continue };
+                let (sent_at, session) = (connection.liveness.clock().now(), client.session().clone());
                 touch = Some(async move { (sent_at, dialer.touch(session).await) }.boxed());
             }
         }
@@ -114,44 +121,44 @@ pub(crate) async fn keep_alive(link: Arc<Link>, ttl: Duration, tick: Duration, o
 }
 
 /// When it was sent, and whether it was acknowledged.
-type Renewal = (Timestamp, Result<(), Error>);
+type RenewalResponse = (Timestamp, Result<(), Error>);
 
-async fn answer(under_way: &mut Option<BoxFuture<'static, Renewal>>) -> Renewal {
-    match under_way {
+async fn wait_response(in_flight: &mut Option<BoxFuture<'static, RenewalResponse>>) -> RenewalResponse {
+    match in_flight {
         Some(renewal) => renewal.await,
         None => std::future::pending().await,
     }
 }
 
-struct Renewals {
+struct RenewalTracker {
     window: RenewalWindow,
     renewed_at: Timestamp,
     ttl: Duration,
 }
 
-impl Renewals {
-    fn answered(
+impl RenewalTracker {
+    fn handle_response(
         &mut self,
-        link: &Link,
+        connection: &Connection,
         outcome: Result<(), Error>,
         note: impl FnOnce(&mut RenewalWindow, Timestamp) -> Option<Timestamp>,
     ) {
         if outcome.is_err() {
-            link.liveness.suspect();
+            connection.liveness.mark_suspect();
             return;
         }
-        if let Some(proven) = note(&mut self.window, link.liveness.clock().now()) {
+        if let Some(proven) = note(&mut self.window, connection.liveness.clock().now()) {
             self.renewed_at = self.renewed_at.max(proven);
         }
         // Also where nothing newer is proven: the service answers, so the session is not suspect.
-        link.liveness.renewed(self.renewed_at, self.ttl);
+        connection.liveness.record_renewal(self.renewed_at, self.ttl);
     }
 }
 
 /// Proves that the session of a client that was connected before is alive, and since when that counts.
 ///
 /// It takes a tick and two round trips.
-pub(crate) async fn prove(
+pub(crate) async fn prove_alive(
     client: &Client,
     clock: &leasehold_core::Clock,
     tick: Duration,
@@ -160,7 +167,7 @@ pub(crate) async fn prove(
     loop {
         let sent_at = clock.now();
         client.sync("/").await?;
-        match window.synced(sent_at, clock.now()) {
+        match window.on_synced(sent_at, clock.now()) {
             Some(proven) => return Ok(proven),
             None => tokio::time::sleep(tick).await,
         }

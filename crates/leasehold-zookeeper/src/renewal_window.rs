@@ -35,16 +35,16 @@ impl RenewalWindow {
     }
 
     /// Notes an acknowledged `sync`. Returns the time that the TTL counts from, once there is one. It never goes back.
-    pub(crate) fn synced(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
-        self.acknowledged(sent_at, (sent_at + self.tick).max(answered_at + self.tick / 2))
+    pub(crate) fn on_synced(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
+        self.on_acknowledged(sent_at, (sent_at + self.tick).max(answered_at + self.tick / 2))
     }
 
-    /// Notes a new connection of the session. Returns what [`synced`](Self::synced) returns.
-    pub(crate) fn connected(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
-        self.acknowledged(sent_at, answered_at + self.tick)
+    /// Notes a new connection of the session. Returns what [`on_synced`](Self::on_synced) returns.
+    pub(crate) fn on_connected(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
+        self.on_acknowledged(sent_at, answered_at + self.tick)
     }
 
-    fn acknowledged(&mut self, sent_at: Timestamp, provable_from: Timestamp) -> Option<Timestamp> {
+    fn on_acknowledged(&mut self, sent_at: Timestamp, provable_from: Timestamp) -> Option<Timestamp> {
         while let Some(&(sent, provable_from)) = self.candidates.front() {
             if provable_from > sent_at {
                 break;
@@ -73,7 +73,7 @@ mod tests {
 
     /// Acknowledges a request that was answered at once.
     fn acknowledged(window: &mut RenewalWindow, ms: u64) -> Option<Timestamp> {
-        window.synced(at(ms), at(ms))
+        window.on_synced(at(ms), at(ms))
     }
 
     #[test]
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn a_sync_that_was_answered_late_is_proven_half_a_tick_later() {
         let mut window = RenewalWindow::new(TICK);
-        assert_eq!(window.synced(at(0), at(490)), None);
+        assert_eq!(window.on_synced(at(0), at(490)), None);
         assert_eq!(acknowledged(&mut window, 500), None);
         assert_eq!(acknowledged(&mut window, 740), Some(at(0)));
     }
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_new_connection_is_proven_a_tick_after_its_answer() {
         let mut window = RenewalWindow::new(TICK);
-        assert_eq!(window.connected(at(0), at(2_000)), None);
+        assert_eq!(window.on_connected(at(0), at(2_000)), None);
         assert_eq!(acknowledged(&mut window, 2_300), None);
         assert_eq!(acknowledged(&mut window, 2_500), Some(at(0)));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_core::BackendError;
 use leasehold_tls::rustls::crypto::{CryptoProvider, ring};
-use leasehold_tls::{Handshake, Tls, TlsStream};
+use leasehold_tls::{Tls, TlsClient, TlsStream};
 use tokio::net::TcpStream;
 use zookeeper_client::TlsOptions;
 
@@ -17,15 +17,15 @@ const GREETING: &[u8] = b"srvr";
 
 /// The settings, checked.
 #[derive(Clone)]
-pub(crate) struct Secured {
-    handshake: Handshake,
+pub(crate) struct TlsSettings {
+    tls_client: TlsClient,
     options: Arc<TlsOptions>,
 }
 
-impl Secured {
+impl TlsSettings {
     pub(crate) fn new(tls: &Tls, hosts: &[String]) -> Result<Self, BackendError> {
-        let handshake = Handshake::new(tls, &[])?;
-        if tls.expected_name().is_some() {
+        let tls_client = TlsClient::new(tls, &[])?;
+        if tls.expected_server_name().is_some() {
             return Err(invalid(
                 "ZooKeeper's client knows servers by their hosts alone, so no other name can be asked for"
                     .into(),
@@ -33,16 +33,16 @@ impl Secured {
         }
         for host in hosts {
             // The client panics where there is none.
-            handshake.check_host(host_and_port(host).0)?;
+            tls_client.check_host(host_and_port(host).0)?;
         }
         let refused =
             |error| invalid(format!("the settings of TLS cannot be used: {error}")).with_source(error);
-        let mut options = TlsOptions::new().with_pem_ca(handshake.authorities_pem()).map_err(refused)?;
-        if let Some((certificates, key)) = tls.shown() {
+        let mut options = TlsOptions::new().with_pem_ca(tls_client.authorities_pem()).map_err(refused)?;
+        if let Some((certificates, key)) = tls.client_identity() {
             let text = |pem: &[u8]| String::from_utf8_lossy(pem).into_owned();
             options = options.with_pem_identity(&text(certificates), &text(key)).map_err(refused)?;
         }
-        Ok(Self { handshake, options: Arc::new(options) })
+        Ok(Self { tls_client, options: Arc::new(options) })
     }
 
     /// The client takes the provider of the process for its cryptography, and panics if there is none. So the process gets one, unless
@@ -56,14 +56,14 @@ impl Secured {
     }
 
     /// The error of a connection that could not be made, or what is behind it, which the client does not tell.
-    pub(crate) async fn explain(
+    pub(crate) async fn diagnose(
         &self,
         what: &str,
         hosts: &[String],
         limit: Duration,
     ) -> Option<BackendError> {
-        let servers = hosts.iter().map(|host| (named(what, host), host_and_port(host)));
-        self.handshake.explain(servers, GREETING, limit).await
+        let servers = hosts.iter().map(|host| (server_label(what, host), host_and_port(host)));
+        self.tls_client.diagnose(servers, GREETING, limit).await
     }
 
     pub(crate) async fn connect(
@@ -72,15 +72,15 @@ impl Secured {
         host: &str,
         socket: TcpStream,
     ) -> Result<TlsStream<TcpStream>, BackendError> {
-        self.handshake.connect(&named(what, host), host_and_port(host).0, socket).await
+        self.tls_client.connect(&server_label(what, host), host_and_port(host).0, socket).await
     }
 
     /// The error of a connection that was secured, and that the server ended instead of answering: if it did not believe us, it says so here.
-    pub(crate) fn refused(&self, what: &str, host: &str, error: &io::Error) -> BackendError {
-        self.handshake.refused(&named(what, host), error)
+    pub(crate) fn handshake_error(&self, what: &str, host: &str, error: &io::Error) -> BackendError {
+        self.tls_client.handshake_error(&server_label(what, host), error)
     }
 }
 
-fn named(what: &str, host: &str) -> String {
+fn server_label(what: &str, host: &str) -> String {
     format!("{what}: ZooKeeper at {host}")
 }

@@ -19,45 +19,51 @@ use tokio::sync::oneshot;
 use zookeeper_client::{Client, Error};
 
 use crate::layout::{Directory, Layout, NodeName};
-use crate::link::Link;
+use crate::link::Connection;
 use crate::listing::{Children, Listing};
-use crate::mirror::Mirror;
-use crate::session::PIPELINED;
+use crate::mirror::ListingCache;
+use crate::session::MAX_IN_FLIGHT;
 
-type Answer = Result<Arc<Listing>, Error>;
+type ListResult = Result<Arc<Listing>, Error>;
 
 /// What the users of one queue share.
-pub(crate) struct View {
-    link: Arc<Link>,
+pub(crate) struct QueueReader {
+    connection: Arc<Connection>,
     directory: Directory,
-    pub(crate) mirror: Mirror,
-    looks: Mutex<Looks>,
+    pub(crate) cache: ListingCache,
+    pending: Mutex<PendingReaders>,
     /// Whether the directory is ours to write to, as far as is known.
-    counts: AtomicBool,
+    can_count: AtomicBool,
 }
 
 #[derive(Default)]
-struct Looks {
+struct PendingReaders {
     /// Who is answered by the next listing.
-    waiting: Vec<oneshot::Sender<Answer>>,
+    waiting: Vec<oneshot::Sender<ListResult>>,
     /// Whether the task is there that takes them.
-    served: bool,
+    task_running: bool,
 }
 
-impl View {
-    pub(crate) fn new(link: Arc<Link>, directory: Directory) -> Self {
-        let counts = AtomicBool::new(directory.layout == Layout::Own);
-        Self { link, directory, mirror: Mirror::default(), looks: Mutex::default(), counts }
+impl QueueReader {
+    pub(crate) fn new(connection: Arc<Connection>, directory: Directory) -> Self {
+        let counts = AtomicBool::new(directory.layout == Layout::Native);
+        Self {
+            connection,
+            directory,
+            cache: ListingCache::default(),
+            pending: Mutex::default(),
+            can_count: counts,
+        }
     }
 
     /// Whether a creation can count the directory.
-    pub(crate) fn can_be_counted(&self) -> bool {
-        self.counts.load(Ordering::Relaxed)
+    pub(crate) fn can_count(&self) -> bool {
+        self.can_count.load(Ordering::Relaxed)
     }
 
     /// Notes that it cannot: somebody has made the directory, and does not let this session write to it.
-    pub(crate) fn cannot_be_counted(&self) {
-        self.counts.store(false, Ordering::Relaxed);
+    pub(crate) fn disable_counting(&self) {
+        self.can_count.store(false, Ordering::Relaxed);
     }
 
     pub(crate) fn directory(&self) -> &Directory {
@@ -69,86 +75,90 @@ impl View {
     }
 
     /// Notes that the entry of an attempt is gone, for good.
-    pub(crate) fn departed(&self, attempt: AttemptId) {
-        if self.directory.layout.lets_in_ahead() {
-            self.mirror.distrust();
+    pub(crate) fn mark_deleted(&self, attempt: AttemptId) {
+        if self.directory.layout.can_insert_ahead() {
+            self.cache.invalidate();
         } else {
-            self.mirror.departed(attempt);
+            self.cache.remove(attempt);
         }
     }
 
     /// Lists the queue. The request is handed to the client when this is called.
-    pub(crate) fn list<'a>(&'a self, client: &'a Client) -> impl Future<Output = Answer> + Send + 'a {
-        let (sent, reply) = self.mirror.send(|| client.get_children(&self.directory.path));
+    pub(crate) fn list<'a>(&'a self, client: &'a Client) -> impl Future<Output = ListResult> + Send + 'a {
+        let (sent, reply) = self.cache.stamp_request(|| client.get_children(&self.directory.path));
         async move {
             let (children, stat) = match reply.await {
-                Err(Error::NoNode) => return Ok(self.mirror.keep(sent, Listing::default())),
+                Err(Error::NoNode) => return Ok(self.cache.insert(sent, Listing::default())),
                 reply => reply?,
             };
             let children = Children::new(self.directory.layout, &children, stat.pzxid);
-            Ok(self.mirror.keep(sent, self.in_order(client, children).await?))
+            Ok(self.cache.insert(sent, self.sort_children(client, children).await?))
         }
     }
 
     /// Brings children into the queue's order.
-    async fn in_order(&self, client: &Client, children: Children) -> Result<Listing, Error> {
+    async fn sort_children(&self, client: &Client, children: Children) -> Result<Listing, Error> {
         if !children.is_saturated() {
             return Ok(children.by_sequence());
         }
-        let newest = self.mirror.newest();
+        let newest = self.cache.newest();
         let mut created = HashMap::with_capacity(children.names.len());
         let mut unknown = Vec::new();
         for name in &children.names {
-            match newest.created(name) {
+            match newest.creation_zxid(name) {
                 Some(zxid) => drop(created.insert(*name, zxid)),
-                None => unknown.push(self.creation(client, *name)),
+                None => unknown.push(self.read_creation_zxid(client, *name)),
             }
         }
-        let asked: Vec<_> = stream::iter(unknown).buffer_unordered(PIPELINED).try_collect().await?;
+        let asked: Vec<_> = stream::iter(unknown).buffer_unordered(MAX_IN_FLIGHT).try_collect().await?;
         created.extend(asked.into_iter().flatten());
         Ok(children.by_creation(created))
     }
 
     /// The creation zxid of a node, if it is there.
-    async fn creation(&self, client: &Client, name: NodeName) -> Result<Option<(NodeName, i64)>, Error> {
+    async fn read_creation_zxid(
+        &self,
+        client: &Client,
+        name: NodeName,
+    ) -> Result<Option<(NodeName, i64)>, Error> {
         let stat = client.check_stat(&self.path_of(&name)).await?;
         Ok(stat.map(|stat| (name, stat.czxid)))
     }
 
     /// A listing that is sent after this is polled first; shared with everybody who asks until then.
-    pub(crate) async fn look(self: &Arc<Self>) -> Answer {
+    pub(crate) async fn list_shared(self: &Arc<Self>) -> ListResult {
         let (answer, answered) = oneshot::channel();
         {
-            let mut looks = self.looks.lock();
-            looks.waiting.push(answer);
-            if !looks.served {
-                looks.served = true;
-                tokio::spawn(self.clone().serve_looks());
+            let mut pending = self.pending.lock();
+            pending.waiting.push(answer);
+            if !pending.task_running {
+                pending.task_running = true;
+                tokio::spawn(self.clone().serve_readers());
             }
         }
         // The task goes without answering only when the session has ended.
         answered.await.unwrap_or(Err(Error::ClientClosed))
     }
 
-    async fn serve_looks(self: Arc<Self>) {
-        while let Some(waiting) = self.next_looks() {
-            let Ok(client) = self.link.client() else { continue };
+    async fn serve_readers(self: Arc<Self>) {
+        while let Some(waiting) = self.take_readers() {
+            let Ok(client) = self.connection.client() else { continue };
             let answer = tokio::select! {
                 biased;
-                () = self.link.retired() => continue,
+                () = self.connection.wait_shutdown() => continue,
                 answer = self.list(&client) => answer,
             };
-            for look in waiting {
+            for waiter in waiting {
                 // Whoever has gone does not need it.
-                let _ = look.send(answer.clone());
+                let _ = waiter.send(answer.clone());
             }
         }
     }
 
-    fn next_looks(&self) -> Option<Vec<oneshot::Sender<Answer>>> {
-        let mut looks = self.looks.lock();
-        looks.waiting.retain(|look| !look.is_closed());
-        looks.served = !looks.waiting.is_empty();
-        looks.served.then(|| std::mem::take(&mut looks.waiting))
+    fn take_readers(&self) -> Option<Vec<oneshot::Sender<ListResult>>> {
+        let mut pending = self.pending.lock();
+        pending.waiting.retain(|waiter| !waiter.is_closed());
+        pending.task_running = !pending.waiting.is_empty();
+        pending.task_running.then(|| std::mem::take(&mut pending.waiting))
     }
 }

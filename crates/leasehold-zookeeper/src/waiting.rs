@@ -5,12 +5,12 @@ use std::time::Duration;
 use leasehold_core::{BackendError, BackendErrorKind};
 use zookeeper_client::Error;
 
-use crate::failure::{self, Effect};
-use crate::link::{Link, connected, session_is_over};
-use crate::watches::{Armed, Fired, Subject};
+use crate::failure::{self, Idempotency};
+use crate::link::{Connection, session_lost, wait_connected};
+use crate::watches::{NodeEvent, RegisteredWatch, WatchKind};
 
 /// How long to leave a server alone that is connected and refuses.
-const AFTER_REFUSAL: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 const WHAT: &str = "waiting for a change";
 
@@ -18,17 +18,23 @@ const WHAT: &str = "waiting for a change";
 ///
 /// # Errors
 /// `SessionLost` when the session ends, and what is in vain to try again.
-pub(crate) async fn arm(link: &Link, subject: Subject, path: &str) -> Result<Waiting, BackendError> {
+pub(crate) async fn register_watch(
+    connection: &Connection,
+    kind: WatchKind,
+    path: &str,
+) -> Result<WatchHandle, BackendError> {
     loop {
-        let watch = link.watches.watch(&link.client()?, subject, path);
-        let armed = tokio::select! {
+        let watch = connection.watches.watch(&connection.client()?, kind, path);
+        let registered = tokio::select! {
             biased;
-            () = link.retired() => return Err(session_is_over()),
-            armed = watch.armed() => armed,
+            () = connection.wait_shutdown() => return Err(session_lost()),
+            registered = watch.register() => registered,
         };
-        match armed {
-            Ok(armed) => return Ok(Waiting { seen: armed.seen.clone(), armed, _share: watch }),
-            Err(error) => try_again_after(link, error).await?,
+        match registered {
+            Ok(registered) => {
+                return Ok(WatchHandle { initial: registered.initial.clone(), registered, _watch: watch });
+            }
+            Err(error) => wait_before_retry(connection, error).await?,
         }
     }
 }
@@ -37,14 +43,17 @@ pub(crate) async fn arm(link: &Link, subject: Subject, path: &str) -> Result<Wai
 ///
 /// # Errors
 /// `SessionLost` when the session ends.
-pub(crate) async fn fired(link: &Link, waiting: Waiting) -> Result<Fired, BackendError> {
-    let Waiting { armed, _share, .. } = waiting;
+pub(crate) async fn wait_fired(
+    connection: &Connection,
+    handle: WatchHandle,
+) -> Result<NodeEvent, BackendError> {
+    let WatchHandle { registered, _watch: _share, .. } = handle;
     tokio::select! {
         biased;
         // First, since the end of a session also fires the watches on its entries.
-        () = link.retired() => Err(session_is_over()),
-        fired = armed.fired() => match fired {
-            Fired::SessionOver => Err(session_is_over()),
+        () = connection.wait_shutdown() => Err(session_lost()),
+        fired = registered.wait_fired() => match fired {
+            NodeEvent::SessionEnded => Err(session_lost()),
             fired => Ok(fired),
         },
     }
@@ -54,28 +63,28 @@ pub(crate) async fn fired(link: &Link, waiting: Waiting) -> Result<Fired, Backen
 ///
 /// # Errors
 /// The error itself if it never is.
-pub(crate) async fn try_again_after(link: &Link, error: Error) -> Result<(), BackendError> {
-    if failure::kind_of(&error, Effect::Read) != BackendErrorKind::Unavailable {
-        return Err(failure::failed(WHAT, Effect::Read, error));
+pub(crate) async fn wait_before_retry(connection: &Connection, error: Error) -> Result<(), BackendError> {
+    if failure::kind_of(&error, Idempotency::ReadOnly) != BackendErrorKind::Unavailable {
+        return Err(failure::backend_error(WHAT, Idempotency::ReadOnly, error));
     }
-    let client = link.client()?;
+    let client = connection.client()?;
     let ready = async {
         // The client's state says that a connection is broken before a request is told so; a refusal leaves it.
-        if failure::is_decided(&error) {
-            tokio::time::sleep(AFTER_REFUSAL).await;
+        if failure::is_definite(&error) {
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        connected(&client).await
+        wait_connected(&client).await
     };
     tokio::select! {
         biased;
-        ready = ready => ready.map_err(|error| failure::failed(WHAT, Effect::Read, error)),
-        () = link.retired() => Err(session_is_over()),
+        ready = ready => ready.map_err(|error| failure::backend_error(WHAT, Idempotency::ReadOnly, error)),
+        () = connection.wait_shutdown() => Err(session_lost()),
     }
 }
 
 /// A share of a registered watch.
-pub(crate) struct Waiting {
-    pub(crate) seen: crate::watches::Seen,
-    armed: Armed,
-    _share: std::sync::Arc<crate::watches::Watch>,
+pub(crate) struct WatchHandle {
+    pub(crate) initial: crate::watches::InitialState,
+    registered: RegisteredWatch,
+    _watch: std::sync::Arc<crate::watches::Watch>,
 }

@@ -9,8 +9,8 @@
 //! itself old, and then looks again, but a change after the arming cannot escape it.
 //!
 //! When the client reconnects, it names the paths of all watches to the server. Beyond 128 KiB it needs several requests, and takes the answer to the
-//! second one for an error (`zookeeper-client` 0.11.2): the session never reconnects. So the watched paths of a session have a [`BUDGET`]. What
-//! is armed beyond it is not watched: it fires after [`LOOK_AGAIN`], and its waiters look again. It is not shared, since what it has seen grows old.
+//! second one for an error (`zookeeper-client` 0.11.2): the session never reconnects. So the watched paths of a session have a [`MAX_PATH_BYTES`]. What
+//! is armed beyond it is not watched: it fires after [`POLL_INTERVAL`], and its waiters look again. It is not shared, since what it has seen grows old.
 //!
 //! Dropping a waiter drops its share. With the last share the client's watcher falls, and the client removes the watch at
 //! the server; also when that happens while the request is under way. The client restores one-shot watches when
@@ -32,17 +32,17 @@ use crate::listing::{Children, as_unsigned};
 use crate::version;
 
 /// How many bytes the watched paths of a session have at most.
-const BUDGET: usize = 96 * 1024;
+const MAX_PATH_BYTES: usize = 96 * 1024;
 
 /// How much of the budget is for entries that hold or are observed. The rest is for waiters, which need the news sooner.
-const BUDGET_OF_HOLDERS: usize = 64 * 1024;
+const MAX_HOLDER_PATH_BYTES: usize = 64 * 1024;
 
 /// How long the waiters of a subject that is not watched wait before they look again.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is watched at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Subject {
+pub(crate) enum WatchKind {
     /// The data of a node that exists; nothing is left behind if it does not.
     Data,
     /// The same of an entry whose version is known: one that holds, or is observed.
@@ -55,7 +55,7 @@ pub(crate) enum Subject {
 
 /// What was seen when a watch was armed.
 #[derive(Debug, Clone)]
-pub(crate) enum Seen {
+pub(crate) enum InitialState {
     /// There is no such node.
     Absent,
     /// The node, by the zxid of its last change and the version of its data.
@@ -68,32 +68,32 @@ pub(crate) enum Seen {
 
 /// What a watch fired for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fired {
+pub(crate) enum NodeEvent {
     /// The node was created or changed.
     Changed,
     /// The node was deleted, without a change before that.
     Deleted,
     /// The node is gone, and it may have changed before: the connection was another meanwhile, and a server that a watch
     /// is restored at tells only the outcome.
-    Vanished,
+    DeletedAfterReconnect,
     /// The session is over.
-    SessionOver,
+    SessionEnded,
 }
 
 /// A watch that is registered, or the news that there was nothing to register it at.
 #[derive(Clone)]
-pub(crate) struct Armed {
-    pub(crate) seen: Seen,
+pub(crate) struct RegisteredWatch {
+    pub(crate) initial: InitialState,
     is_watched: bool,
-    fired: Option<Shared<BoxFuture<'static, Fired>>>,
+    fired: Option<Shared<BoxFuture<'static, NodeEvent>>>,
 }
 
-impl Armed {
+impl RegisteredWatch {
     /// Resolves with the first change after the arming; at once if nothing is watched.
-    pub(crate) async fn fired(self) -> Fired {
+    pub(crate) async fn wait_fired(self) -> NodeEvent {
         match self.fired {
             Some(fired) => fired.await,
-            None => Fired::Changed,
+            None => NodeEvent::Changed,
         }
     }
 
@@ -102,49 +102,49 @@ impl Armed {
     }
 }
 
-type Key = (Subject, String);
+type WatchKey = (WatchKind, String);
 
 /// The watches of one session.
 #[derive(Default)]
 pub(crate) struct Watches {
-    table: Mutex<Table>,
+    table: Mutex<WatchTable>,
 }
 
 #[derive(Default)]
-struct Table {
-    shared: HashMap<Key, Weak<Watch>>,
+struct WatchTable {
+    shared: HashMap<WatchKey, Weak<Watch>>,
     /// Of the paths that are watched.
     bytes: usize,
 }
 
 /// One watch; its waiters share it.
 pub(crate) struct Watch {
-    key: Key,
+    key: WatchKey,
     /// Of its path, if that is watched.
     bytes: usize,
     table: Weak<Watches>,
-    armed: Shared<BoxFuture<'static, Result<Armed, Error>>>,
+    registered: Shared<BoxFuture<'static, Result<RegisteredWatch, Error>>>,
 }
 
 impl Watches {
     /// The watch of a subject at a path that has not fired yet, as far as is known.
-    pub(crate) fn watch(self: &Arc<Self>, client: &Arc<Client>, subject: Subject, path: &str) -> Arc<Watch> {
-        let key = (subject, path.to_owned());
+    pub(crate) fn watch(self: &Arc<Self>, client: &Arc<Client>, kind: WatchKind, path: &str) -> Arc<Watch> {
+        let key = (kind, path.to_owned());
         let mut table = self.table.lock();
         let shared = table.shared.get(&key).and_then(Weak::upgrade);
         if let Some(shared) = shared.as_ref().filter(|watch| !watch.is_spent()) {
             return shared.clone();
         }
-        let budget = match subject {
-            Subject::KnownEntry => BUDGET_OF_HOLDERS,
-            _ => BUDGET,
+        let budget = match kind {
+            WatchKind::KnownEntry => MAX_HOLDER_PATH_BYTES,
+            _ => MAX_PATH_BYTES,
         };
         let bytes = client.path().len() + path.len();
         let is_watched = bytes <= budget.saturating_sub(table.bytes);
         let bytes = if is_watched { bytes } else { 0 };
         table.bytes += bytes;
-        let armed = arm(client.clone(), subject, path.to_owned(), is_watched).boxed().shared();
-        let watch = Arc::new(Watch { key: key.clone(), bytes, table: Arc::downgrade(self), armed });
+        let registered = register_watch(client.clone(), kind, path.to_owned(), is_watched).boxed().shared();
+        let watch = Arc::new(Watch { key: key.clone(), bytes, table: Arc::downgrade(self), registered });
         table.shared.insert(key, Arc::downgrade(&watch));
         drop(table);
         // Only now: dropping the last share of a spent watch takes the table's lock.
@@ -155,14 +155,14 @@ impl Watches {
 
 impl Watch {
     /// Registers the watch, or joins it.
-    pub(crate) async fn armed(&self) -> Result<Armed, Error> {
-        self.armed.clone().await
+    pub(crate) async fn register(&self) -> Result<RegisteredWatch, Error> {
+        self.registered.clone().await
     }
 
     fn is_spent(&self) -> bool {
-        match self.armed.peek() {
+        match self.registered.peek() {
             None => false,
-            Some(Ok(armed)) => armed.is_spent(),
+            Some(Ok(registered)) => registered.is_spent(),
             Some(Err(_)) => true,
         }
     }
@@ -180,68 +180,73 @@ impl Drop for Watch {
     }
 }
 
-async fn arm(client: Arc<Client>, subject: Subject, path: String, is_watched: bool) -> Result<Armed, Error> {
+async fn register_watch(
+    client: Arc<Client>,
+    kind: WatchKind,
+    path: String,
+    is_watched: bool,
+) -> Result<RegisteredWatch, Error> {
     // Before the request is sent, so that any disconnection after it shows.
     let states = client.state_watcher();
-    let armed = |seen, watcher: Option<OneshotWatcher>| {
-        let fired = watcher.map(|watcher| fire(watcher, states).boxed().shared());
-        Ok(Armed { seen, is_watched, fired })
+    let registered = |initial, watcher: Option<OneshotWatcher>| {
+        let fired = watcher.map(|watcher| wait_event(watcher, states).boxed().shared());
+        Ok(RegisteredWatch { initial, is_watched, fired })
     };
-    let node = |stat: &Stat| Seen::Node {
+    let node = |stat: &Stat| InitialState::Node {
         changed: as_unsigned(stat.mzxid),
-        version: version::of_data(stat.version),
+        version: version::from_data_version(stat.version),
     };
     let children = |layout, children: &[String], stat: &Stat| {
-        Seen::Children(Arc::new(Children::new(layout, children, stat.pzxid)))
+        InitialState::Children(Arc::new(Children::new(layout, children, stat.pzxid)))
     };
     if !is_watched {
-        let seen = match subject {
-            Subject::Children(layout) => match client.get_children(&path).await {
+        let initial = match kind {
+            WatchKind::Children(layout) => match client.get_children(&path).await {
                 Ok((names, stat)) => children(layout, &names, &stat),
-                Err(Error::NoNode) => Seen::Absent,
+                Err(Error::NoNode) => InitialState::Absent,
                 Err(error) => return Err(error),
             },
-            Subject::Data | Subject::KnownEntry | Subject::Creation => {
-                client.check_stat(&path).await?.map_or(Seen::Absent, |stat| node(&stat))
+            WatchKind::Data | WatchKind::KnownEntry | WatchKind::Creation => {
+                client.check_stat(&path).await?.map_or(InitialState::Absent, |stat| node(&stat))
             }
         };
         let later = async {
-            tokio::time::sleep(LOOK_AGAIN).await;
-            Fired::Changed
+            tokio::time::sleep(POLL_INTERVAL).await;
+            NodeEvent::Changed
         };
-        return Ok(Armed { seen, is_watched, fired: Some(later.boxed().shared()) });
+        return Ok(RegisteredWatch { initial, is_watched, fired: Some(later.boxed().shared()) });
     }
-    match subject {
-        Subject::Data | Subject::KnownEntry => match client.get_and_watch_data(&path).await {
-            Ok((_, stat, watcher)) => armed(node(&stat), Some(watcher)),
-            Err(Error::NoNode) => armed(Seen::Absent, None),
+    match kind {
+        WatchKind::Data | WatchKind::KnownEntry => match client.get_and_watch_data(&path).await {
+            Ok((_, stat, watcher)) => registered(node(&stat), Some(watcher)),
+            Err(Error::NoNode) => registered(InitialState::Absent, None),
             Err(error) => Err(error),
         },
-        Subject::Children(layout) => match client.get_and_watch_children(&path).await {
-            Ok((names, stat, watcher)) => armed(children(layout, &names, &stat), Some(watcher)),
-            Err(Error::NoNode) => armed(Seen::Absent, None),
+        WatchKind::Children(layout) => match client.get_and_watch_children(&path).await {
+            Ok((names, stat, watcher)) => registered(children(layout, &names, &stat), Some(watcher)),
+            Err(Error::NoNode) => registered(InitialState::Absent, None),
             Err(error) => Err(error),
         },
-        Subject::Creation => match client.check_and_watch_stat(&path).await {
-            Ok((Some(stat), watcher)) => armed(node(&stat), Some(watcher)),
-            Ok((None, watcher)) => armed(Seen::Absent, Some(watcher)),
+        WatchKind::Creation => match client.check_and_watch_stat(&path).await {
+            Ok((Some(stat), watcher)) => registered(node(&stat), Some(watcher)),
+            Ok((None, watcher)) => registered(InitialState::Absent, Some(watcher)),
             Err(error) => Err(error),
         },
     }
 }
 
-async fn fire(watcher: OneshotWatcher, mut states: StateWatcher) -> Fired {
+async fn wait_event(watcher: OneshotWatcher, mut states: StateWatcher) -> NodeEvent {
     // The client's watcher panics if the task that serves the session is dropped without ending the session, as
     // happens when the runtime that the client was made on is shut down.
     match AssertUnwindSafe(watcher.changed()).catch_unwind().await {
         Ok(event) => match event.event_type {
-            EventType::NodeDeleted if states.changed().now_or_never().is_none() => Fired::Deleted,
-            EventType::NodeDeleted => Fired::Vanished,
-            EventType::Session => Fired::SessionOver,
+            EventType::NodeDeleted if states.changed().now_or_never().is_none() => NodeEvent::Deleted,
+            EventType::NodeDeleted => NodeEvent::DeletedAfterReconnect,
+            EventType::Session => NodeEvent::SessionEnded,
             EventType::NodeCreated | EventType::NodeDataChanged | EventType::NodeChildrenChanged => {
-                Fired::Changed
+                NodeEvent::Changed
             }
         },
-        Err(_) => Fired::SessionOver,
+        Err(_) => NodeEvent::SessionEnded,
     }
 }

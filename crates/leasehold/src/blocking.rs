@@ -38,7 +38,7 @@
 //! # What is here
 //!
 //! Every recipe but one, under its own name, with its guards: [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`], [`MultiLock`], [`QuorumLock`], [`Election`], [`Group`],
-//! [`Register`], [`Counter`], [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] and [`Once`]; and [`Admin`]. With the feature `redis` so is the lock that is one key of Redis, from `SharedKeys`. Streams are iterators with a
+//! [`Register`], [`Counter`], [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] and [`Once`]; and [`Admin`]. With the feature `redis` so is the lock that is one key of Redis, from `SingleKeyClient`. Streams are iterators with a
 //! `next_for` beside `next`. Values, events and errors are the same types in both worlds, and so is [`fencing`](crate::fencing), which waits for nothing.
 //!
 //! # What is not here
@@ -72,8 +72,8 @@
 //!
 //! * [`Register::watch`](crate::Register::watch): [`Register::changed`] waits for one change after another.
 //! * [`Coordinator::at`](crate::Coordinator::at): what its recipes give turns into the twin, as in `Mutex::from(mutex)`.
-//! * [`Coordinator::examine`](crate::Coordinator::examine), [`Admin::observe`](crate::Admin::observe) and
-//!   [`Admin::of_profile`](crate::Admin::of_profile).
+//! * [`Coordinator::server_reports`](crate::Coordinator::server_reports), [`Admin::observe`](crate::Admin::observe) and
+//!   [`Admin::with_layout`](crate::Admin::with_layout).
 //! * `release` of a [shared guard](crate::SharedGuard), and what a [`Held`](crate::Held) tells: `wait(held.lost())`.
 
 mod admin;
@@ -102,9 +102,9 @@ pub use barrier::Barrier;
 pub use cohort::{CohortMutex, CohortMutexGuard};
 pub use coordinator::{Coordinator, connect, connect_lazy};
 pub use counter::Counter;
-pub use double_barrier::{DoubleBarrier, Inside};
+pub use double_barrier::{DoubleBarrier, DoubleBarrierGuard};
 pub use election::{Election, LeaderStream, Leadership};
-pub use group::{Group, MemberEvents, MemberStream, Membership, Staying};
+pub use group::{Group, MemberEvents, MemberStream, Membership, PersistentMembership};
 pub use latch::CountDownLatch;
 pub use multi_lock::{MultiLock, MultiLockGuard};
 pub use mutex::{Mutex, MutexGuard};
@@ -114,5 +114,5 @@ pub use register::Register;
 pub use rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub use semaphore::{Semaphore, SemaphorePermit};
 #[cfg(feature = "redis")]
-pub use shared_key::{SharedKeyGuard, SharedKeyLock, SharedKeys};
+pub use shared_key::{SingleKeyClient, SingleKeyGuard, SingleKeyLock};
 pub use wait::{wait, wait_for};

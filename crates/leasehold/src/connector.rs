@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind, LockBackend, Scheme, ServiceUrl};
 
 /// The schemes of this library whose backend was not compiled in, and the features that bring them.
-const ABSENT: &[(&str, &str)] = &[
+const DISABLED_SCHEMES: &[(&str, &str)] = &[
     #[cfg(not(feature = "memory"))]
     ("memory", "memory"),
     #[cfg(not(feature = "etcd"))]
@@ -90,7 +90,7 @@ impl Connector {
             return Err(Error::new(ErrorKind::InvalidArgument, "with_scheme", detail));
         }
         for name in scheme.names() {
-            if !is_sound(name) {
+            if !is_valid_scheme(name) {
                 let detail = format!(
                     "{name:?} cannot be the scheme of a URL: it is a word of lower-case letters, digits, +, - and ."
                 );
@@ -133,17 +133,20 @@ impl Connector {
     /// # Errors
     /// As [`builder`](crate::builder).
     pub fn builder(&self, url: &str) -> Result<CoordinatorBuilder, Error> {
-        let mut url = ServiceUrl::parse(url).map_err(refused)?;
-        let Some(scheme) = self.schemes.get(url.scheme()) else { return Err(self.no_backend(url.scheme())) };
-        url.read_password().map_err(refused)?;
+        let mut url = ServiceUrl::parse(url).map_err(connect_error)?;
+        let Some(scheme) = self.schemes.get(url.scheme()) else {
+            return Err(self.no_backend_error(url.scheme()));
+        };
+        url.read_password().map_err(connect_error)?;
         let backend = scheme.backend(&mut url).and_then(|backend| url.finish().map(|()| backend));
         let service = scheme.names().first().copied().unwrap_or_default();
-        let backend: Arc<dyn LockBackend> = backend.map_err(|error| refused(error).with_backend(service))?;
-        Coordinator::builder(backend).apply_url(&url).map_err(refused)
+        let backend: Arc<dyn LockBackend> =
+            backend.map_err(|error| connect_error(error).with_backend(service))?;
+        Coordinator::builder(backend).apply_url(&url).map_err(connect_error)
     }
 
-    fn no_backend(&self, scheme: &str) -> Error {
-        match ABSENT.iter().find(|(absent, _)| *absent == scheme) {
+    fn no_backend_error(&self, scheme: &str) -> Error {
+        match DISABLED_SCHEMES.iter().find(|(absent, _)| *absent == scheme) {
             Some((_, feature)) => {
                 let detail = format!(
                     "{scheme}:// takes the feature {feature:?} of the crate leasehold, which is not enabled"
@@ -153,7 +156,7 @@ impl Connector {
             None => {
                 let known: Vec<_> = self.schemes().map(|known| format!("{known}://")).collect();
                 let known = if known.is_empty() { "none".into() } else { known.join(", ") };
-                let meant = self.closest(scheme).map(|meant| format!("; did you mean {meant}://?"));
+                let meant = self.closest_scheme(scheme).map(|meant| format!("; did you mean {meant}://?"));
                 let meant = meant.unwrap_or_default();
                 let detail = format!("no backend has the scheme {scheme:?}{meant}; known here: {known}");
                 Error::new(ErrorKind::UnknownScheme, "connect", detail)
@@ -162,7 +165,7 @@ impl Connector {
     }
 
     /// The scheme that was meant, if one is a slip or two away and most of it is right.
-    fn closest(&self, scheme: &str) -> Option<&'static str> {
+    fn closest_scheme(&self, scheme: &str) -> Option<&'static str> {
         let distance = |known: &&str| strsim::damerau_levenshtein(known, scheme);
         self.schemes().min_by_key(distance).filter(|known| distance(known) <= (scheme.len() / 3).min(2))
     }
@@ -175,11 +178,11 @@ impl Default for Connector {
 }
 
 /// As `ServiceUrl` reads schemes, in lower case; RFC 3986 has them begin with a letter.
-fn is_sound(name: &str) -> bool {
+fn is_valid_scheme(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_lowercase())
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"+-.".contains(&b))
 }
 
-fn refused(error: leasehold_core::BackendError) -> Error {
+fn connect_error(error: leasehold_core::BackendError) -> Error {
     Error::from_backend("connect", Arc::new(error))
 }

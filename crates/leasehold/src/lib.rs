@@ -65,24 +65,27 @@ pub use leasehold_core::fencing;
 #[doc(inline)]
 pub use leasehold_core::observe;
 pub use leasehold_core::{
-    Admin, BackendError, BackendErrorKind, Bucket, Candidate, Capabilities, Cohort, CohortMutex,
-    CohortMutexGuard, ContenderInfo, Coordinator, CoordinatorBuilder, DEFAULT_TTL, DoubleBarrier, Election,
-    Entropy, EntryDetails, EntryId, Error, ErrorKind, FencingToken, Finding, Gate, Group, GroupEvent, Guard,
-    Held, Histogram, HolderInfo, Inside, Kind, Leader, LeaderStream, Leadership, LockBackend, LossReason,
-    MAX_NAME_BYTES, Member, MemberEvents, MemberHeld, MemberId, MemberLost, MemberStream, Membership, Mode,
-    MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError, Mutex, MutexGuard, NameError, Namespace,
-    OwnedItem, ParseEntryIdError, ParseModeError, ParseTokenError, ParseWireProfileError, Partition,
-    QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError, Recipe,
-    ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Scheme, Secret, Semaphore,
-    SemaphorePermit, ServerReport, ServiceUrl, Severity, SharedGuard, ShutdownError, Standing, State, Stats,
-    Status, Staying, WallClock, WirePath, WireProfile,
+    Admin, BackendError, BackendErrorKind, Bucket, Candidate, Capabilities, ClientLayout, ClockSkew, Cohort,
+    CohortMutex, CohortMutexGuard, ContenderInfo, ContenderState, Coordinator, CoordinatorBuilder,
+    DEFAULT_TTL, DoubleBarrier, DoubleBarrierGuard, Election, EntryDetails, EntryId, Error, ErrorKind,
+    FencingToken, Finding, ForeignPath, Group, GroupEvent, Guard, Held, Histogram, HolderInfo, Kind, Leader,
+    LeaderStream, Leadership, LockBackend, LossReason, MAX_NAME_BYTES, Member, MemberEvents, MemberHeld,
+    MemberId, MemberLost, MemberStream, Membership, Mode, MultiHeld, MultiLock, MultiLockGuard,
+    MultiReleaseError, Mutex, MutexGuard, NameError, Namespace, OwnedItem, ParseClientLayoutError,
+    ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership, PollHook,
+    QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError,
+    RandomSource, Recipe, ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Scheme, Secret,
+    Semaphore, SemaphorePermit, ServerReport, ServiceUrl, SessionState, Severity, SharedGuard, ShutdownError,
+    Stats, Status,
 };
-pub use leasehold_core::{Barrier, Completion, CountDownLatch, Counter, Once, Register, Updated, Versioned};
+pub use leasehold_core::{
+    Barrier, Completion, CountDownLatch, Counter, Once, Register, Updated, VersionedValue,
+};
 
 /// How servers are known, and we to them, by TLS: one type for all services; see [`connect`] for the options of URLs.
 #[cfg(any(feature = "etcd-tls", feature = "redis-tls", feature = "zookeeper-tls"))]
 pub mod tls {
-    pub use leasehold_tls::{Tls, TlsFault};
+    pub use leasehold_tls::{Tls, TlsErrorKind};
 }
 
 /// The embedded backend: [`MemoryService`](memory::MemoryService) for tests of applications.
@@ -90,7 +93,7 @@ pub mod tls {
 pub mod memory {
     pub use leasehold_core::{AttemptId, Entry, KeyPath};
     pub use leasehold_memory::{
-        Call, Change, Changed, Fault, MemoryBackend, MemoryService, Operation, Removal,
+        Call, EntryEvent, EntryEventKind, Fault, MemoryBackend, MemoryService, Operation, RemovalReason,
     };
 }
 
@@ -107,11 +110,11 @@ pub mod zookeeper {
 }
 
 /// The Redis backend, for applications that build it themselves, ask the server what it promises, or share a
-/// [key](redis::SharedKeyLock) with programs in Python.
+/// [key](redis::SingleKeyLock) with programs in Python.
 #[cfg(feature = "redis")]
 pub mod redis {
     pub use leasehold_redis::{
-        RedisBackend, RedisConfig, RedisReport, SharedKeyGuard, SharedKeyHolder, SharedKeyLock, SharedKeys,
-        SharedKeysBuilder,
+        RedisBackend, RedisConfig, ServerSettings, SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard,
+        SingleKeyHolder, SingleKeyLock,
     };
 }

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_more_is_higher() {
+    fn larger_values_are_drawn_higher() {
         let point = |number, value| (number, Spread { median: value, min: value, max: value });
         let lines = [
             Line { name: "a<b".into(), points: vec![point(2, 100.0), point(8, 1_000.0)] },

@@ -7,9 +7,9 @@ use crate::Failure;
 use crate::floors::EtcdFloor;
 use crate::machine::{self, Facts};
 use crate::peers::{EtcdLock, Leasehold, OneCohort, Peer, Program};
-use crate::run::{Counts, Field, Site};
+use crate::run::{Counts, Setup, Target};
 
-pub(crate) async fn field(storage: Storage) -> Result<Field, Failure> {
+pub(crate) async fn set_up(storage: Storage) -> Result<Setup, Failure> {
     let server = EtcdServer::try_start(ServerOptions::default().storage(storage)).await?;
     let endpoint = server.endpoint();
     let url = format!("etcd://{endpoint}");
@@ -17,21 +17,21 @@ pub(crate) async fn field(storage: Storage) -> Result<Field, Failure> {
         Box::new(EtcdFloor::connect(&endpoint).await?),
         Box::new(Leasehold::connect(&url).await?),
         Box::new(Leasehold::on_this_runtime(&url).await?),
-        Box::new(Leasehold::in_one(&url).await?),
+        Box::new(Leasehold::in_one_process(&url).await?),
         Box::new(OneCohort::connect(&url).await?),
         Box::new(EtcdLock::connect(&endpoint).await?),
     ];
-    let mut field = Field { site: Box::new(OnEtcd(server)), peers, missing: Vec::new() };
+    let mut field = Setup { target: Box::new(EtcdTarget(server)), peers, missing: Vec::new() };
     field.add("Go's concurrency.Mutex", Program::go(&endpoint).await);
     Ok(field)
 }
 
-struct OnEtcd(EtcdServer);
+struct EtcdTarget(EtcdServer);
 
 #[async_trait]
-impl Site for OnEtcd {
+impl Target for EtcdTarget {
     fn facts(&self) -> Facts {
-        vec![("server", machine::said_by("etcd", "--version"))]
+        vec![("server", machine::first_output_line("etcd", "--version"))]
     }
 
     fn storage(&self) -> Storage {

@@ -15,26 +15,26 @@ pub(crate) fn facts() -> Facts {
         ("processor", format!("{processor}, {cores} in use")),
         ("memory", memory),
         ("kernel", first_line("/proc/sys/kernel/osrelease")),
-        ("compiler", said_by("rustc", "--version")),
+        ("compiler", first_output_line("rustc", "--version")),
         ("build", if cfg!(debug_assertions) { "debug" } else { "release" }.into()),
     ]
 }
 
 /// What else the machine did while something was measured.
-pub(crate) struct Watch {
+pub(crate) struct LoadMonitor {
     load: String,
-    ticks: Ticks,
+    ticks: CpuTicks,
 }
 
-impl Watch {
+impl LoadMonitor {
     pub(crate) fn begin() -> Self {
-        Self { load: load(), ticks: Ticks::now() }
+        Self { load: load(), ticks: CpuTicks::now() }
     }
 
     pub(crate) fn end(self) -> Facts {
         vec![
             ("load, before and after", format!("{} and {}", self.load, load())),
-            ("taken by the host", self.ticks.taken_until(Ticks::now())),
+            ("taken by the host", self.ticks.taken_until(CpuTicks::now())),
         ]
     }
 }
@@ -46,13 +46,13 @@ fn load() -> String {
 
 /// What became so far of the processors' time that somebody wanted here.
 #[derive(Clone, Copy, Default)]
-struct Ticks {
+struct CpuTicks {
     used: u64,
     /// The host had the processors do something else meanwhile.
     stolen: u64,
 }
 
-impl Ticks {
+impl CpuTicks {
     fn now() -> Self {
         Self::parse(&first_line("/proc/stat")).unwrap_or_default()
     }
@@ -74,7 +74,7 @@ impl Ticks {
 }
 
 /// The first line that a program prints.
-pub(crate) fn said_by(program: &str, argument: &str) -> String {
+pub(crate) fn first_output_line(program: &str, argument: &str) -> String {
     let output = Command::new(program).arg(argument).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
     text.lines().next().unwrap_or("unknown").to_owned()
@@ -95,13 +95,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_host_took_is_a_part_of_what_was_wanted() {
-        let at = |line| Ticks::parse(line).unwrap();
+    fn steal_time_is_a_share_of_requested_cpu_time() {
+        let at = |line| CpuTicks::parse(line).unwrap();
         let before = at("cpu  100 10 50 9000 300 0 40 20 0 0");
         assert_eq!((before.used, before.stolen), (200, 20));
         let after = at("cpu  160 10 70 9999 999 0 40 40 0 0");
         assert_eq!(before.taken_until(after), "20 % of the processors' time");
         assert_eq!(before.taken_until(before), "unknown");
-        assert!(Ticks::parse("unknown").is_none());
+        assert!(CpuTicks::parse("unknown").is_none());
     }
 }

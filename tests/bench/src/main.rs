@@ -50,13 +50,13 @@ async fn main() -> ExitCode {
 async fn run(options: &Options) -> Result<(), Failure> {
     for &(service, storage) in &options.runs {
         let found = run::run(options, service, storage).await?;
-        keep(options, service, found)?;
+        save_results(options, service, found)?;
     }
     Ok(())
 }
 
 /// Prints the page, and writes what is to be written.
-fn keep(options: &Options, service: Service, found: Results) -> Result<(), Failure> {
+fn save_results(options: &Options, service: Service, found: Results) -> Result<(), Failure> {
     let Some(dir) = &options.results else {
         println!("{}", report::page(service, &found));
         return Ok(());

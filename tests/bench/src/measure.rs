@@ -35,52 +35,55 @@ impl Spread {
 
 /// What something took.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Took {
+pub(crate) struct Cost {
     pub(crate) time: Duration,
     /// How often a thread of the client's process went to sleep and was woken.
     pub(crate) wake_ups: u64,
 }
 
 /// The beginning of something that is measured in this process.
-pub(crate) struct Started {
+pub(crate) struct Stopwatch {
     at: Instant,
     wake_ups: u64,
 }
 
-impl Started {
+impl Stopwatch {
     pub(crate) fn now() -> Result<Self, Failure> {
         let wake_ups = process::own_wake_ups()?;
         Ok(Self { at: Instant::now(), wake_ups })
     }
 
-    pub(crate) fn took(&self) -> Result<Took, Failure> {
+    pub(crate) fn cost(&self) -> Result<Cost, Failure> {
         let time = self.at.elapsed();
-        Ok(Took { time, wake_ups: process::own_wake_ups()?.saturating_sub(self.wake_ups) })
+        Ok(Cost { time, wake_ups: process::own_wake_ups()?.saturating_sub(self.wake_ups) })
     }
 }
 
 /// Runs them all, each as a task.
-pub(crate) async fn at_once<T>(tasks: impl IntoIterator<Item = T>) -> Result<Took, Failure>
+pub(crate) async fn run_concurrently<T>(tasks: impl IntoIterator<Item = T>) -> Result<Cost, Failure>
 where
     T: Future<Output = Result<(), Failure>> + Send + 'static,
 {
-    let started = Started::now()?;
+    let started = Stopwatch::now()?;
     let mut running: JoinSet<_> = tasks.into_iter().collect();
     while let Some(ended) = running.join_next().await {
         ended??;
     }
-    started.took()
+    started.cost()
 }
 
 /// Somebody who gets a lock and gives it up.
 pub(crate) trait Contender: Send + Sync + 'static {
     /// Once; `inside` is called while the lock is held.
-    fn once(&self, inside: impl FnOnce() + Send) -> impl Future<Output = Result<(), Failure>> + Send;
+    fn lock_and_release(
+        &self,
+        inside: impl FnOnce() + Send,
+    ) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
 /// What came of a contention.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Contended {
+pub(crate) struct ContentionResult {
     /// How often each contender got the lock in the time.
     pub(crate) grants: Vec<u64>,
     /// How often somebody else got it than the one before.
@@ -94,7 +97,7 @@ pub(crate) struct Contended {
     pub(crate) waits: Waits,
 }
 
-impl Contended {
+impl ContentionResult {
     pub(crate) fn per_second(&self, count: u64) -> f64 {
         count as f64 / self.took.as_secs_f64()
     }
@@ -137,12 +140,15 @@ struct Owners {
 }
 
 /// Lets them contend for that time. Everybody has had the lock once before.
-pub(crate) async fn contend(contenders: Vec<impl Contender>, time: Duration) -> Result<Contended, Failure> {
+pub(crate) async fn contend(
+    contenders: Vec<impl Contender>,
+    time: Duration,
+) -> Result<ContentionResult, Failure> {
     let owners = Owners { grants: vec![0; contenders.len()], ..Owners::default() };
     let (owners, counts) = (Arc::new(Mutex::new(owners)), Arc::new(AtomicBool::new(false)));
     let start = Arc::new(Barrier::new(contenders.len() + 1));
     let stop = Arc::new(AtomicBool::new(false));
-    let started = Started::now()?;
+    let started = Stopwatch::now()?;
     let mut tasks = JoinSet::new();
     for (number, contender) in contenders.into_iter().enumerate() {
         let (owners, counts) = (owners.clone(), counts.clone());
@@ -159,12 +165,12 @@ pub(crate) async fn contend(contenders: Vec<impl Contender>, time: Duration) -> 
                 }
             };
             let asked = Instant::now();
-            let first = contender.once(|| enter(asked)).await;
+            let first = contender.lock_and_release(|| enter(asked)).await;
             start.wait().await;
             first?;
             while !stop.load(Ordering::SeqCst) {
                 let asked = Instant::now();
-                contender.once(|| enter(asked)).await?;
+                contender.lock_and_release(|| enter(asked)).await?;
             }
             Ok::<(), Failure>(())
         });
@@ -179,10 +185,10 @@ pub(crate) async fn contend(contenders: Vec<impl Contender>, time: Duration) -> 
     while let Some(ended) = tasks.join_next().await {
         ended??;
     }
-    let wake_ups = started.took()?.wake_ups;
+    let wake_ups = started.cost()?.wake_ups;
     let owners = std::mem::take(&mut *owners.lock().unwrap_or_else(PoisonError::into_inner));
     let Owners { grants, changes, acquisitions, waits, .. } = owners;
-    Ok(Contended { grants, changes, took, acquisitions, wake_ups, waits: Waits::of(waits) })
+    Ok(ContentionResult { grants, changes, took, acquisitions, wake_ups, waits: Waits::of(waits) })
 }
 
 #[cfg(test)]
@@ -190,14 +196,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spread_is_of_any_number() {
+    fn spread_accepts_any_sample_count() {
         assert_eq!(Spread::of([3.0]), Spread { median: 3.0, min: 3.0, max: 3.0 });
         assert_eq!(Spread::of([3.0, 1.0, 2.0]), Spread { median: 2.0, min: 1.0, max: 3.0 });
         assert_eq!(Spread::of([4.0, 1.0, 2.0, 9.0]).median, 3.0);
     }
 
     #[test]
-    fn waits_are_told_by_rank() {
+    fn wait_percentiles_are_computed_by_rank() {
         let waits = Waits::of((0..200).rev().map(Duration::from_millis).collect());
         assert_eq!(waits, Waits { median: Duration::from_millis(100), p99: Duration::from_millis(198) });
         assert_eq!(Waits::of(Vec::new()), Waits::default());
@@ -206,7 +212,7 @@ mod tests {
     struct InProcess(Arc<tokio::sync::Mutex<()>>);
 
     impl Contender for InProcess {
-        async fn once(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
+        async fn lock_and_release(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
             let _held = self.0.lock().await;
             inside();
             sleep(Duration::from_millis(1)).await;
@@ -224,7 +230,7 @@ mod tests {
         assert!(contended.acquisitions >= contended.granted() + 4, "the first ones do not count");
         // Behind three others, each for a millisecond.
         assert!(contended.waits.median >= Duration::from_millis(3), "{contended:?}");
-        let starved = Contended { grants: vec![7, 0], ..contended };
+        let starved = ContentionResult { grants: vec![7, 0], ..contended };
         assert!(starved.unfairness().is_infinite());
     }
 }

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_may_hold_anything() {
+    fn stat_parser_accepts_any_process_name() {
         let stat = "42 (a) b) S 1 2 3 4 5 6 7 8 9 10 500 70 0 0 20 0 1";
         assert_eq!(ticks(stat), Some(570));
         assert_eq!(ticks("nothing"), None);
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_busy_takes_time() {
+    fn busy_process_uses_processor_time() {
         let before = processor_time(None).unwrap();
         let began = std::time::Instant::now();
         while processor_time(None).unwrap() == before {

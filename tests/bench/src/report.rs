@@ -6,7 +6,7 @@ use std::fmt::Write;
 use crate::chart::{self, Line};
 use crate::measure::Spread;
 use crate::options::Service;
-use crate::results::{Missing, Results, Sample, Work};
+use crate::results::{MissingPeer, Results, Sample, Work};
 
 /// The page in Markdown, which is also fit for a terminal.
 pub(crate) fn page(service: Service, results: &Results) -> String {
@@ -114,7 +114,7 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
         }
         writeln!(page)?;
     }
-    for Missing { name, why } in &results.missing {
+    for MissingPeer { name, why } in &results.missing {
         writeln!(page, "{name} is missing: {why}\n")?;
     }
     writeln!(page, "## The runs\n")?;
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_tells_everything() {
+    fn page_shows_all_results() {
         let contended = |clients, who, changes| {
             let values = [
                 ("acquisitions/s", 25.0),
@@ -237,7 +237,7 @@ mod tests {
                 sample(Work::AtOnce(50), "ours", &[("locks/s", 900.0), ("of the floor's speed", 3.0)]),
                 sample(Work::Held(60), "ours", &[("server kB", 42.0)]),
             ],
-            missing: vec![Missing { name: "another".into(), why: "no toolchain".into() }],
+            missing: vec![MissingPeer { name: "another".into(), why: "no toolchain".into() }],
         };
         let page = page(Service::Redis, &results);
         let row = |cells: &[&str]| {

@@ -13,7 +13,7 @@ use crate::Failure;
 pub(crate) struct Results {
     pub(crate) runs: Vec<Run>,
     pub(crate) samples: Vec<Sample>,
-    pub(crate) missing: Vec<Missing>,
+    pub(crate) missing: Vec<MissingPeer>,
 }
 
 /// One run, on one server.
@@ -67,23 +67,23 @@ impl Sample {
         self.values.iter().find_map(|(called, value)| (called == name).then_some(*value))
     }
 
-    fn is_of_the_same(&self, other: &Self) -> bool {
+    fn is_same_benchmark(&self, other: &Self) -> bool {
         (&self.storage, self.work, &self.who) == (&other.storage, other.work, &other.who)
     }
 }
 
 /// A peer that the machine could not run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Missing {
+pub(crate) struct MissingPeer {
     pub(crate) name: String,
     pub(crate) why: String,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Line {
+enum ResultLine {
     Run(Run),
-    Missing(Missing),
+    Missing(MissingPeer),
     Sample(Sample),
 }
 
@@ -97,18 +97,18 @@ impl Results {
         let mut results = Self::default();
         for line in text.lines() {
             match serde_json::from_str(line).map_err(|error| format!("{}: {error}", path.display()))? {
-                Line::Run(run) => results.runs.push(run),
-                Line::Missing(missing) => results.missing.push(missing),
-                Line::Sample(sample) => results.samples.push(sample),
+                ResultLine::Run(run) => results.runs.push(run),
+                ResultLine::Missing(missing) => results.missing.push(missing),
+                ResultLine::Sample(sample) => results.samples.push(sample),
             }
         }
         Ok(results)
     }
 
     pub(crate) fn write(&self, path: &Path) -> Result<(), Failure> {
-        let runs = self.runs.iter().cloned().map(Line::Run);
-        let missing = self.missing.iter().cloned().map(Line::Missing);
-        let samples = self.samples.iter().cloned().map(Line::Sample);
+        let runs = self.runs.iter().cloned().map(ResultLine::Run);
+        let missing = self.missing.iter().cloned().map(ResultLine::Missing);
+        let samples = self.samples.iter().cloned().map(ResultLine::Sample);
         let mut text = String::new();
         for line in runs.chain(missing).chain(samples) {
             text += &serde_json::to_string(&line)?;
@@ -120,7 +120,7 @@ impl Results {
     /// Takes in what a later run has found, in place of what was known of the same.
     pub(crate) fn merge(&mut self, newer: Self) {
         let Self { runs, samples, missing } = newer;
-        self.samples.retain(|old| !samples.iter().any(|new| new.is_of_the_same(old)));
+        self.samples.retain(|old| !samples.iter().any(|new| new.is_same_benchmark(old)));
         self.samples.extend(samples);
         self.runs.extend(runs);
         self.runs.retain(|run| self.samples.iter().any(|sample| sample.run == run.id));
@@ -147,12 +147,12 @@ mod tests {
 
     fn results(run: u64, samples: Vec<Sample>, missing: &[&str]) -> Results {
         let missing =
-            missing.iter().map(|name| Missing { name: (*name).into(), why: "why".into() }).collect();
+            missing.iter().map(|name| MissingPeer { name: (*name).into(), why: "why".into() }).collect();
         Results { runs: vec![Run { id: run, storage: "disk".into(), facts: vec![] }], samples, missing }
     }
 
     #[test]
-    fn a_part_replaces_that_part() {
+    fn partial_run_replaces_only_its_own_samples() {
         let mut known =
             results(1, vec![sample(1, 2, "a"), sample(1, 2, "a"), sample(1, 8, "a")], &["b", "c"]);
         known.merge(results(2, vec![sample(2, 2, "a"), sample(2, 2, "b 1.0")], &[]));
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn results_round_trip_through_a_file() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/what-is-written-is-read.jsonl");
         let written = results(1, vec![sample(1, 2, "a")], &["b"]);
         written.write(&path).unwrap();

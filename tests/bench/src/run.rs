@@ -6,10 +6,10 @@ use async_trait::async_trait;
 use leasehold_testkit::servers::Storage;
 use tokio::time::sleep;
 
-use crate::measure::{Contended, Took};
+use crate::measure::{ContentionResult, Cost};
 use crate::options::{Options, Service};
 use crate::peers::Peer;
-use crate::results::{Missing, Results, Run, Sample, Work};
+use crate::results::{MissingPeer, Results, Run, Sample, Work};
 use crate::{Failure, etcd, machine, process, redis, zookeeper};
 
 /// So much longer than others contend are locks held: two TTLs by default.
@@ -23,7 +23,7 @@ const FEW: usize = 8;
 
 /// What is measured on.
 #[async_trait]
-pub(crate) trait Site: Send + Sync {
+pub(crate) trait Target: Send + Sync {
     /// Facts of the server.
     fn facts(&self) -> machine::Facts;
 
@@ -41,29 +41,29 @@ pub(crate) trait Site: Send + Sync {
 pub(crate) type Counts = Vec<(&'static str, f64)>;
 
 /// A server, and who is measured on it; the first is the floor.
-pub(crate) struct Field {
-    pub(crate) site: Box<dyn Site>,
+pub(crate) struct Setup {
+    pub(crate) target: Box<dyn Target>,
     pub(crate) peers: Vec<Box<dyn Peer>>,
-    pub(crate) missing: Vec<Missing>,
+    pub(crate) missing: Vec<MissingPeer>,
 }
 
-impl Field {
+impl Setup {
     /// Adds a peer, or why there is none.
     pub(crate) fn add(&mut self, name: &str, peer: Result<impl Peer + 'static, Failure>) {
         match peer {
             Ok(peer) => self.peers.push(Box::new(peer)),
-            Err(error) => self.missing.push(Missing { name: name.to_owned(), why: error.to_string() }),
+            Err(error) => self.missing.push(MissingPeer { name: name.to_owned(), why: error.to_string() }),
         }
     }
 }
 
 /// Measures everything on one server.
 pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -> Result<Results, Failure> {
-    let watch = machine::Watch::begin();
-    let Field { site, mut peers, missing } = match service {
-        Service::Redis => redis::field(storage).await?,
-        Service::Etcd => etcd::field(storage).await?,
-        Service::ZooKeeper => zookeeper::field(storage, options.warm).await?,
+    let watch = machine::LoadMonitor::begin();
+    let Setup { target, mut peers, missing } = match service {
+        Service::Redis => redis::set_up(storage).await?,
+        Service::Etcd => etcd::set_up(storage).await?,
+        Service::ZooKeeper => zookeeper::set_up(storage, options.warm).await?,
     };
     for only in &options.only {
         if !peers.iter().any(|peer| peer.name() == *only) {
@@ -77,19 +77,19 @@ pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -
             std::mem::take(&mut is_floor) || options.only.iter().any(|name| *name == peer.name())
         });
     }
-    let storage = match site.storage() {
+    let storage = match target.storage() {
         Storage::Disk => "disk",
         Storage::Tmpfs | Storage::Small(_) => "tmpfs",
     };
     let id = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    let mut run = Measuring { options, site: &*site, run: id, storage, samples: Vec::new() };
-    run.alone(&mut peers).await?;
+    let mut run = Runner { options, target: &*target, run: id, storage, samples: Vec::new() };
+    run.uncontended(&mut peers).await?;
     run.at_once(&mut peers).await?;
     run.held(&mut peers).await?;
     run.contended(&mut peers).await?;
     let samples = run.samples;
     let mut facts = machine::facts();
-    facts.extend(site.facts());
+    facts.extend(target.facts());
     facts.push(("command", command_line()));
     facts.extend(watch.end());
     let facts = facts.into_iter().map(|(name, fact)| (name.to_owned(), fact)).collect();
@@ -103,23 +103,23 @@ fn command_line() -> String {
     quoted.collect::<Vec<_>>().join(" ")
 }
 
-struct Measuring<'a> {
+struct Runner<'a> {
     options: &'a Options,
-    site: &'a dyn Site,
+    target: &'a dyn Target,
     run: u64,
     storage: &'static str,
     samples: Vec<Sample>,
 }
 
 /// What was counted up to some time.
-struct Reading {
+struct CounterSnapshot {
     counts: Counts,
     server: Duration,
     client: Duration,
 }
 
-impl Measuring<'_> {
-    async fn alone(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {
+impl Runner<'_> {
+    async fn uncontended(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {
         let rounds = self.options.rounds;
         // The first one makes connections and scripts known.
         for repetition in 0..=self.options.repetitions {
@@ -133,7 +133,7 @@ impl Measuring<'_> {
             for at in order {
                 let peer = &mut *peers[at];
                 let before = self.read(peer).await?;
-                let Took { time, wake_ups } = peer.uncontended(rounds).await?;
+                let Cost { time, wake_ups } = peer.uncontended(rounds).await?;
                 let mut values = self.since(&before, peer, rounds as f64).await?;
                 values.push(("wake-ups".into(), wake_ups as f64 / rounds as f64));
                 turn[at] = (time.as_secs_f64() * 1e6 / rounds as f64, values);
@@ -145,7 +145,7 @@ impl Measuring<'_> {
             for (peer, (micros, mut values)) in peers.iter().zip(turn) {
                 values.insert(0, ("µs".into(), micros));
                 values.insert(1, ("of the floor's speed".into(), floor / micros));
-                self.keep(Work::Alone, &peer.name(), values);
+                self.record_sample(Work::Alone, &peer.name(), values);
             }
         }
         Ok(())
@@ -157,7 +157,7 @@ impl Measuring<'_> {
                 let mut floor = None;
                 for peer in peers.iter_mut() {
                     let before = self.read(&**peer).await?;
-                    let Some(Took { time, wake_ups }) = peer.at_once(locks).await? else { continue };
+                    let Some(Cost { time, wake_ups }) = peer.at_once(locks).await? else { continue };
                     let counted = self.since(&before, &**peer, locks as f64).await?;
                     let (name, speed) = (peer.name(), locks as f64 / time.as_secs_f64());
                     eprintln!("{locks} locks at once: {name}: {speed:.0} a second");
@@ -167,7 +167,7 @@ impl Measuring<'_> {
                     ];
                     values.extend(counted);
                     values.push(("wake-ups".into(), wake_ups as f64 / locks as f64));
-                    self.keep(Work::AtOnce(locks), &name, values);
+                    self.record_sample(Work::AtOnce(locks), &name, values);
                 }
             }
         }
@@ -178,10 +178,10 @@ impl Measuring<'_> {
         let time = self.options.time * HELD;
         for &number in &self.options.held {
             for peer in peers.iter_mut() {
-                let memory = process::memory(self.site.pid())?;
+                let memory = process::memory(self.target.pid())?;
                 let Some(held) = peer.hold(number).await? else { continue };
                 sleep(self.options.time * SETTLED).await;
-                let memory = process::memory(self.site.pid())?.saturating_sub(memory);
+                let memory = process::memory(self.target.pid())?.saturating_sub(memory);
                 let before = self.read(&**peer).await?;
                 sleep(time).await;
                 let minutes = number as f64 * time.as_secs_f64() / 60.0;
@@ -189,7 +189,7 @@ impl Measuring<'_> {
                 values.push(("server kB".into(), memory as f64 / number as f64));
                 held.end().await?;
                 eprintln!("{number} locks held: {}", peer.name());
-                self.keep(Work::Held(number), &peer.name(), values);
+                self.record_sample(Work::Held(number), &peer.name(), values);
             }
         }
         Ok(())
@@ -211,20 +211,20 @@ impl Measuring<'_> {
                         self.options.contentions,
                         contended.per_second(contended.granted()),
                     );
-                    values.splice(0..0, of(&contended));
+                    values.splice(0..0, contention_metrics(&contended));
                     let wake_ups = contended.wake_ups as f64 / contended.acquisitions.max(1) as f64;
                     values.push(("wake-ups".into(), wake_ups));
-                    self.keep(Work::Contended(contenders), &name, values);
+                    self.record_sample(Work::Contended(contenders), &name, values);
                 }
             }
         }
         Ok(())
     }
 
-    async fn read(&self, peer: &dyn Peer) -> Result<Reading, Failure> {
-        Ok(Reading {
-            counts: self.site.counts(peer).await?,
-            server: process::processor_time(self.site.pid())?,
+    async fn read(&self, peer: &dyn Peer) -> Result<CounterSnapshot, Failure> {
+        Ok(CounterSnapshot {
+            counts: self.target.counts(peer).await?,
+            server: process::processor_time(self.target.pid())?,
             client: process::processor_time(peer.pid())?,
         })
     }
@@ -232,7 +232,7 @@ impl Measuring<'_> {
     /// What was counted since, for each of so many.
     async fn since(
         &self,
-        before: &Reading,
+        before: &CounterSnapshot,
         peer: &dyn Peer,
         number: f64,
     ) -> Result<Vec<(String, f64)>, Failure> {
@@ -249,7 +249,7 @@ impl Measuring<'_> {
         Ok(values)
     }
 
-    fn keep(&mut self, work: Work, name: &str, values: Vec<(String, f64)>) {
+    fn record_sample(&mut self, work: Work, name: &str, values: Vec<(String, f64)>) {
         let who = match &self.options.how {
             Some(how) => format!("{name}, {how}"),
             None => name.to_owned(),
@@ -261,7 +261,7 @@ impl Measuring<'_> {
     }
 }
 
-fn of(contended: &Contended) -> [(String, f64); 5] {
+fn contention_metrics(contended: &ContentionResult) -> [(String, f64); 5] {
     let millis = |time: Duration| time.as_secs_f64() * 1e3;
     // Somebody who got nothing is shown as a number too large to be one.
     let unfairness = contended.unfairness().min(1e6);

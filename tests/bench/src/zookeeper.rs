@@ -7,10 +7,10 @@ use crate::Failure;
 use crate::floors::ZooKeeperFloor;
 use crate::machine::Facts;
 use crate::peers::{Leasehold, OneCohort, Peer, Program, ZooKeeperClient};
-use crate::run::{Counts, Field, Site};
+use crate::run::{Counts, Setup, Target};
 
 /// So often as `warm` says a lock is taken and given up before anything is measured, so that the server is compiled well, and Curator too.
-pub(crate) async fn field(storage: Storage, warm: usize) -> Result<Field, Failure> {
+pub(crate) async fn set_up(storage: Storage, warm: usize) -> Result<Setup, Failure> {
     // As it is run in production, not as by tests, which it serves for seconds.
     let options = ServerOptions::default().storage(storage).arg("-XX:TieredStopAtLevel=4").arg("-Xmx512m");
     let server = ZooKeeperServer::try_start(options).await?;
@@ -22,27 +22,27 @@ pub(crate) async fn field(storage: Storage, warm: usize) -> Result<Field, Failur
         Box::new(floor),
         Box::new(Leasehold::connect(&url).await?),
         Box::new(Leasehold::on_this_runtime(&url).await?),
-        Box::new(Leasehold::in_one(&url).await?),
+        Box::new(Leasehold::in_one_process(&url).await?),
         Box::new(OneCohort::connect(&url).await?),
         Box::new(ZooKeeperClient::connect(&endpoint).await?),
     ];
     let told = server.four_letter("srvr").await;
     let version = told.lines().find_map(|line| line.strip_prefix("Zookeeper version:"));
     let version = version.and_then(|version| version.split(',').next()).unwrap_or_default().trim().to_owned();
-    let site = Box::new(OnZooKeeper { server, version });
-    let mut field = Field { site, peers, missing: Vec::new() };
+    let target = Box::new(ZooKeeperTarget { server, version });
+    let mut field = Setup { target, peers, missing: Vec::new() };
     field.add("Curator", Program::curator(&endpoint, warm).await);
     field.add("kazoo", Program::kazoo(&endpoint).await);
     Ok(field)
 }
 
-struct OnZooKeeper {
+struct ZooKeeperTarget {
     server: ZooKeeperServer,
     version: String,
 }
 
 #[async_trait]
-impl Site for OnZooKeeper {
+impl Target for ZooKeeperTarget {
     fn facts(&self) -> Facts {
         vec![("server", format!("ZooKeeper {}", self.version))]
     }

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What a short run on a service writes, in a fresh directory.
-struct Written {
+struct RunOutput {
     page: String,
     dir: PathBuf,
 }
 
-impl Written {
+impl RunOutput {
     fn by(service: &str) -> Self {
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(service);
         let _ = std::fs::remove_dir_all(&dir);
@@ -30,7 +30,7 @@ impl Written {
         })
     }
 
-    fn shows(&self, who: &[&str]) {
+    fn assert_shows(&self, who: &[&str]) {
         for who in who {
             for clients in ["2", "3"] {
                 assert!(
@@ -77,9 +77,9 @@ fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
 }
 
 #[test]
-fn a_run_on_redis_measures_everybody() {
-    let written = Written::by("redis");
-    written.shows(&[
+fn redis_run_measures_every_peer() {
+    let written = RunOutput::by("redis");
+    written.assert_shows(&[
         "leasehold",
         "leasehold, one coordinator",
         "leasehold, one cohort",
@@ -92,9 +92,9 @@ fn a_run_on_redis_measures_everybody() {
 }
 
 #[test]
-fn a_run_on_etcd_measures_everybody() {
-    let written = Written::by("etcd");
-    written.shows(&[
+fn etcd_run_measures_every_peer() {
+    let written = RunOutput::by("etcd");
+    written.assert_shows(&[
         "leasehold",
         "leasehold, one coordinator",
         "leasehold, one cohort",
@@ -109,9 +109,9 @@ fn a_run_on_etcd_measures_everybody() {
 
 /// And a run of a part replaces that part.
 #[test]
-fn a_run_on_zookeeper_measures_everybody() {
-    let written = Written::by("zookeeper");
-    written.shows(&[
+fn zookeeper_run_measures_every_peer() {
+    let written = RunOutput::by("zookeeper");
+    written.assert_shows(&[
         "leasehold",
         "leasehold, one coordinator",
         "leasehold, one cohort",
@@ -122,14 +122,14 @@ fn a_run_on_zookeeper_measures_everybody() {
     let first = written.row(&["3", "zookeeper-client"]);
     let part = ["--contenders", "2", "--only", "zookeeper-client", "--locks", "none", "--held", "none"];
     let page = run("zookeeper", &written.dir, &part);
-    let again = Written { page, ..written };
-    again.shows(&["zookeeper-client"]);
+    let again = RunOutput { page, ..written };
+    again.assert_shows(&["zookeeper-client"]);
     assert_eq!(again.row(&["3", "zookeeper-client"]), first);
     assert_eq!(again.page.matches("| command").count(), 2, "two runs: {}", again.page);
 }
 
 #[test]
-fn who_asks_wrongly_is_told() {
+fn invalid_arguments_are_reported() {
     for arguments in [
         &["run"][..],
         &["run", "postgres"],

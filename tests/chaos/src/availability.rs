@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! Whether it could is measured by a [probe](watch_service) beside the run, by the service's own client and without this library. It records a fault of the
-//! kind [`AWAY`] from when a request is open for [`SOON`] until one is answered.
+//! kind [`OUTAGE`] from when a request is open for [`PROBE_TIMEOUT`] until one is answered.
 //!
 //! - The loss of a session or a hold is *needless* unless the service was away for half a TTL at a stretch, in the TTL before. A service that is merely slow can renew.
 //! - A mutex is free from the confirmed release of its last holder. The next holder gets it late if that takes longer than the limit, counted from the
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use leasehold_history::{Call, Event, OpId, Outcome, Recorder, What};
+use leasehold_history::{Call, Event, EventKind, OpId, Outcome, Recorder};
 use tokio::time::{sleep, timeout};
 
 use crate::run::STALLED;
@@ -27,12 +27,12 @@ use crate::service::Service;
 use crate::worker::CLOSED;
 
 /// The kind of what the probe writes down.
-pub(crate) const AWAY: &str = "service-away";
+pub(crate) const OUTAGE: &str = "service-away";
 
-const BETWEEN_PROBES: Duration = Duration::from_millis(250);
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long an answer takes at most from a service that is not disturbed.
-const SOON: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Writes down when the service cannot serve, until it is dropped.
 pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
@@ -49,20 +49,20 @@ pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
                     }
                 }
             };
-            if timeout(SOON, answered).await.is_ok() {
+            if timeout(PROBE_TIMEOUT, answered).await.is_ok() {
                 break;
             }
             away.get_or_insert_with(|| {
-                let id = recorder.number();
-                let (kind, target) = (AWAY.to_owned(), "all servers".to_owned());
-                recorder.record(What::Fault { id, kind, target, lasting: true });
+                let id = recorder.next_id();
+                let (kind, target) = (OUTAGE.to_owned(), "all servers".to_owned());
+                recorder.record(EventKind::Fault { id, kind, target, lasting: true });
                 id
             });
         }
         if let Some(id) = away.take() {
-            recorder.record(What::Healed { id });
+            recorder.record(EventKind::Healed { id });
         }
-        sleep(BETWEEN_PROBES).await;
+        sleep(PROBE_INTERVAL).await;
     }
 }
 
@@ -79,10 +79,10 @@ pub(crate) struct Availability {
 
 /// What is known while a history is read.
 #[derive(Default)]
-struct Reading<'a> {
+struct HistoryScan<'a> {
     /// The times in which the service was away, the latest one perhaps without an end.
-    away: Vec<(u64, Option<u64>)>,
-    away_id: Option<u64>,
+    outages: Vec<(u64, Option<u64>)>,
+    outage_id: Option<u64>,
     over: HashSet<&'a str>,
     /// What was asked for: of an acquisition its time and its mutex, of a release the hold.
     asked: HashMap<(&'a str, OpId), (u64, &'a str)>,
@@ -99,36 +99,36 @@ impl Availability {
     /// Looks through a history, whose events are in order.
     pub(crate) fn of(events: &[Event], ttl: Duration, limit: Duration) -> Self {
         let mut seen = Self::default();
-        let mut reading = Reading::default();
+        let mut reading = HistoryScan::default();
         for event in events {
             let process = event.process.as_str();
-            match &event.what {
-                What::Fault { id, kind, .. } if kind == AWAY => {
-                    reading.away.push((event.at, None));
-                    reading.away_id = Some(*id);
+            match &event.kind {
+                EventKind::Fault { id, kind, .. } if kind == OUTAGE => {
+                    reading.outages.push((event.at, None));
+                    reading.outage_id = Some(*id);
                 }
-                What::Fault { kind, .. } if kind == STALLED => reading.stalled = Some(event.at),
-                What::Healed { id } if reading.away_id == Some(*id) => {
-                    if let Some((_, end)) = reading.away.last_mut() {
+                EventKind::Fault { kind, .. } if kind == STALLED => reading.stalled = Some(event.at),
+                EventKind::Healed { id } if reading.outage_id == Some(*id) => {
+                    if let Some((_, end)) = reading.outages.last_mut() {
                         *end = Some(event.at);
                     }
                 }
-                What::SessionLost { session, reason } => {
+                EventKind::SessionLost { session, reason } => {
                     let is_lost = reading.over.insert(session) && reason != CLOSED;
                     seen.lost += usize::from(is_lost && reading.could_serve(event.at, ttl));
                 }
-                What::Lost { .. } => seen.lost += usize::from(reading.could_serve(event.at, ttl)),
-                What::Invoke { op, call: Call::Acquire { lock, .. } } => {
+                EventKind::Lost { .. } => seen.lost += usize::from(reading.could_serve(event.at, ttl)),
+                EventKind::Invoke { op, call: Call::Acquire { lock, .. } } => {
                     reading.asked.insert((process, *op), (event.at, lock));
                 }
-                What::Invoke { op, call: Call::Release { hold } } => {
+                EventKind::Invoke { op, call: Call::Release { hold } } => {
                     reading.releases.insert((process, *op), *hold);
                 }
-                What::Ok { op, outcome: Outcome::Granted { .. } } => {
+                EventKind::Ok { op, outcome: Outcome::Granted { .. } } => {
                     let Some((asked, lock)) = reading.asked.get(&(process, *op)).copied() else { continue };
                     reading.granted.insert(lock, (process, *op));
                     let Some(free) = reading.free.remove(lock) else { continue };
-                    let back = reading.away.last().map_or(0, |(_, end)| end.unwrap_or(event.at));
+                    let back = reading.outages.last().map_or(0, |(_, end)| end.unwrap_or(event.at));
                     let since = free.max(asked).max(back);
                     if reading.stalled.is_some_and(|stalled| stalled >= since) {
                         continue;
@@ -138,7 +138,7 @@ impl Availability {
                     seen.late += usize::from(delay > limit);
                     seen.slowest = seen.slowest.max(delay);
                 }
-                What::Ok { op, outcome: Outcome::Done } => {
+                EventKind::Ok { op, outcome: Outcome::Done } => {
                     let Some(hold) = reading.releases.get(&(process, *op)) else { continue };
                     let Some((_, lock)) = reading.asked.get(&(process, *hold)).copied() else { continue };
                     // The next holder may be faster than the answer to the release.
@@ -158,7 +158,7 @@ impl Availability {
     }
 }
 
-impl Reading<'_> {
+impl HistoryScan<'_> {
     /// Whether a session could be renewed in the TTL before: the service was never away for half of it at a stretch, and this machine ran.
     fn could_serve(&self, at: u64, ttl: Duration) -> bool {
         let ttl = u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX);
@@ -167,7 +167,7 @@ impl Reading<'_> {
             return false;
         }
         let mut away =
-            self.away.iter().map(|(from, to)| to.unwrap_or(at).min(at).saturating_sub((*from).max(since)));
+            self.outages.iter().map(|(from, to)| to.unwrap_or(at).min(at).saturating_sub((*from).max(since)));
         away.all(|away| away < ttl / 2)
     }
 }
@@ -192,12 +192,15 @@ mod tests {
 
     fn released(second: u64, op: u64, hold: u64) -> [Event; 2] {
         let call = Call::Release { hold };
-        [event(second, What::Invoke { op, call }), event(second, What::Ok { op, outcome: Outcome::Done })]
+        [
+            event(second, EventKind::Invoke { op, call }),
+            event(second, EventKind::Ok { op, outcome: Outcome::Done }),
+        ]
     }
 
     fn away(from: u64, to: u64) -> [Event; 2] {
-        let fault = What::Fault { id: 7, kind: AWAY.into(), target: "all".into(), lasting: true };
-        [event(from, fault), event(to, What::Healed { id: 7 })]
+        let fault = EventKind::Fault { id: 7, kind: OUTAGE.into(), target: "all".into(), lasting: true };
+        [event(from, fault), event(to, EventKind::Healed { id: 7 })]
     }
 
     fn of(events: impl IntoIterator<Item = Event>) -> Availability {
@@ -207,17 +210,18 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_is_needless_unless_the_service_was_away() {
-        let lost = || event(20, What::SessionLost { session: "s".into(), reason: "DeadlinePassed".into() });
+    fn loss_is_excused_only_by_an_outage() {
+        let lost =
+            || event(20, EventKind::SessionLost { session: "s".into(), reason: "DeadlinePassed".into() });
         assert_eq!(of([lost(), lost()]).lost, 1);
         assert_eq!(of(away(12, 16).into_iter().chain([lost()])).lost, 1);
         assert_eq!(of(away(12, 18).into_iter().chain([lost()])).lost, 0);
-        let closed = event(20, What::SessionLost { session: "s".into(), reason: CLOSED.into() });
+        let closed = event(20, EventKind::SessionLost { session: "s".into(), reason: CLOSED.into() });
         assert_eq!(of([closed]).lost, 0);
     }
 
     #[test]
-    fn a_grant_is_late_by_when_the_lock_was_free_and_the_service_there() {
+    fn grant_delay_counts_while_lock_is_free_and_service_up() {
         let handover = |second| {
             let first = [asked(1, 1), granted(1, 1), asked(2, 2)];
             first.into_iter().chain(released(10, 3, 1)).chain([granted(second, 2)])

@@ -6,38 +6,38 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::nemesis::Arena;
+use crate::nemesis::FaultContext;
 use crate::run::NAMESPACE;
 
 /// Between two samples.
-const PACE: Duration = Duration::from_secs(10);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How much more of something there may be in the last quarter than in the second, as a factor and beyond that.
 #[derive(Debug, Clone, Copy)]
-struct Noise {
+struct Tolerance {
     factor: f64,
     more: f64,
 }
 
 /// Kilobytes that an allocator keeps. Workers of fifteen megabytes differ by less than half of one.
-const OF_MEMORY: Noise = Noise { factor: 1.1, more: 1024.0 };
+const MEMORY_TOLERANCE: Tolerance = Tolerance { factor: 1.1, more: 1024.0 };
 
 /// Keys and watches of who happens to wait.
-const OF_COUNTS: Noise = Noise { factor: 1.25, more: 24.0 };
+const COUNT_TOLERANCE: Tolerance = Tolerance { factor: 1.25, more: 24.0 };
 
 /// Samples of what is counted, in the order of time.
 #[derive(Debug, Default, Clone)]
-pub struct Census(BTreeMap<String, Vec<f64>>);
+pub struct LeakMonitor(BTreeMap<String, Vec<f64>>);
 
-impl Census {
+impl LeakMonitor {
     /// Adds to it until it is dropped.
-    pub async fn take(&mut self, arena: &Arena) {
+    pub async fn collect_samples(&mut self, context: &FaultContext) {
         loop {
-            sleep(PACE).await;
-            for (what, count) in arena.service.census(NAMESPACE).await {
+            sleep(SAMPLE_INTERVAL).await;
+            for (what, count) in context.service.object_counts(NAMESPACE).await {
                 self.0.entry(what).or_default().push(count);
             }
-            for (number, member) in arena.crew.members().iter().enumerate() {
+            for (number, member) in context.pool.workers().iter().enumerate() {
                 if let Some(memory) = resident_kb(member.pid()) {
                     self.0.entry(format!("memory of process {number}, KB")).or_default().push(memory);
                 }
@@ -46,7 +46,7 @@ impl Census {
     }
 
     /// What has grown from the second quarter of the time to the last, of so many things at least.
-    pub fn grown(&self, of: usize) -> Vec<String> {
+    pub fn leaks(&self, of: usize) -> Vec<String> {
         let grown = |(what, samples): (&String, &Vec<f64>)| {
             let quarter = samples.len() / 4;
             if quarter == 0 {
@@ -56,7 +56,7 @@ impl Census {
                 ));
             }
             let (before, after) = (median(&samples[quarter..2 * quarter]), median(&samples[3 * quarter..]));
-            let noise = if what.ends_with("KB") { OF_MEMORY } else { OF_COUNTS };
+            let noise = if what.ends_with("KB") { MEMORY_TOLERANCE } else { COUNT_TOLERANCE };
             (after > before * noise.factor + noise.more)
                 .then(|| format!("{what} has grown from {before} to {after}"))
         };
@@ -94,18 +94,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_grows_is_told_from_what_does_not() {
-        let census = |samples: Vec<f64>| Census(BTreeMap::from([("keys".to_owned(), samples)]));
+    fn only_growing_series_are_reported() {
+        let census = |samples: Vec<f64>| LeakMonitor(BTreeMap::from([("keys".to_owned(), samples)]));
         let of = |count: fn(u32) -> f64| census((0..40).map(count).collect());
-        assert_eq!(of(|n| 100.0 + f64::from(n % 7)).grown(1), Vec::<String>::new());
-        assert_eq!(of(|n| 100.0 + 4.0 * f64::from(n)).grown(1).len(), 1);
-        assert_eq!(census(vec![1.0]).grown(1).len(), 1, "one sample tells nothing");
-        assert_eq!(Census::default().grown(1), ["0 of 1 things were counted"]);
+        assert_eq!(of(|n| 100.0 + f64::from(n % 7)).leaks(1), Vec::<String>::new());
+        assert_eq!(of(|n| 100.0 + 4.0 * f64::from(n)).leaks(1).len(), 1);
+        assert_eq!(census(vec![1.0]).leaks(1).len(), 1, "one sample tells nothing");
+        assert_eq!(LeakMonitor::default().leaks(1), ["0 of 1 things were counted"]);
         let memory = |kb: fn(u32) -> f64| {
-            Census(BTreeMap::from([("memory, KB".to_owned(), (0..40).map(kb).collect())]))
+            LeakMonitor(BTreeMap::from([("memory, KB".to_owned(), (0..40).map(kb).collect())]))
         };
-        assert_eq!(memory(|n| 15_000.0 + 50.0 * f64::from(n)).grown(1), Vec::<String>::new());
-        assert_eq!(memory(|n| 15_000.0 + 150.0 * f64::from(n)).grown(1).len(), 1);
+        assert_eq!(memory(|n| 15_000.0 + 50.0 * f64::from(n)).leaks(1), Vec::<String>::new());
+        assert_eq!(memory(|n| 15_000.0 + 150.0 * f64::from(n)).leaks(1).len(), 1);
         assert!(resident_kb(std::process::id()).is_some_and(|memory| memory > 1000.0));
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 /// Random numbers of one actor of a run. What the actor asks for follows from the seed of the run and its own name alone.
 #[derive(Debug)]
-pub struct Dice(fastrand::Rng);
+pub struct SeededRng(fastrand::Rng);
 
-impl Dice {
+impl SeededRng {
     /// Those of an actor.
-    pub fn of(seed: u64, actor: &str) -> Self {
+    pub fn for_actor(seed: u64, actor: &str) -> Self {
         // FNV-1a: the same on every machine and with every compiler.
         let name = actor.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -50,8 +50,8 @@ mod tests {
     #[test]
     fn a_seed_repeats_and_actors_differ() {
         let rolls = |seed, actor| {
-            let mut dice = Dice::of(seed, actor);
-            (0..8).map(|_| dice.below(1000)).collect::<Vec<_>>()
+            let mut rng = SeededRng::for_actor(seed, actor);
+            (0..8).map(|_| rng.below(1000)).collect::<Vec<_>>()
         };
         assert_eq!(rolls(7, "nemesis"), rolls(7, "nemesis"));
         assert_ne!(rolls(7, "nemesis"), rolls(7, "a"));

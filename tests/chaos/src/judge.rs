@@ -5,32 +5,32 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, fs};
 
-use leasehold_history::{Checker, Event, History, Report, What, read_files};
+use leasehold_history::{Checker, Event, EventKind, History, Report, read_files};
 
-use crate::availability::{AWAY, Availability};
-use crate::nemesis::Excuses;
-use crate::operator::ASTRAY;
+use crate::availability::{Availability, OUTAGE};
+use crate::nemesis::Exemptions;
+use crate::operator::DIVERGED;
 use crate::page;
 use crate::resource::{LogLine, cross_check};
 use crate::run::{Options, STALLED};
 use crate::scenario::Scenario;
 use crate::service::ServiceKind;
-use crate::steadiness::Steadiness;
+use crate::steadiness::Progress;
 
 /// How long it may take a process to hear of a loss: the longest timer of the library is one second, and the machine is busy.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// How much later than it happened the tap may see something, on a busy machine.
-const TAP_LAG: Duration = Duration::from_millis(1500);
+const EVENT_LOG_LAG: Duration = Duration::from_millis(1500);
 
 /// By when etcd has a free lock granted, if it can serve.
-const ETCD_GRANTS_IN: Duration = Duration::from_secs(2);
+const ETCD_MAX_GRANT_DELAY: Duration = Duration::from_secs(2);
 
 /// In so much disturbed time somebody is stopped who holds, and goes on after another has held: some five of ten who are stopped do.
-const ENOUGH_FOR_THE_FENCE: Duration = Duration::from_secs(75);
+const MIN_TIME_FOR_STALE_ACCESS: Duration = Duration::from_secs(75);
 
 /// With fewer faults a run has tested nothing: one for each 15 seconds of disturbance, and five for a long run.
-fn least_faults(disturbed_for: Duration) -> usize {
+fn min_faults(disturbed_for: Duration) -> usize {
     usize::try_from(disturbed_for.as_secs() / 15).map_or(5, |faults| faults.clamp(1, 5))
 }
 
@@ -44,11 +44,11 @@ pub struct Evidence {
     /// How long there were faults.
     pub disturbed_for: Duration,
     /// What the faults break by design.
-    pub excuses: Excuses,
+    pub exemptions: Exemptions,
     /// Where the resource wrote down what it decided.
     pub resource_log: PathBuf,
     /// What was counted of what may not grow.
-    pub census: String,
+    pub leak_summary: String,
     /// How long it took.
     pub took: Duration,
 }
@@ -85,7 +85,7 @@ impl Verdict {
     /// The run in one line.
     pub fn line(&self) -> String {
         let report = &self.report;
-        let faults: Vec<usize> = made(report).map(|(_, count)| count).collect();
+        let faults: Vec<usize> = injected_faults(report).map(|(_, count)| count).collect();
         format!(
             "{}: {} operations ({} unanswered), {} grants, {} losses, {} sessions expired, {} faults of {} kinds, \
              {} stale operations rejected, {} violations, {:.0} s",
@@ -128,14 +128,14 @@ impl fmt::Display for Verdict {
 
 /// How long anybody may wait once nothing is disturbed: until the sessions of the dead have ended, if there are any, those who wait have a session again,
 /// and the tenures of all who are ahead are over.
-pub fn progress_bound(options: &Options, excuses: &Excuses) -> Duration {
-    let shape = &options.shape;
-    let tasks = u32::try_from(shape.processes * shape.sessions * shape.tasks).unwrap_or(u32::MAX);
-    let names = u32::try_from(shape.names * options.recipes.len()).unwrap_or(1).max(1);
+pub fn progress_bound(options: &Options, exemptions: &Exemptions) -> Duration {
+    let workload = &options.workload;
+    let tasks = u32::try_from(workload.processes * workload.sessions * workload.tasks).unwrap_or(u32::MAX);
+    let names = u32::try_from(workload.names * options.recipes.len()).unwrap_or(1).max(1);
     // A tenure has at most two rests and four requests.
-    let tenures = (shape.longest_rest * 2 + Duration::from_millis(100)) * (tasks / names + 1);
-    let ended = if shape.steady { Duration::ZERO } else { options.ttl * 3 };
-    ended + Duration::from_secs(5) + tenures + excuses.recovery
+    let tenures = (workload.longest_rest * 2 + Duration::from_millis(100)) * (tasks / names + 1);
+    let ended = if workload.steady { Duration::ZERO } else { options.ttl * 3 };
+    ended + Duration::from_secs(5) + tenures + exemptions.recovery
 }
 
 /// Judges a run by what it left.
@@ -156,40 +156,40 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
     let mut problems = evidence.problems;
     problems.extend(cross_check(&log, &events));
     let expiries = expiries(&evidence.expired, &events);
-    let least_expiries = (options.least_expiries)(evidence.disturbed_for);
-    if expiries < least_expiries {
-        problems.push(format!("{expiries} sessions have expired, and the run is about {least_expiries}"));
+    let min_expiries = (options.min_expiries)(evidence.disturbed_for);
+    if expiries < min_expiries {
+        problems.push(format!("{expiries} sessions have expired, and the run is about {min_expiries}"));
     }
-    let mut seen = evidence.census;
+    let mut seen = evidence.leak_summary;
     if options.scenario == Scenario::Member {
-        let limit = if options.service == ServiceKind::Etcd { ETCD_GRANTS_IN } else { options.ttl / 2 };
+        let limit = if options.service == ServiceKind::Etcd { ETCD_MAX_GRANT_DELAY } else { options.ttl / 2 };
         let availability = Availability::of(&events, options.ttl, limit);
         problems.extend(availability.problems());
         seen = availability.to_string();
-    } else if options.shape.steady {
-        let steadiness = Steadiness::of(&events);
-        problems.extend(steadiness.problems(progress_bound(options, &evidence.excuses)));
-        seen = steadiness.to_string();
+    } else if options.workload.steady {
+        let progress = Progress::of(&events);
+        problems.extend(progress.problems(progress_bound(options, &evidence.exemptions)));
+        seen = progress.to_string();
     }
     let history = History::new(events);
     let mut checker = Checker::new()
         .grace(GRACE)
-        .tap_lag(TAP_LAG + evidence.excuses.tap_lag)
-        .progress_within(progress_bound(options, &evidence.excuses))
+        .event_log_lag(EVENT_LOG_LAG + evidence.exemptions.event_log_lag)
+        .progress_within(progress_bound(options, &evidence.exemptions))
         .also_documented("try", "Lost");
-    if options.service == ServiceKind::Redis || evidence.excuses.two_believers {
-        checker = checker.without_exclusive_belief();
+    if options.service == ServiceKind::Redis || evidence.exemptions.two_holders {
+        checker = checker.without_mutual_exclusion();
     }
     if options.service == ServiceKind::ZooKeeper {
-        checker = checker.tries_look_after_creating();
+        checker = checker.without_atomic_tries();
     }
-    let long_enough = evidence.disturbed_for >= ENOUGH_FOR_THE_FENCE;
-    if evidence.excuses.only_the_fence && options.fenced && long_enough {
+    let long_enough = evidence.disturbed_for >= MIN_TIME_FOR_STALE_ACCESS;
+    if evidence.exemptions.only_the_fence && options.fenced && long_enough {
         checker = checker.expect_stale_rejections(1);
     }
     let report = checker.check(&history);
-    let faults: usize = made(&report).map(|(_, count)| count).sum();
-    if faults < least_faults(evidence.disturbed_for) {
+    let faults: usize = injected_faults(&report).map(|(_, count)| count).sum();
+    if faults < min_faults(evidence.disturbed_for) {
         problems.push(format!("{faults} faults are too few to tell anything"));
     }
     let verdict = Verdict {
@@ -207,9 +207,9 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
 }
 
 /// The faults that were made, by kind.
-fn made(report: &Report) -> impl Iterator<Item = (&str, usize)> {
+fn injected_faults(report: &Report) -> impl Iterator<Item = (&str, usize)> {
     let faults = report.faults.iter().map(|(kind, count)| (kind.as_str(), *count));
-    faults.filter(|(kind, _)| ![STALLED, ASTRAY, AWAY].contains(kind))
+    faults.filter(|(kind, _)| ![STALLED, DIVERGED, OUTAGE].contains(kind))
 }
 
 /// What repeats a run.
@@ -232,7 +232,7 @@ fn command(options: &Options) -> String {
 fn expiries(expired: &HashMap<String, u64>, events: &[Event]) -> usize {
     let mut over: HashMap<&str, (u64, &str)> = HashMap::new();
     for event in events {
-        if let What::SessionLost { session, reason } = &event.what {
+        if let EventKind::SessionLost { session, reason } = &event.kind {
             over.entry(session).or_insert((event.at, reason));
         }
     }
@@ -252,7 +252,7 @@ mod tests {
         let lost = |session: &str, at, reason: &str| Event {
             at,
             process: "w0".into(),
-            what: What::SessionLost { session: session.into(), reason: reason.into() },
+            kind: EventKind::SessionLost { session: session.into(), reason: reason.into() },
         };
         let expired = ["silent", "closed", "closed late", "in an outage"].map(|name| (name.to_owned(), 15));
         let events = [

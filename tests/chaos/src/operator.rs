@@ -6,36 +6,36 @@
 
 use std::time::Duration;
 
-use leasehold_history::What;
+use leasehold_history::EventKind;
 use tokio::time::sleep;
 
-use crate::nemesis::Arena;
+use crate::nemesis::FaultContext;
 
 /// What it is called in the history: a fault, which nobody made.
-pub(crate) const ASTRAY: &str = "server-astray";
+pub(crate) const DIVERGED: &str = "server-astray";
 
 /// Between two looks.
-const PACE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Looks after them until this is dropped, but not while [somebody else has the servers](Arena::reserve_servers).
-pub(crate) async fn look_after(arena: &Arena) {
+/// Looks after them until this is dropped, but not while [somebody else has the servers](FaultContext::reserve_servers).
+pub(crate) async fn replace_diverged_servers(context: &FaultContext) {
     loop {
-        sleep(PACE).await;
-        let Some(_reserved) = arena.reserve_servers() else { continue };
-        if let Some(server) = arena.service.astray().await {
-            replace(arena, server).await;
+        sleep(POLL_INTERVAL).await;
+        let Some(_reserved) = context.reserve_servers() else { continue };
+        if let Some(server) = context.service.diverged_server().await {
+            replace(context, server).await;
         }
     }
 }
 
 /// Has it learn everything from the others.
-async fn replace(arena: &Arena, server: usize) {
-    let id = arena.recorder.number();
-    let (kind, target) = (ASTRAY.to_owned(), format!("server {server}"));
-    arena.recorder.record(What::Fault { id, kind, target, lasting: true });
-    let servers = arena.service.servers();
+async fn replace(context: &FaultContext, server: usize) {
+    let id = context.recorder.next_id();
+    let (kind, target) = (DIVERGED.to_owned(), format!("server {server}"));
+    context.recorder.record(EventKind::Fault { id, kind, target, lasting: true });
+    let servers = context.service.servers();
     servers.kill(server).await;
-    arena.service.replace(server).await;
+    context.service.replace(server).await;
     servers.ready().await;
-    arena.recorder.record(What::Healed { id });
+    context.recorder.record(EventKind::Healed { id });
 }

@@ -7,21 +7,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use leasehold_core::Clock;
-use leasehold_history::{Recorder, What};
+use leasehold_history::{EventKind, Recorder};
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::ServerOptions;
 use tokio::time::{sleep, timeout};
 
-use crate::census::Census;
-use crate::crew::{self, Crew};
-use crate::dice::Dice;
+use crate::census::LeakMonitor;
+use crate::crew::{self, WorkerPool};
+use crate::dice::SeededRng;
 use crate::judge::{self, Evidence, Verdict};
-use crate::nemesis::registry::{self, Make};
-use crate::nemesis::{Arena, Excuses, Fault, Pace, strand};
-use crate::resource::{Answer, Request, ResourceClient};
+use crate::nemesis::registry::{self, FaultFactory};
+use crate::nemesis::{Exemptions, Fault, FaultContext, FaultInterval, run_fault_loop};
+use crate::resource::{Request, ResourceClient, Response};
 use crate::scenario::Scenario;
 use crate::service::{self, Service, ServiceKind};
-use crate::tap::Tap;
+use crate::tap::EventLog;
 use crate::worker::{Recipe, WorkerPlan};
 use crate::{availability, operator};
 
@@ -34,7 +34,7 @@ pub struct Options {
     /// On which service.
     pub service: ServiceKind,
     /// The faults: each strand injects its own, one at a time. Pauses come with every run.
-    pub strands: Vec<Vec<Make>>,
+    pub fault_loops: Vec<Vec<FaultFactory>>,
     /// In which way.
     pub scenario: Scenario,
     /// What it is called: the faults, as on the command line.
@@ -48,13 +48,13 @@ pub struct Options {
     /// The TTL of the sessions.
     pub ttl: Duration,
     /// Who works.
-    pub shape: Shape,
+    pub workload: Workload,
     /// `false` to see that the checker notices.
     pub fenced: bool,
     /// `true` to see that the census notices.
     pub leaks: bool,
     /// How many sessions have to expire while everything is disturbed for so long.
-    pub least_expiries: fn(Duration) -> usize,
+    pub min_expiries: fn(Duration) -> usize,
     /// Where the histories and the page go.
     pub dir: PathBuf,
     /// Where the worker and the resource are.
@@ -63,7 +63,7 @@ pub struct Options {
 
 /// Who works, and on what.
 #[derive(Debug, Clone, Copy)]
-pub struct Shape {
+pub struct Workload {
     /// Worker processes.
     pub processes: usize,
     /// Sessions of each.
@@ -79,12 +79,12 @@ pub struct Shape {
     /// Whether processes are paused all the time.
     pub pauses: bool,
     /// Whether memory, keys and watches are counted. Then no process is killed, because the next one would begin with less memory.
-    pub census: bool,
+    pub monitor_leaks: bool,
     /// Whether nothing may be lost, and somebody is served all the time.
     pub steady: bool,
 }
 
-impl Default for Shape {
+impl Default for Workload {
     fn default() -> Self {
         Self {
             processes: 4,
@@ -94,7 +94,7 @@ impl Default for Shape {
             longest_rest: Duration::from_millis(200),
             longest_pause: Duration::from_millis(250),
             pauses: true,
-            census: false,
+            monitor_leaks: false,
             steady: false,
         }
     }
@@ -114,71 +114,77 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
     let start = Instant::now();
     prepare_dir(&options.dir).map_err(|error| format!("{}: {error}", options.dir.display()))?;
     let faults: Vec<Vec<Box<dyn Fault>>> =
-        options.strands.iter().map(|makes| makes.iter().map(|make| make()).collect()).collect();
+        options.fault_loops.iter().map(|makes| makes.iter().map(|make| make()).collect()).collect();
     let mut server_options = ServerOptions::default();
     for fault in faults.iter().flatten() {
-        registry::check_needs(fault.as_ref())?;
+        registry::check_required_programs(fault.as_ref())?;
         server_options = fault.prepare(server_options);
     }
-    let excuses = all_excuses(options.shape.pauses, faults.iter().flatten().map(AsRef::as_ref));
+    let exemptions = all_exemptions(options.workload.pauses, faults.iter().flatten().map(AsRef::as_ref));
     let service = service::start(options.service, server_options).await;
     let recorder = Recorder::to_file("nemesis", Clock::system(), &options.dir.join("nemesis.jsonl"))
         .map_err(|error| error.to_string())?;
-    let tap = Tap::new(NAMESPACE, recorder.process("tap"));
-    service.tap(tap.clone());
-    let resource = Resource::start(options).await?;
-    let crew = start_crew(options, service.as_ref(), &resource, &recorder).await;
-    let arena =
-        Arena { service, crew, tap, recorder: recorder.clone(), ttl: options.ttl, servers: Arc::default() };
+    let event_log = EventLog::new(NAMESPACE, recorder.process("tap"));
+    service.start_event_log(event_log.clone());
+    let resource = ResourceProcess::start(options).await?;
+    let pool = start_workers(options, service.as_ref(), &resource, &recorder).await;
+    let context = FaultContext {
+        service,
+        pool,
+        event_log,
+        recorder: recorder.clone(),
+        ttl: options.ttl,
+        servers: Arc::default(),
+    };
     let machine = tokio::spawn(watch_machine(recorder.clone()));
-    let bound = judge::progress_bound(options, &excuses);
+    let bound = judge::progress_bound(options, &exemptions);
     // Long enough that whoever is stuck shows, and some more to let go.
     let calm = bound + Duration::from_secs(3);
     let until =
         start + options.time.saturating_sub(calm + Duration::from_secs(6)).max(Duration::from_secs(10));
     let disturbed_for = until.saturating_duration_since(Instant::now());
-    let mut census = Census::default();
+    let mut leak_monitor = LeakMonitor::default();
     let disturbed = async {
-        disturb(&arena, options, faults, until).await;
-        arena.service.servers().ready().await;
+        inject_faults(&context, options, faults, until).await;
+        context.service.servers().ready().await;
         sleep(calm).await;
         // Whoever is about to start one again is waited for.
-        let _servers = arena.servers.lock().await;
+        let _servers = context.servers.lock().await;
     };
     let counted = async {
-        match options.shape.census {
-            true => census.take(&arena).await,
+        match options.workload.monitor_leaks {
+            true => leak_monitor.collect_samples(&context).await,
             false => std::future::pending().await,
         }
     };
     let probed = async {
         match options.scenario {
-            Scenario::Member => availability::watch_service(arena.service.as_ref(), &recorder).await,
+            Scenario::Member => availability::watch_service(context.service.as_ref(), &recorder).await,
             _ => std::future::pending().await,
         }
     };
     tokio::select! {
         () = disturbed => {}
         () = counted => {}
-        () = operator::look_after(&arena) => {}
+        () = operator::replace_diverged_servers(&context) => {}
         () = probed => {}
     }
     // Of the service two things, and the memory of each process.
-    let counted = if options.shape.census { options.shape.processes + 2 } else { 0 };
-    let mut problems = census.grown(counted);
-    problems.extend(crew::stopped(&arena.crew).await.err());
-    problems.extend(arena.crew.problems());
-    settle(&arena, &recorder, excuses.recovery).await;
+    let counted = if options.workload.monitor_leaks { options.workload.processes + 2 } else { 0 };
+    let mut problems = leak_monitor.leaks(counted);
+    problems.extend(crew::wait_until_stopped(&context.pool).await.err());
+    problems.extend(context.pool.problems());
+    wait_for_cleanup(&context, &recorder, exemptions.recovery).await;
     machine.abort();
     resource.inspect(&recorder).await?;
-    let expired = arena.tap.expired();
-    drop(arena);
+    let expired = context.event_log.expired();
+    drop(context);
     let evidence = Evidence {
-        census: census.summary(),
+        leak_summary: leak_monitor.summary(),
         problems,
         expired,
         disturbed_for,
-        excuses,
+        exemptions,
         resource_log: resource.log.clone(),
         took: start.elapsed(),
     };
@@ -196,7 +202,7 @@ async fn watch_machine(recorder: Recorder) {
         let late = before.elapsed().saturating_sub(TICK);
         if late > STALL {
             let (kind, target) = (STALLED.to_owned(), format!("for {} ms", late.as_millis()));
-            recorder.record(What::Fault { id: recorder.number(), kind, target, lasting: false });
+            recorder.record(EventKind::Fault { id: recorder.next_id(), kind, target, lasting: false });
         }
     }
 }
@@ -210,25 +216,26 @@ fn prepare_dir(dir: &Path) -> std::io::Result<()> {
     fs::create_dir_all(dir)
 }
 
-fn all_excuses<'a>(pauses: bool, faults: impl Iterator<Item = &'a dyn Fault>) -> Excuses {
-    let pause = pauses.then(|| registry::by_name("pause").map(|make| make().excuses()).unwrap_or_default());
-    faults.map(Fault::excuses).chain(pause).fold(Excuses::default(), |all, one| Excuses {
+fn all_exemptions<'a>(pauses: bool, faults: impl Iterator<Item = &'a dyn Fault>) -> Exemptions {
+    let pause =
+        pauses.then(|| registry::by_name("pause").map(|make| make().exemptions()).unwrap_or_default());
+    faults.map(Fault::exemptions).chain(pause).fold(Exemptions::default(), |all, one| Exemptions {
         only_the_fence: all.only_the_fence || one.only_the_fence,
-        two_believers: all.two_believers || one.two_believers,
-        tap_lag: all.tap_lag.max(one.tap_lag),
+        two_holders: all.two_holders || one.two_holders,
+        event_log_lag: all.event_log_lag.max(one.event_log_lag),
         recovery: all.recovery.max(one.recovery),
     })
 }
 
-async fn start_crew(
+async fn start_workers(
     options: &Options,
     service: &dyn Service,
-    resource: &Resource,
+    resource: &ResourceProcess,
     recorder: &Recorder,
-) -> Crew {
-    let shape = &options.shape;
+) -> WorkerPool {
+    let workload = &options.workload;
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let plans = (0..shape.processes).map(|number| WorkerPlan {
+    let plans = (0..workload.processes).map(|number| WorkerPlan {
         process: format!("w{number}"),
         service: options.service,
         endpoints: Vec::new(),
@@ -236,39 +243,49 @@ async fn start_crew(
         ttl_ms: millis(options.ttl),
         request_timeout_ms: millis(REQUEST_TIMEOUT),
         recipes: options.recipes.clone(),
-        names: shape.names,
-        sessions: shape.sessions,
-        tasks: shape.tasks,
-        longest_rest_ms: millis(shape.longest_rest),
-        longest_pause_ms: millis(shape.longest_pause),
+        names: workload.names,
+        sessions: workload.sessions,
+        tasks: workload.tasks,
+        longest_rest_ms: millis(workload.longest_rest),
+        longest_pause_ms: millis(workload.longest_pause),
         leaks: options.leaks,
         resource: resource.socket.clone(),
         history: options.dir.join(format!("w{number}.jsonl")),
         seed: options.seed,
     });
     let program = options.programs.join("leasehold-chaos-worker");
-    Crew::start(program, plans.collect(), &service.servers().endpoints(), recorder).await
+    WorkerPool::start(program, plans.collect(), &service.servers().endpoints(), recorder).await
 }
 
 /// The disturbed part.
-async fn disturb(arena: &Arena, options: &Options, faults: Vec<Vec<Box<dyn Fault>>>, until: Instant) {
+async fn inject_faults(
+    context: &FaultContext,
+    options: &Options,
+    faults: Vec<Vec<Box<dyn Fault>>>,
+    until: Instant,
+) {
     let pauses: Vec<Box<dyn Fault>> = registry::by_name("pause")
         .ok()
-        .filter(|_| options.shape.pauses)
+        .filter(|_| options.workload.pauses)
         .map(|make| make())
         .into_iter()
         .collect();
-    let pauses =
-        strand(arena, pauses, Dice::of(options.seed, "pauses"), Pace { least_ms: 50, most_ms: 500 }, until);
-    let strands = faults.into_iter().enumerate().map(|(number, faults)| {
-        let dice = Dice::of(options.seed, &format!("strand {number}"));
-        strand(arena, faults, dice, Pace { least_ms: 500, most_ms: 3500 }, until)
+    let pauses = run_fault_loop(
+        context,
+        pauses,
+        SeededRng::for_actor(options.seed, "pauses"),
+        FaultInterval { min_ms: 50, max_ms: 500 },
+        until,
+    );
+    let fault_loops = faults.into_iter().enumerate().map(|(number, faults)| {
+        let rng = SeededRng::for_actor(options.seed, &format!("strand {number}"));
+        run_fault_loop(context, faults, rng, FaultInterval { min_ms: 500, max_ms: 3500 }, until)
     });
-    tokio::join!(pauses, all(strands));
+    tokio::join!(pauses, run_concurrently(fault_loops));
 }
 
 /// Runs all of them to their ends, side by side.
-async fn all(futures: impl Iterator<Item = impl Future<Output = ()>>) {
+async fn run_concurrently(futures: impl Iterator<Item = impl Future<Output = ()>>) {
     let mut futures: Vec<_> = futures.map(Box::pin).collect();
     std::future::poll_fn(|context| {
         futures.retain_mut(|future| future.as_mut().poll(context).is_pending());
@@ -278,12 +295,12 @@ async fn all(futures: impl Iterator<Item = impl Future<Output = ()>>) {
 }
 
 /// Waits until nothing is left of what the workers had, the dead ones too; what is left all the same goes into the history.
-async fn settle(arena: &Arena, recorder: &Recorder, recovery: Duration) {
-    let limit = arena.ttl * 3 + Duration::from_secs(10) + recovery;
+async fn wait_for_cleanup(context: &FaultContext, recorder: &Recorder, recovery: Duration) {
+    let limit = context.ttl * 3 + Duration::from_secs(10) + recovery;
     let gone = async {
         loop {
-            let left = arena.service.leftovers(NAMESPACE).await.unwrap_or_else(|error| vec![error]);
-            let tapped = arena.tap.entries().len();
+            let left = context.service.leftovers(NAMESPACE).await.unwrap_or_else(|error| vec![error]);
+            let tapped = context.event_log.entries().len();
             if left.is_empty() && tapped == 0 {
                 return;
             }
@@ -291,27 +308,27 @@ async fn settle(arena: &Arena, recorder: &Recorder, recovery: Duration) {
         }
     };
     let _ = timeout(limit, gone).await;
-    let mut left = arena.service.leftovers(NAMESPACE).await.unwrap_or_else(|error| vec![error]);
-    arena.tap.close();
+    let mut left = context.service.leftovers(NAMESPACE).await.unwrap_or_else(|error| vec![error]);
+    context.event_log.close();
     let silent = async {
-        while !arena.service.watches().await.is_empty() {
+        while !context.service.watches().await.is_empty() {
             sleep(Duration::from_millis(200)).await;
         }
     };
     let _ = timeout(Duration::from_secs(5), silent).await;
-    left.extend(arena.service.watches().await);
-    recorder.record(What::Quiescent { left });
+    left.extend(context.service.watches().await);
+    recorder.record(EventKind::Quiescent { left });
 }
 
 /// The process of the resource.
-struct Resource {
+struct ResourceProcess {
     socket: PathBuf,
     log: PathBuf,
     /// Ends when this is dropped.
     _process: Worker,
 }
 
-impl Resource {
+impl ResourceProcess {
     async fn start(options: &Options) -> Result<Self, String> {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         // A socket's path is short, which a directory's is not always. One process may run several at a time.
@@ -330,11 +347,11 @@ impl Resource {
 
     /// Writes down what the registers hold in the end.
     async fn inspect(&self, recorder: &Recorder) -> Result<(), String> {
-        let asked = async { ResourceClient::connect(&self.socket).await?.ask(&Request::Inspect).await };
+        let asked = async { ResourceClient::connect(&self.socket).await?.request(&Request::Inspect).await };
         match asked.await.map_err(|error| error.to_string())? {
-            Answer::Registers { all } => {
+            Response::Registers { all } => {
                 for (resource, version, value) in all {
-                    recorder.record(What::Verdict { resource, version, value });
+                    recorder.record(EventKind::Verdict { resource, version, value });
                 }
                 Ok(())
             }
@@ -343,7 +360,7 @@ impl Resource {
     }
 }
 
-impl Drop for Resource {
+impl Drop for ResourceProcess {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.socket);
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use leasehold_core::DEFAULT_TTL;
 
-use crate::nemesis::registry::{self, Make};
-use crate::run::{Options, Shape};
+use crate::nemesis::registry::{self, FaultFactory};
+use crate::run::{Options, Workload};
 use crate::service::ServiceKind;
 use crate::worker::Recipe;
 
@@ -40,7 +40,7 @@ impl FromStr for Scenario {
 
 /// What all runs of a command line have in common.
 #[derive(Debug, Clone)]
-pub struct Common {
+pub struct CommonOptions {
     /// How long one run takes.
     pub time: Duration,
     /// The recipes under test.
@@ -55,7 +55,7 @@ pub struct Common {
     pub programs: PathBuf,
 }
 
-impl Common {
+impl CommonOptions {
     /// The options of one run. `fault` is a name, several with `+` between them, or `all`.
     ///
     /// # Errors
@@ -69,41 +69,49 @@ impl Common {
     ) -> Result<Options, String> {
         let restart = if service == ServiceKind::Redis { "restart-all" } else { "rolling-restart" };
         let recipes = self.recipes.clone();
-        let (name, strands, shape, recipes, least_expiries): (_, _, _, _, fn(Duration) -> usize) =
+        let (name, strands, workload, recipes, least_expiries): (_, _, _, _, fn(Duration) -> usize) =
             match scenario {
-                Scenario::Faults => {
-                    (fault.to_owned(), strands(service, fault)?, Shape::default(), recipes, least_expiries)
-                }
-                Scenario::Load => {
-                    ("load".to_owned(), strands(service, restart)?, load(), vec![Recipe::Mutex], none)
-                }
+                Scenario::Faults => (
+                    fault.to_owned(),
+                    fault_loops(service, fault)?,
+                    Workload::default(),
+                    recipes,
+                    min_expiries,
+                ),
+                Scenario::Load => (
+                    "load".to_owned(),
+                    fault_loops(service, restart)?,
+                    load(),
+                    vec![Recipe::Mutex],
+                    no_min_expiries,
+                ),
                 Scenario::Member if service == ServiceKind::Redis => {
                     return Err("one Redis server is no member of a cluster".to_owned());
                 }
                 Scenario::Member => {
-                    let faults = vec![registry::of_a_member()];
-                    ("member".to_owned(), faults, member(), vec![Recipe::Mutex], none)
+                    let faults = vec![registry::member_faults()];
+                    ("member".to_owned(), faults, member(), vec![Recipe::Mutex], no_min_expiries)
                 }
                 Scenario::Endurance => {
-                    let mut all: Vec<Make> = registry::of(service).collect();
+                    let mut all: Vec<FaultFactory> = registry::for_service(service).collect();
                     all.retain(|make| make().name() != "kill-worker");
-                    ("endurance".to_owned(), vec![all], endurance(), recipes, least_expiries_in_the_long_run)
+                    ("endurance".to_owned(), vec![all], endurance(), recipes, min_expiries_for_endurance)
                 }
             };
         Ok(Options {
             service,
-            strands,
+            fault_loops: strands,
             dir: self.dir.join(format!("{}-{name}-{seed}", service.name())),
             scenario,
             name,
             seed,
             time: self.time,
             recipes,
-            ttl: if shape.steady { DEFAULT_TTL } else { service.ttl() },
-            shape,
+            ttl: if workload.steady { DEFAULT_TTL } else { service.ttl() },
+            workload,
             fenced: self.fenced,
             leaks: self.leaks,
-            least_expiries,
+            min_expiries: least_expiries,
             programs: self.programs.clone(),
         })
     }
@@ -111,23 +119,23 @@ impl Common {
 
 /// How many sessions have to expire for a run to tell something: twenty, and of one that is disturbed for too short a time for that its share. Each waits
 /// for the service, which takes as long as a change of leaders adds.
-fn least_expiries(disturbed_for: Duration) -> usize {
+fn min_expiries(disturbed_for: Duration) -> usize {
     const ENOUGH: u64 = 20;
     const TIME: u64 = 150;
     usize::try_from((disturbed_for.as_secs() * ENOUGH / TIME).min(ENOUGH)).unwrap_or(0)
 }
 
 /// A thousand in an hour.
-fn least_expiries_in_the_long_run(disturbed_for: Duration) -> usize {
+fn min_expiries_for_endurance(disturbed_for: Duration) -> usize {
     usize::try_from(disturbed_for.as_secs() * 1000 / 3600).unwrap_or(0)
 }
 
-fn none(_disturbed_for: Duration) -> usize {
+fn no_min_expiries(_disturbed_for: Duration) -> usize {
     0
 }
 
-fn load() -> Shape {
-    Shape {
+fn load() -> Workload {
+    Workload {
         processes: 3,
         sessions: 1,
         tasks: 64,
@@ -135,13 +143,13 @@ fn load() -> Shape {
         longest_rest: Duration::from_millis(100),
         longest_pause: Duration::from_millis(1500),
         pauses: false,
-        census: false,
+        monitor_leaks: false,
         steady: true,
     }
 }
 
-fn member() -> Shape {
-    Shape {
+fn member() -> Workload {
+    Workload {
         processes: 4,
         sessions: 4,
         tasks: 4,
@@ -151,14 +159,14 @@ fn member() -> Shape {
     }
 }
 
-fn endurance() -> Shape {
-    Shape { longest_pause: Duration::from_secs(3), census: true, ..Shape::default() }
+fn endurance() -> Workload {
+    Workload { longest_pause: Duration::from_secs(3), monitor_leaks: true, ..Workload::default() }
 }
 
 /// The strands of faults that a name stands for: `all` for two with everything, names with `+` between them for one each.
-fn strands(service: ServiceKind, name: &str) -> Result<Vec<Vec<Make>>, String> {
+fn fault_loops(service: ServiceKind, name: &str) -> Result<Vec<Vec<FaultFactory>>, String> {
     if name == "all" {
-        return Ok(vec![registry::of(service).collect(); 2]);
+        return Ok(vec![registry::for_service(service).collect(); 2]);
     }
     let strand = |name| {
         let make = registry::by_name(name)?;

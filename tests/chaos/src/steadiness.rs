@@ -4,41 +4,41 @@ use std::collections::HashSet;
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_history::{Call, Event, Outcome, What};
+use leasehold_history::{Call, Event, EventKind, Outcome};
 
 use crate::worker::CLOSED;
 
 /// What was seen of it.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Steadiness {
+pub(crate) struct Progress {
     /// Sessions that were lost before their owners closed them.
     sessions: usize,
     /// Holders who were told of a loss.
     holds: usize,
     /// The longest time between two grants, while somebody asked.
-    stillness: Duration,
+    longest_stall: Duration,
 }
 
-impl Steadiness {
+impl Progress {
     /// Looks through a history, whose events are in order.
     pub(crate) fn of(events: &[Event]) -> Self {
         let mut seen = Self::default();
         let mut over: HashSet<&str> = HashSet::new();
         let mut granted = None;
         for event in events {
-            match &event.what {
-                What::Invoke { call: Call::Acquire { .. }, .. } => {
+            match &event.kind {
+                EventKind::Invoke { call: Call::Acquire { .. }, .. } => {
                     granted.get_or_insert(event.at);
-                    seen.still(granted, event);
+                    seen.record_stall(granted, event);
                 }
-                What::Ok { outcome: Outcome::Granted { .. }, .. } => {
-                    seen.still(granted, event);
+                EventKind::Ok { outcome: Outcome::Granted { .. }, .. } => {
+                    seen.record_stall(granted, event);
                     granted = Some(event.at);
                 }
-                What::SessionLost { session, reason } => {
+                EventKind::SessionLost { session, reason } => {
                     seen.sessions += usize::from(over.insert(session) && reason != CLOSED);
                 }
-                What::Lost { .. } => seen.holds += 1,
+                EventKind::Lost { .. } => seen.holds += 1,
                 _ => {}
             }
         }
@@ -46,9 +46,9 @@ impl Steadiness {
     }
 
     /// Nobody was granted anything from `since` to this event.
-    fn still(&mut self, since: Option<u64>, event: &Event) {
+    fn record_stall(&mut self, since: Option<u64>, event: &Event) {
         let still = event.at.saturating_sub(since.unwrap_or(event.at));
-        self.stillness = self.stillness.max(Duration::from_nanos(still));
+        self.longest_stall = self.longest_stall.max(Duration::from_nanos(still));
     }
 
     /// What is wrong with it in a run in which nothing may be lost, and somebody granted at least that often.
@@ -60,19 +60,19 @@ impl Steadiness {
                 self.sessions, self.holds
             ));
         }
-        if self.stillness > bound {
+        if self.longest_stall > bound {
             problems.push(format!(
                 "nobody was granted anything for {:?}, and the bound is {bound:?}",
-                self.stillness
+                self.longest_stall
             ));
         }
         problems
     }
 }
 
-impl fmt::Display for Steadiness {
+impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { sessions, holds, stillness } = self;
+        let Self { sessions, holds, longest_stall: stillness } = self;
         write!(f, "{sessions} sessions and {holds} holds lost, at most {stillness:.1?} without a grant")
     }
 }
@@ -85,47 +85,47 @@ pub(crate) mod tests {
 
     pub(crate) const SECOND: u64 = 1_000_000_000;
 
-    pub(crate) fn event(second: u64, what: What) -> Event {
-        Event { at: second * SECOND, process: "w".into(), what }
+    pub(crate) fn event(second: u64, what: EventKind) -> Event {
+        Event { at: second * SECOND, process: "w".into(), kind: what }
     }
 
     pub(crate) fn asked(second: u64, op: u64) -> Event {
         let call = Call::Acquire { lock: "a".into(), mode: Mode::Exclusive, only_if_free: false };
-        event(second, What::Invoke { op, call })
+        event(second, EventKind::Invoke { op, call })
     }
 
     pub(crate) fn granted(second: u64, op: u64) -> Event {
         let outcome = Outcome::Granted { token: FencingToken::new(0, op, 0), session: Some("s".into()) };
-        event(second, What::Ok { op, outcome })
+        event(second, EventKind::Ok { op, outcome })
     }
 
     fn over(second: u64, reason: &str) -> Event {
-        event(second, What::SessionLost { session: "s".into(), reason: reason.into() })
+        event(second, EventKind::SessionLost { session: "s".into(), reason: reason.into() })
     }
 
     const BOUND: Duration = Duration::from_secs(5);
 
     #[test]
-    fn one_that_goes_on_has_no_problems() {
+    fn run_with_steady_grants_has_no_problems() {
         let events = [asked(10, 1), granted(11, 1), asked(15, 2), granted(16, 2), over(40, CLOSED)];
-        let seen = Steadiness::of(&events);
-        assert_eq!(seen.stillness, BOUND, "what comes after the last asking is no stillness");
+        let seen = Progress::of(&events);
+        assert_eq!(seen.longest_stall, BOUND, "what comes after the last asking is no stillness");
         assert_eq!(seen.problems(BOUND), Vec::<String>::new());
     }
 
     #[test]
-    fn stillness_and_losses_are_told() {
+    fn stalls_and_losses_are_reported() {
         for still in [
             &[asked(10, 1), granted(16, 1)][..],
             &[asked(10, 1), granted(11, 1), asked(16, 2), granted(17, 2)],
             &[asked(10, 1), asked(16, 2)],
         ] {
-            let problems = Steadiness::of(still).problems(BOUND);
+            let problems = Progress::of(still).problems(BOUND);
             assert!(problems.len() == 1 && problems[0].contains("for 6s"), "{problems:?}");
         }
-        let loss = event(12, What::Lost { hold: 1, reason: "DeadlinePassed".into() });
+        let loss = event(12, EventKind::Lost { hold: 1, reason: "DeadlinePassed".into() });
         let events = [asked(10, 1), granted(11, 1), over(12, "DeadlinePassed"), loss, over(12, CLOSED)];
-        let problems = Steadiness::of(&events).problems(BOUND);
+        let problems = Progress::of(&events).problems(BOUND);
         assert!(
             problems.len() == 1 && problems[0].starts_with("1 sessions and 1 holds were lost"),
             "{problems:?}"

@@ -5,18 +5,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use leasehold_chaos::run::run;
-use leasehold_chaos::scenario::{Common, Scenario};
+use leasehold_chaos::scenario::{CommonOptions, Scenario};
 use leasehold_chaos::service::ServiceKind;
 use leasehold_chaos::worker::Recipe;
-use leasehold_history::{Kind, parse_lines};
+use leasehold_history::{ViolationKind, parse_lines};
 
 /// Long enough for some ten pauses, each with holders that never look whether they hold.
 const TIME: Duration = Duration::from_secs(75);
 
-fn common(fenced: bool) -> Common {
+fn common(fenced: bool) -> CommonOptions {
     let worker = PathBuf::from(env!("CARGO_BIN_EXE_leasehold-chaos-worker"));
     assert!(Path::new(env!("CARGO_BIN_EXE_leasehold-chaos-resource")).exists());
-    Common {
+    CommonOptions {
         time: TIME,
         recipes: vec![Recipe::Mutex, Recipe::Election],
         fenced,
@@ -31,8 +31,9 @@ async fn without_a_fence_pauses_break_the_resource() {
     let options = common(false).options(ServiceKind::Etcd, Scenario::Faults, "pause", 7).unwrap();
     let verdict = run(&options).await.unwrap();
     let broken = verdict.report.violations.iter().map(|violation| violation.kind);
-    let broken: Vec<Kind> =
-        broken.filter(|kind| matches!(kind, Kind::TokenRegressed | Kind::LostUpdate)).collect();
+    let broken: Vec<ViolationKind> = broken
+        .filter(|kind| matches!(kind, ViolationKind::TokenRegressed | ViolationKind::LostUpdate))
+        .collect();
     assert!(!broken.is_empty(), "nobody noticed that there is no fence\n{verdict}");
     assert!(!verdict.is_sound() && verdict.report.stale_rejections == 0, "{verdict}");
     let said = verdict.to_string();
@@ -48,9 +49,9 @@ async fn without_a_fence_pauses_break_the_resource() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes minutes, and is run by night, with the runs that it is the control of"]
-async fn what_workers_leave_behind_is_noticed() {
+async fn leaks_of_workers_are_detected() {
     // A sample is taken every ten seconds, and there have to be some in each quarter.
-    let common = Common { leaks: true, time: TIME * 2, ..common(true) };
+    let common = CommonOptions { leaks: true, time: TIME * 2, ..common(true) };
     let options = common.options(ServiceKind::Redis, Scenario::Endurance, "all", 7).unwrap();
     let verdict = run(&options).await.unwrap();
     for grown in ["keys has grown", "memory of process 0, KB has grown", "memory of process 3, KB has grown"]

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::checks::{
-    Case, beliefs, errors, fence, linearizability, losses, order, progress, quiescence, sections, tokens,
-    versions,
+    CheckInput, beliefs, errors, fence, linearizability, losses, order, progress, quiescence, sections,
+    tokens, versions,
 };
 use super::operations::History;
 use super::report::Report;
-use super::violation::{Kind, Violation};
+use super::violation::{Violation, ViolationKind};
 use super::{holds, tap};
 
 /// Checks histories. By default it checks all that the library promises, allows no lateness, and sets no bound on
@@ -18,7 +18,7 @@ use super::{holds, tap};
 ///
 /// ```
 /// use leasehold_core::Clock;
-/// use leasehold_history::{Call, Checker, History, Kind, Outcome, Recorder};
+/// use leasehold_history::{Call, Checker, History, ViolationKind, Outcome, Recorder};
 ///
 /// let recorder = Recorder::in_memory("a", Clock::system());
 /// let write = |token: u64, based_on| {
@@ -32,15 +32,15 @@ use super::{holds, tap};
 ///
 /// let report = Checker::new().check(&History::new(recorder.events()));
 /// let kinds: Vec<_> = report.violations.iter().map(|violation| violation.kind).collect();
-/// assert_eq!(kinds, [Kind::LostUpdate], "{report}");
+/// assert_eq!(kinds, [ViolationKind::LostUpdate], "{report}");
 /// ```
 #[derive(Debug, Clone)]
 pub struct Checker {
-    pub(super) believers: bool,
+    pub(super) mutual_exclusion: bool,
     pub(super) order: bool,
     pub(super) tries_are_atomic: bool,
     pub(super) grace: u64,
-    pub(super) tap_lag: u64,
+    pub(super) event_log_lag: u64,
     pub(super) progress: Option<u64>,
     pub(super) documented: Vec<(String, String)>,
     expected_rejections: usize,
@@ -56,11 +56,11 @@ impl Checker {
     /// As strict as can be.
     pub fn new() -> Self {
         Self {
-            believers: true,
+            mutual_exclusion: true,
             order: true,
             tries_are_atomic: true,
             grace: 0,
-            tap_lag: 0,
+            event_log_lag: 0,
             progress: None,
             documented: Vec::new(),
             expected_rejections: 0,
@@ -69,8 +69,8 @@ impl Checker {
 
     /// Allows two believers: for services that never promised that there are none.
     #[must_use]
-    pub fn without_exclusive_belief(mut self) -> Self {
-        self.believers = false;
+    pub fn without_mutual_exclusion(mut self) -> Self {
+        self.mutual_exclusion = false;
         self
     }
 
@@ -84,7 +84,7 @@ impl Checker {
     /// For services that cannot create an entry on condition that the queue is free, and so create that of a try first and look afterwards who is
     /// ahead (ZooKeeper): whoever leaves between the two was not waited for. That a try overtakes nobody is asked at its grant all the same.
     #[must_use]
-    pub fn tries_look_after_creating(mut self) -> Self {
+    pub fn without_atomic_tries(mut self) -> Self {
         self.tries_are_atomic = false;
         self
     }
@@ -98,8 +98,8 @@ impl Checker {
 
     /// How much later than it happened the tap may have seen something.
     #[must_use]
-    pub fn tap_lag(mut self, lag: Duration) -> Self {
-        self.tap_lag = nanos(lag);
+    pub fn event_log_lag(mut self, lag: Duration) -> Self {
+        self.event_log_lag = nanos(lag);
         self
     }
 
@@ -129,7 +129,7 @@ impl Checker {
     pub fn check(&self, history: &History) -> Report {
         let holds = holds::collect(history, self.grace);
         let queues = tap::queues(history);
-        let case = Case { history, holds: &holds, queues: &queues, checker: self };
+        let case = CheckInput { history, holds: &holds, queues: &queues, checker: self };
         let mut report = Report::count(history, &queues);
         report.violations = history.malformed();
         for check in [
@@ -147,7 +147,7 @@ impl Checker {
         ] {
             report.violations.extend(check(&case));
         }
-        if self.believers {
+        if self.mutual_exclusion {
             report.violations.extend(beliefs::check(&case));
         }
         if report.stale_rejections < self.expected_rejections {
@@ -155,7 +155,7 @@ impl Checker {
                 "{} stale accesses were rejected, and at least {} were expected",
                 report.stale_rejections, self.expected_rejections
             );
-            report.violations.push(Violation::new(history, Kind::NotSeen, why, []));
+            report.violations.push(Violation::new(history, ViolationKind::NotSeen, why, []));
         }
         report.violations.sort_by_key(|violation| violation.events.first().map(|(index, _)| *index));
         report

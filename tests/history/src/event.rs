@@ -17,7 +17,7 @@ pub struct Event {
     pub process: String,
     /// What happened.
     #[serde(flatten)]
-    pub what: What,
+    pub kind: EventKind,
 }
 
 /// The number of an operation, unique within its process.
@@ -25,12 +25,12 @@ pub type OpId = u64;
 
 /// What happened.
 ///
-/// An operation begins with [`Invoke`](What::Invoke), which is written down before anything is asked for, and ends with one of
-/// [`Ok`](What::Ok), [`Fail`](What::Fail) and [`Info`](What::Info), written down after the answer. One that ends with `Info` or with nothing may take effect
+/// An operation begins with [`Invoke`](EventKind::Invoke), which is written down before anything is asked for, and ends with one of
+/// [`Ok`](EventKind::Ok), [`Fail`](EventKind::Fail) and [`Info`](EventKind::Info), written down after the answer. One that ends with `Info` or with nothing may take effect
 /// at any time after its beginning, at most once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub enum What {
+pub enum EventKind {
     /// An operation begins.
     Invoke {
         /// Its number.
@@ -110,7 +110,7 @@ pub enum What {
         kind: String,
         /// To what.
         target: String,
-        /// Whether it goes on until it is [healed](What::Healed); otherwise it is over at once.
+        /// Whether it goes on until it is [healed](EventKind::Healed); otherwise it is over at once.
         lasting: bool,
     },
     /// A lasting fault is over.
@@ -149,7 +149,7 @@ pub enum What {
         /// Whose entry.
         entry: String,
         /// What removed it, where that is known.
-        why: Removal,
+        why: RemovalCause,
     },
     /// A fenced resource as a judge saw it, without a token, once everybody was done with it.
     Verdict {
@@ -170,7 +170,7 @@ pub enum What {
 /// What removed an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Removal {
+pub enum RemovalCause {
     /// Its owner released or withdrew it.
     Withdrawn,
     /// Its session ran out.

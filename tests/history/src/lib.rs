@@ -34,10 +34,10 @@ pub mod wgl;
 
 pub use call::{CANCELLED, Call, Outcome, STALE};
 pub use checker::Checker;
-pub use event::{Event, OpId, Removal, What};
+pub use event::{Event, EventKind, OpId, RemovalCause};
 pub use lines::{ReadError, parse_lines, read_files};
 pub use operations::History;
 pub use recorder::Recorder;
 pub use report::Report;
 pub use timeline::timeline;
-pub use violation::{Invariant, Kind, Violation};
+pub use violation::{Invariant, Violation, ViolationKind};

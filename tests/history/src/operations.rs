@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use super::call::{Call, Outcome};
-use super::event::{Event, OpId, What};
-use super::violation::{Kind, Violation};
+use super::event::{Event, EventKind, OpId};
+use super::violation::{Violation, ViolationKind};
 
 /// A point in a history: the time, and among events of the same time the place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,7 +40,7 @@ impl Span {
 
 /// What became of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Completion {
     Done(Outcome),
     Failed(String),
     /// It may take effect at any time after its beginning; the error, if there was one.
@@ -54,7 +54,7 @@ pub(super) struct Operation {
     pub(super) call: Call,
     pub(super) begin: usize,
     pub(super) end: Option<usize>,
-    pub(super) fate: Fate,
+    pub(super) completion: Completion,
 }
 
 /// The events of a run in the order in which they happened, put together for the checks.
@@ -95,13 +95,15 @@ impl History {
 
     fn take(&mut self, index: usize, event: &Event) {
         let process = &event.process;
-        let malformed = match &event.what {
-            What::Invoke { op, call } => self.begin(process, *op, call, index),
-            What::Ok { op, outcome } => self.end(process, *op, Fate::Done(outcome.clone()), index),
-            What::Fail { op, error } => self.end(process, *op, Fate::Failed(error.clone()), index),
-            What::Info { op, error } => self.end(process, *op, Fate::Unknown(Some(error.clone())), index),
-            What::Lost { hold, .. } => self.must_be_granted(process, *hold, index),
-            What::Paused { whom } => {
+        let malformed = match &event.kind {
+            EventKind::Invoke { op, call } => self.begin(process, *op, call, index),
+            EventKind::Ok { op, outcome } => self.end(process, *op, Completion::Done(outcome.clone()), index),
+            EventKind::Fail { op, error } => self.end(process, *op, Completion::Failed(error.clone()), index),
+            EventKind::Info { op, error } => {
+                self.end(process, *op, Completion::Unknown(Some(error.clone())), index)
+            }
+            EventKind::Lost { hold, .. } => self.must_be_granted(process, *hold, index),
+            EventKind::Paused { whom } => {
                 let pauses = self.pauses.entry(whom.clone()).or_default();
                 let (from, to) = (Moment { at: event.at, index }, Moment { at: u64::MAX, index: usize::MAX });
                 match pauses.last() {
@@ -114,14 +116,16 @@ impl History {
                     }
                 }
             }
-            What::Resumed { whom } => match self.pauses.get_mut(whom).and_then(|pauses| pauses.last_mut()) {
-                Some(pause) if pause.to.at == u64::MAX => {
-                    pause.to = Moment { at: event.at, index };
-                    None
+            EventKind::Resumed { whom } => {
+                match self.pauses.get_mut(whom).and_then(|pauses| pauses.last_mut()) {
+                    Some(pause) if pause.to.at == u64::MAX => {
+                        pause.to = Moment { at: event.at, index };
+                        None
+                    }
+                    _ => Some(("it was not paused".into(), vec![index])),
                 }
-                _ => Some(("it was not paused".into(), vec![index])),
-            },
-            What::Killed { whom } => {
+            }
+            EventKind::Killed { whom } => {
                 self.kills.entry(whom.clone()).or_insert(index);
                 None
             }
@@ -143,13 +147,19 @@ impl History {
             call: call.clone(),
             begin: index,
             end: None,
-            fate: Fate::Unknown(None),
+            completion: Completion::Unknown(None),
         });
         let known = &self.operations[known?];
         Some(("an operation of this number began before".into(), vec![known.begin, index]))
     }
 
-    fn end(&mut self, process: &str, id: OpId, fate: Fate, index: usize) -> Option<(String, Vec<usize>)> {
+    fn end(
+        &mut self,
+        process: &str,
+        id: OpId,
+        completion: Completion,
+        index: usize,
+    ) -> Option<(String, Vec<usize>)> {
         let Some(place) = self.by_id.get(&(process.to_owned(), id)) else {
             return Some(("an operation ends that never began".into(), vec![index]));
         };
@@ -157,19 +167,19 @@ impl History {
         if let Some(end) = operation.end {
             return Some(("an operation ends twice".into(), vec![operation.begin, end, index]));
         }
-        if let Fate::Done(outcome) = &fate
+        if let Completion::Done(outcome) = &completion
             && !fits(&operation.call, outcome)
         {
             return Some(("the outcome is that of another operation".into(), vec![operation.begin, index]));
         }
-        (operation.end, operation.fate) = (Some(index), fate);
+        (operation.end, operation.completion) = (Some(index), completion);
         None
     }
 
     fn must_be_granted(&self, process: &str, hold: OpId, index: usize) -> Option<(String, Vec<usize>)> {
-        let granted = self
-            .operation(process, hold)
-            .is_some_and(|operation| matches!(operation.fate, Fate::Done(Outcome::Granted { .. })));
+        let granted = self.operation(process, hold).is_some_and(|operation| {
+            matches!(operation.completion, Completion::Done(Outcome::Granted { .. }))
+        });
         (!granted).then(|| ("this was never granted to the process".into(), vec![index]))
     }
 
@@ -216,12 +226,14 @@ impl History {
         let mut spans: Vec<Span> = self.pauses.values().flatten().copied().collect();
         for (index, event) in self.events.iter().enumerate() {
             let now = Moment { at: event.at, index };
-            match &event.what {
-                What::Fault { id, lasting: true, .. } => {
+            match &event.kind {
+                EventKind::Fault { id, lasting: true, .. } => {
                     lasting.entry(*id).or_insert(now);
                 }
-                What::Fault { .. } | What::Killed { .. } => spans.push(Span { from: now, to: now }),
-                What::Healed { id } => spans.extend(lasting.remove(id).map(|from| Span { from, to: now })),
+                EventKind::Fault { .. } | EventKind::Killed { .. } => spans.push(Span { from: now, to: now }),
+                EventKind::Healed { id } => {
+                    spans.extend(lasting.remove(id).map(|from| Span { from, to: now }))
+                }
                 _ => {}
             }
         }
@@ -232,7 +244,7 @@ impl History {
 
     pub(super) fn malformed(&self) -> Vec<Violation> {
         let violation = |(why, events): &(String, Vec<usize>)| {
-            Violation::new(self, Kind::Malformed, why.clone(), events.iter().copied())
+            Violation::new(self, ViolationKind::Malformed, why.clone(), events.iter().copied())
         };
         self.malformed.iter().map(violation).collect()
     }

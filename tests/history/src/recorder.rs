@@ -17,7 +17,7 @@ use leasehold_core::sync::Mutex;
 use leasehold_core::{Clock, Liveness, LivenessCell, Timestamp};
 
 use super::call::{Call, Outcome};
-use super::event::{Event, OpId, What};
+use super::event::{Event, EventKind, OpId};
 
 /// Records what one process does; cheap to clone, and shared by any tasks and threads. All that it records, it records as
 /// [`record`](Recorder::record) does, with its panic.
@@ -70,10 +70,10 @@ impl Recorder {
     ///
     /// # Panics
     /// If the file cannot be written: a history with holes proves nothing.
-    pub fn record(&self, what: What) {
+    pub fn record(&self, what: EventKind) {
         let mut sink = self.shared.sink.lock();
         let at = self.nanos(self.shared.clock.now());
-        let event = Event { at, process: self.process.to_string(), what };
+        let event = Event { at, process: self.process.to_string(), kind: what };
         match &mut *sink {
             Sink::Memory(events) => events.push(event),
             Sink::File(file) => file.write_all(event.to_line().as_bytes()).expect("the history is written"),
@@ -82,24 +82,24 @@ impl Recorder {
 
     /// Records that an operation begins, and numbers it. Ask for it afterwards.
     pub fn invoke(&self, call: Call) -> OpId {
-        let op = self.number();
-        self.record(What::Invoke { op, call });
+        let op = self.next_id();
+        self.record(EventKind::Invoke { op, call });
         op
     }
 
     /// Records that an operation was done.
     pub fn ok(&self, op: OpId, outcome: Outcome) {
-        self.record(What::Ok { op, outcome });
+        self.record(EventKind::Ok { op, outcome });
     }
 
     /// Records that an operation was certainly not done.
     pub fn fail(&self, op: OpId, error: impl ToString) {
-        self.record(What::Fail { op, error: error.to_string() });
+        self.record(EventKind::Fail { op, error: error.to_string() });
     }
 
     /// Records that nobody can tell whether an operation was done.
     pub fn info(&self, op: OpId, error: impl ToString) {
-        self.record(What::Info { op, error: error.to_string() });
+        self.record(EventKind::Info { op, error: error.to_string() });
     }
 
     /// Records what is believed of a session, until it is over or nobody has it any more. It only looks: it is not the one that notices a
@@ -107,7 +107,7 @@ impl Recorder {
     ///
     /// # Cancel safety
     /// Dropped, nothing more is recorded of the session.
-    pub async fn follow(self, session: String, cell: Arc<LivenessCell>) {
+    pub async fn record_session(self, session: String, cell: Arc<LivenessCell>) {
         let mut states = cell.subscribe();
         drop(cell);
         let mut written = None;
@@ -117,12 +117,12 @@ impl Recorder {
                     if written != Some(until) {
                         written = Some(until);
                         let until = self.nanos(until);
-                        self.record(What::SessionLive { session: session.clone(), until });
+                        self.record(EventKind::SessionLive { session: session.clone(), until });
                     }
                 }
                 Liveness::Lost(reason) => {
                     let reason = format!("{reason:?}");
-                    return self.record(What::SessionLost { session, reason });
+                    return self.record(EventKind::SessionLost { session, reason });
                 }
             }
             if states.changed().await.is_err() {
@@ -132,7 +132,7 @@ impl Recorder {
     }
 
     /// A number that this recorder has not given before: for operations and faults.
-    pub fn number(&self) -> u64 {
+    pub fn next_id(&self) -> u64 {
         self.shared.last.fetch_add(1, Ordering::Relaxed) + 1
     }
 

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
 use super::call::{Outcome, STALE};
-use super::event::{Removal, What};
-use super::operations::{Fate, History};
-use super::tap::Queue;
+use super::event::{EventKind, RemovalCause};
+use super::operations::{Completion, History};
+use super::tap::QueueHistory;
 use super::violation::Violation;
 
 /// Beyond so many violations the text of a report only counts them.
-const MOST_SHOWN: usize = 20;
+const MAX_SHOWN: usize = 20;
 
 /// What was in a history, and what is wrong with it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,32 +36,33 @@ pub struct Report {
 }
 
 impl Report {
-    pub(super) fn count(history: &History, queues: &HashMap<&str, Queue>) -> Self {
+    pub(super) fn count(history: &History, queues: &HashMap<&str, QueueHistory>) -> Self {
         let mut report = Self { events: history.events().len(), ..Self::default() };
         for operation in history.operations() {
             report.operations += 1;
-            match &operation.fate {
-                Fate::Done(Outcome::Granted { .. }) => report.grants += 1,
-                Fate::Done(_) => {}
-                Fate::Failed(error) => report.stale_rejections += usize::from(error == STALE),
-                Fate::Unknown(_) => report.unanswered += 1,
+            match &operation.completion {
+                Completion::Done(Outcome::Granted { .. }) => report.grants += 1,
+                Completion::Done(_) => {}
+                Completion::Failed(error) => report.stale_rejections += usize::from(error == STALE),
+                Completion::Unknown(_) => report.unanswered += 1,
             }
         }
         for event in history.events() {
-            let kind = match &event.what {
-                What::Lost { .. } => {
+            let kind = match &event.kind {
+                EventKind::Lost { .. } => {
                     report.losses += 1;
                     continue;
                 }
-                What::Fault { kind, .. } => kind,
-                What::Paused { .. } => "pause",
-                What::Killed { .. } => "kill",
+                EventKind::Fault { kind, .. } => kind,
+                EventKind::Paused { .. } => "pause",
+                EventKind::Killed { .. } => "kill",
                 _ => continue,
             };
             *report.faults.entry(kind.to_owned()).or_default() += 1;
         }
-        let lives = queues.values().flat_map(|queue| &queue.lives);
-        report.expiries = lives.filter(|life| matches!(life.removed, Some((_, Removal::Expired)))).count();
+        let lives = queues.values().flat_map(|queue| &queue.entries);
+        report.expiries =
+            lives.filter(|entry| matches!(entry.removed, Some((_, RemovalCause::Expired)))).count();
         report
     }
 
@@ -93,14 +94,14 @@ impl fmt::Display for Report {
         )?;
         let faults: Vec<_> = self.faults.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
         writeln!(f, "faults: {}", if faults.is_empty() { "none".into() } else { faults.join(", ") })?;
-        for violation in self.violations.iter().take(MOST_SHOWN) {
+        for violation in self.violations.iter().take(MAX_SHOWN) {
             writeln!(f, "{violation}")?;
         }
         match self.violations.len() {
             0 => write!(f, "no violation"),
             1 => write!(f, "1 violation"),
-            more if more <= MOST_SHOWN => write!(f, "{more} violations"),
-            more => write!(f, "{more} violations, of which {MOST_SHOWN} are shown"),
+            more if more <= MAX_SHOWN => write!(f, "{more} violations"),
+            more => write!(f, "{more} violations, of which {MAX_SHOWN} are shown"),
         }
     }
 }

@@ -6,9 +6,9 @@ use std::fmt::Write;
 use leasehold_core::Mode;
 
 use super::call::STALE;
-use super::event::What;
+use super::event::EventKind;
 use super::holds;
-use super::operations::{Fate, History, Moment};
+use super::operations::{Completion, History, Moment};
 
 const WIDTH: f64 = 1400.0;
 const LEFT: f64 = 130.0;
@@ -43,9 +43,9 @@ impl<'a> Picture<'a> {
         let mut processes: Vec<&str> = history.operations().iter().map(|o| o.process.as_str()).collect();
         let mut faults = Vec::new();
         for event in events {
-            match &event.what {
-                What::Fault { kind, .. } => faults.push(kind.as_str()),
-                What::Paused { whom } | What::Killed { whom } => processes.push(whom),
+            match &event.kind {
+                EventKind::Fault { kind, .. } => faults.push(kind.as_str()),
+                EventKind::Paused { whom } | EventKind::Killed { whom } => processes.push(whom),
                 _ => {}
             }
         }
@@ -153,11 +153,11 @@ impl<'a> Picture<'a> {
         }
         let mut healed = BTreeMap::new();
         for event in self.history.events().iter().rev() {
-            match &event.what {
-                What::Healed { id } => {
+            match &event.kind {
+                EventKind::Healed { id } => {
                     healed.insert(*id, event.at);
                 }
-                What::Fault { id, kind, target, lasting } => {
+                EventKind::Fault { id, kind, target, lasting } => {
                     let healed = healed.remove(id).unwrap_or(self.to);
                     let to = if *lasting { healed } else { event.at };
                     let lane =
@@ -173,7 +173,9 @@ impl<'a> Picture<'a> {
 
     fn marks(&self, svg: &mut String) -> std::fmt::Result {
         for operation in self.history.operations() {
-            let (Fate::Failed(error), Some(end)) = (&operation.fate, operation.end) else { continue };
+            let (Completion::Failed(error), Some(end)) = (&operation.completion, operation.end) else {
+                continue;
+            };
             if let (STALE, Some(lane)) = (error.as_str(), self.lane(&operation.process)) {
                 let (x, y) = (self.x(self.history.moment(end).at), self.y(lane) + 11.0);
                 let path = format!("M{:.1} {} l8 8 m0 -8 l-8 8", x - 4.0, y - 4.0);
@@ -185,7 +187,7 @@ impl<'a> Picture<'a> {
             }
         }
         for event in self.history.events() {
-            if let (What::Lost { reason, .. }, Some(lane)) = (&event.what, self.lane(&event.process)) {
+            if let (EventKind::Lost { reason, .. }, Some(lane)) = (&event.kind, self.lane(&event.process)) {
                 let style = r##"fill="#d00""##;
                 self.bar(svg, lane, event.at, event.at, style, &format!("lost: {reason}"))?;
             }
@@ -205,21 +207,21 @@ mod tests {
     use leasehold_core::{Clock, FencingToken};
 
     #[test]
-    fn everything_is_in_the_picture() {
+    fn timeline_draws_holds_and_faults() {
         let recorder = Recorder::in_memory("worker<1>", Clock::system());
         let token = FencingToken::new(0, 7, 0);
         let lock = "locks/a".into();
         let hold = recorder.invoke(Call::Acquire { lock, mode: Mode::Exclusive, only_if_free: false });
         recorder.ok(hold, Outcome::Granted { token, session: None });
         let harness = recorder.process("harness");
-        harness.record(What::Paused { whom: "worker<1>".into() });
+        harness.record(EventKind::Paused { whom: "worker<1>".into() });
         let (kind, target) = ("partition".into(), "server".into());
-        harness.record(What::Fault { id: 1, kind, target, lasting: true });
-        harness.record(What::Resumed { whom: "worker<1>".into() });
+        harness.record(EventKind::Fault { id: 1, kind, target, lasting: true });
+        harness.record(EventKind::Resumed { whom: "worker<1>".into() });
         let read = recorder.invoke(Call::Read { resource: "disk".into(), token, shared: false });
         recorder.fail(read, STALE);
-        recorder.record(What::Lost { hold, reason: "DeadlinePassed".into() });
-        harness.record(What::Killed { whom: "worker<1>".into() });
+        recorder.record(EventKind::Lost { hold, reason: "DeadlinePassed".into() });
+        harness.record(EventKind::Killed { whom: "worker<1>".into() });
 
         let svg = timeline(&History::new(recorder.events()));
         for part in [

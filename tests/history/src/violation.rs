@@ -39,7 +39,7 @@ impl fmt::Display for Invariant {
 /// What exactly went wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
-pub enum Kind {
+pub enum ViolationKind {
     /// A resource accepted an access after one with a higher token that shuts it out.
     TokenRegressed,
     /// A resource accepted a write that was not based on the version it replaced.
@@ -55,7 +55,7 @@ pub enum Kind {
     /// Two tenures worked on a resource at the same time, and at least one of them should have been alone.
     SectionsOverlap,
     /// Two that exclude each other believed at the same time that they hold, and none was paused.
-    TwoBelievers,
+    TwoHolders,
     /// A hold was granted whose entry did not exist at the service.
     GrantedWithoutEntry,
     /// Two grants, or two entries of a queue, have the same token.
@@ -90,26 +90,28 @@ pub enum Kind {
     NotSeen,
 }
 
-impl Kind {
+impl ViolationKind {
     /// Which promise it breaks.
     pub fn invariant(self) -> Invariant {
         match self {
-            Kind::TokenRegressed
-            | Kind::LostUpdate
-            | Kind::WentBack
-            | Kind::AppliedTwice
-            | Kind::Unexplained
-            | Kind::NeedlessRejection
-            | Kind::SectionsOverlap => Invariant::S1,
-            Kind::TwoBelievers | Kind::GrantedWithoutEntry => Invariant::S2,
-            Kind::TokenReused | Kind::TokenNotRising => Invariant::S3,
-            Kind::LossNotSignalled | Kind::Revived | Kind::BornStale => Invariant::S4,
-            Kind::LeftBehind => Invariant::L1,
-            Kind::Stuck => Invariant::L2,
-            Kind::Overtaken | Kind::TryOvertook => Invariant::L3,
-            Kind::UndocumentedError | Kind::Panicked => Invariant::E1,
-            Kind::NotLinearizable | Kind::Undecided => Invariant::Linearizability,
-            Kind::Malformed | Kind::NotSeen => Invariant::Soundness,
+            ViolationKind::TokenRegressed
+            | ViolationKind::LostUpdate
+            | ViolationKind::WentBack
+            | ViolationKind::AppliedTwice
+            | ViolationKind::Unexplained
+            | ViolationKind::NeedlessRejection
+            | ViolationKind::SectionsOverlap => Invariant::S1,
+            ViolationKind::TwoHolders | ViolationKind::GrantedWithoutEntry => Invariant::S2,
+            ViolationKind::TokenReused | ViolationKind::TokenNotRising => Invariant::S3,
+            ViolationKind::LossNotSignalled | ViolationKind::Revived | ViolationKind::BornStale => {
+                Invariant::S4
+            }
+            ViolationKind::LeftBehind => Invariant::L1,
+            ViolationKind::Stuck => Invariant::L2,
+            ViolationKind::Overtaken | ViolationKind::TryOvertook => Invariant::L3,
+            ViolationKind::UndocumentedError | ViolationKind::Panicked => Invariant::E1,
+            ViolationKind::NotLinearizable | ViolationKind::Undecided => Invariant::Linearizability,
+            ViolationKind::Malformed | ViolationKind::NotSeen => Invariant::Soundness,
         }
     }
 }
@@ -118,9 +120,9 @@ impl Kind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// What went wrong.
-    pub kind: Kind,
+    pub kind: ViolationKind,
     /// The same in a sentence.
-    pub why: String,
+    pub explanation: String,
     /// The events that show it, with their places in the history, in order.
     pub events: Vec<(usize, Event)>,
 }
@@ -128,7 +130,7 @@ pub struct Violation {
 impl Violation {
     pub(super) fn new(
         history: &History,
-        kind: Kind,
+        kind: ViolationKind,
         why: impl Into<String>,
         events: impl IntoIterator<Item = usize>,
     ) -> Self {
@@ -136,7 +138,7 @@ impl Violation {
         indices.sort_unstable();
         indices.dedup();
         let events = indices.into_iter().map(|index| (index, history.events()[index].clone())).collect();
-        Self { kind, why: why.into(), events }
+        Self { kind, explanation: why.into(), events }
     }
 
     /// Which promise was broken.
@@ -148,7 +150,7 @@ impl Violation {
 /// The sentence, and a line for each event.
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {:?}: {}", self.invariant(), self.kind, self.why)?;
+        write!(f, "{} {:?}: {}", self.invariant(), self.kind, self.explanation)?;
         for (index, event) in &self.events {
             write!(f, "\n    #{index} {}", event.to_line().trim_end())?;
         }

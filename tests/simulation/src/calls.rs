@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_memory::{Fault, Operation};
 
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 use crate::plan::{CallFaults, Settings};
 
 /// What happens to a call; each keeps what the contract promises.
@@ -66,17 +66,17 @@ impl CallFault {
             // A ghost of a call that changes nothing is a lost request.
             Self::Ghost => matches!(
                 operation,
-                Operation::Enqueue | Operation::Withdraw | Operation::Publish | Operation::Write
+                Operation::Enqueue | Operation::Withdraw | Operation::UpdateEntry | Operation::Write
             ),
             Self::Error | Self::Delay | Self::RequestLost | Self::ReplyLost | Self::ReplyLate => !is_wait,
         }
     }
 
-    fn fault(self, dice: &Dice, settings: &Settings) -> Fault {
-        let millis = |first, last| Duration::from_millis(dice.between(first, last));
+    fn fault(self, rng: &SeededRng, settings: &Settings) -> Fault {
+        let millis = |first, last| Duration::from_millis(rng.between(first, last));
         match self {
             Self::Error => Fault::Refuse,
-            Self::Delay if dice.chance(700) => Fault::Delay(millis(1, settings.request_timeout / 2)),
+            Self::Delay if rng.chance(700) => Fault::Delay(millis(1, settings.request_timeout / 2)),
             Self::Delay => Fault::Delay(millis(settings.request_timeout, settings.ttl * 2)),
             Self::RequestLost => Fault::LoseRequest,
             Self::ReplyLost => Fault::LoseReply,
@@ -129,10 +129,10 @@ pub(crate) fn draw(
     if faults.only.as_ref().is_some_and(|only| !only.contains(&nth)) {
         return None;
     }
-    let dice = Dice::new(seed, nth << 8 | 7);
+    let rng = SeededRng::new(seed, nth << 8 | 7);
     let (kind, _) = faults
         .kinds
         .iter()
-        .find(|(kind, frequency)| kind.concerns(operation) && dice.below(10_000) < *frequency)?;
-    Some((*kind, kind.fault(&dice, settings)))
+        .find(|(kind, frequency)| kind.concerns(operation) && rng.below(10_000) < *frequency)?;
+    Some((*kind, kind.fault(&rng, settings)))
 }

@@ -1,20 +1,20 @@
 //! The dice of a seed.
 
-use leasehold_core::Entropy;
+use leasehold_core::RandomSource;
 
 /// A sequence of throws that a seed decides.
 #[derive(Debug, Clone)]
-pub(crate) struct Dice(Entropy);
+pub(crate) struct SeededRng(RandomSource);
 
-impl Dice {
+impl SeededRng {
     /// Dice of their own for one purpose of a seed, so that what one purpose draws shifts nothing of another's.
     pub(crate) fn new(seed: u64, purpose: u64) -> Self {
-        let mixed = Entropy::seeded(seed ^ purpose.wrapping_mul(0x2545_f491_4f6c_dd1d));
-        Self(Entropy::seeded(draw(&mixed)))
+        let mixed = RandomSource::seeded(seed ^ purpose.wrapping_mul(0x2545_f491_4f6c_dd1d));
+        Self(RandomSource::seeded(draw(&mixed)))
     }
 
     /// What a coordinator draws from.
-    pub(crate) fn entropy(&self) -> Entropy {
+    pub(crate) fn random_source(&self) -> RandomSource {
         self.0.clone()
     }
 
@@ -39,6 +39,6 @@ impl Dice {
     }
 }
 
-fn draw(entropy: &Entropy) -> u64 {
-    entropy.draw().expect("a seeded source always has a number")
+fn draw(entropy: &RandomSource) -> u64 {
+    entropy.next_u64().expect("a seeded source always has a number")
 }

@@ -1,15 +1,15 @@
 //! What happens to processes and to the service.
 
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 use crate::plan::{Millis, Settings};
 
 /// Something that happens at some time.
 #[derive(Debug, Clone)]
-pub(crate) struct Drama {
+pub(crate) struct ScheduledFault {
     /// When it begins.
     pub(crate) at: Millis,
     /// What.
-    pub(crate) what: Disturbance,
+    pub(crate) disturbance: Disturbance,
 }
 
 /// What happens. Processes are known by their numbers.
@@ -49,26 +49,26 @@ impl Disturbance {
     pub(crate) const KINDS: u64 = 13;
 
     /// One of the kind of that number.
-    pub(crate) fn draw(dice: &Dice, kind: u64, settings: &Settings) -> Self {
-        let process = usize::try_from(dice.below(settings.processes as u64)).expect("small");
+    pub(crate) fn draw(rng: &SeededRng, kind: u64, settings: &Settings) -> Self {
+        let process = usize::try_from(rng.below(settings.processes as u64)).expect("small");
         let ttl = settings.ttl;
-        let time = || dice.pick(&[ttl / 10, ttl / 2, ttl, ttl + ttl / 4, ttl * 3]);
+        let time = || rng.pick(&[ttl / 10, ttl / 2, ttl, ttl + ttl / 4, ttl * 3]);
         match kind {
             0 => Self::Pause { process, time: time() },
             1 => Self::Crash {
                 process,
-                back_after: dice.pick(&[ttl / 20, ttl / 4, ttl, ttl * 3]),
-                wakes_after: dice.chance(400).then(time),
+                back_after: rng.pick(&[ttl / 20, ttl / 4, ttl, ttl * 3]),
+                wakes_after: rng.chance(400).then(time),
             },
-            2 => Self::ShutDown { process, grace: time(), back_after: dice.below(1000) },
+            2 => Self::ShutDown { process, grace: time(), back_after: rng.below(1000) },
             3 => Self::Cut { process, time: time() },
             4 => Self::CutReplies { process, time: time() },
             5 => Self::ServicePause { time: time() },
             6 => Self::Restart,
             7 => Self::LeaderChange { more: time() },
             8 => Self::Expire { process },
-            9 => Self::RemoveEntry { queue: dice.below(8), place: dice.below(3) },
-            10 => Self::RemoveQueue { queue: dice.below(8) },
+            9 => Self::RemoveEntry { queue: rng.below(8), place: rng.below(3) },
+            10 => Self::RemoveQueue { queue: rng.below(8) },
             11 => Self::LoseData,
             _ => Self::Unrelayed { time: time() },
         }

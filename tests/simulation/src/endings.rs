@@ -12,48 +12,48 @@ use std::task::{Context, Poll, Waker};
 
 use leasehold_core::sync::Mutex;
 use leasehold_core::{Held, LossReason};
-use leasehold_history::{OpId, Recorder, What};
+use leasehold_history::{EventKind, OpId, Recorder};
 
 use crate::log::Log;
 
 /// Of the holds of all processes.
-pub(crate) struct Endings {
+pub(crate) struct HoldEnds {
     log: Arc<Log>,
-    awaited: Mutex<Vec<Awaited>>,
+    open_holds: Mutex<Vec<OpenHold>>,
 }
 
-struct Awaited {
+struct OpenHold {
     op: OpId,
     recorder: Recorder,
     lost: Pin<Box<dyn Future<Output = LossReason> + Send>>,
 }
 
-impl Endings {
+impl HoldEnds {
     pub(crate) fn new(log: Arc<Log>) -> Arc<Self> {
-        Arc::new(Self { log, awaited: Mutex::default() })
+        Arc::new(Self { log, open_holds: Mutex::default() })
     }
 
     /// A hold has begun.
-    pub(crate) fn begun(self: &Arc<Self>, op: OpId, recorder: &Recorder, held: &Held) {
-        let awaited = Awaited { op, recorder: recorder.clone(), lost: Box::pin(held.lost()) };
-        self.awaited.lock().push(awaited);
+    pub(crate) fn track_hold(self: &Arc<Self>, op: OpId, recorder: &Recorder, held: &Held) {
+        let awaited = OpenHold { op, recorder: recorder.clone(), lost: Box::pin(held.lost()) };
+        self.open_holds.lock().push(awaited);
         // Not behind the gate of its process, which would put it off.
-        let (endings, lost) = (Arc::clone(self), held.lost());
+        let (hold_ends, lost) = (Arc::clone(self), held.lost());
         tokio::spawn(async move {
             lost.await;
-            endings.write_down();
+            hold_ends.record_ended();
         });
     }
 
     /// Writes down all that have come.
-    pub(crate) fn write_down(&self) {
+    pub(crate) fn record_ended(&self) {
         let mut context = Context::from_waker(Waker::noop());
-        let mut awaited = self.awaited.lock();
-        awaited.retain_mut(|Awaited { op, recorder, lost }| {
+        let mut awaited = self.open_holds.lock();
+        awaited.retain_mut(|OpenHold { op, recorder, lost }| {
             let Poll::Ready(reason) = lost.as_mut().poll(&mut context) else { return true };
             if reason != LossReason::Released {
-                self.log.count(lost_by(reason));
-                recorder.record(What::Lost { hold: *op, reason: format!("{reason:?}") });
+                self.log.count(loss_label(reason));
+                recorder.record(EventKind::Lost { hold: *op, reason: format!("{reason:?}") });
             }
             false
         });
@@ -61,7 +61,7 @@ impl Endings {
 }
 
 /// What a loss is counted as.
-fn lost_by(reason: LossReason) -> &'static str {
+fn loss_label(reason: LossReason) -> &'static str {
     match reason {
         LossReason::DeadlinePassed => "lost_deadline",
         LossReason::SessionEnded => "lost_session",

@@ -9,72 +9,72 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use leasehold_core::Gate;
+use leasehold_core::PollHook;
 use leasehold_core::sync::Mutex;
 
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 
 /// Shuts and opens the gate of one process.
 #[derive(Clone)]
-pub(crate) struct Gates(Arc<Shared>);
+pub(crate) struct PauseControl(Arc<Shared>);
 
 struct Shared {
-    dice: Dice,
+    rng: SeededRng,
     shuffle: u64,
-    state: Mutex<State>,
+    state: Mutex<PauseState>,
 }
 
 #[derive(Default)]
-struct State {
+struct PauseState {
     /// How many shut it at the moment.
-    shut: usize,
+    pause_count: usize,
     waiting: Vec<Waker>,
 }
 
-impl Gates {
+impl PauseControl {
     /// An open one.
-    pub(crate) fn new(dice: Dice, shuffle: u64) -> Self {
-        Self(Arc::new(Shared { dice, shuffle, state: Mutex::default() }))
+    pub(crate) fn new(rng: SeededRng, shuffle: u64) -> Self {
+        Self(Arc::new(Shared { rng, shuffle, state: Mutex::default() }))
     }
 
     /// What tasks pass.
-    pub(crate) fn gate(&self) -> Gate {
+    pub(crate) fn poll_hook(&self) -> PollHook {
         let shared = Arc::clone(&self.0);
-        Gate::new(move |context| shared.poll_open(context))
+        PollHook::new(move |context| shared.poll_running(context))
     }
 
     /// Lets nobody pass until it was opened as often.
-    pub(crate) fn shut(&self) {
-        self.0.state.lock().shut += 1;
+    pub(crate) fn pause(&self) {
+        self.0.state.lock().pause_count += 1;
     }
 
-    /// Takes one [`Gates::shut`] back.
-    pub(crate) fn open(&self) {
+    /// Takes one [`PauseControl::pause`] back.
+    pub(crate) fn resume(&self) {
         let waiting = {
             let mut state = self.0.state.lock();
-            state.shut = state.shut.saturating_sub(1);
-            if state.shut > 0 { Vec::new() } else { std::mem::take(&mut state.waiting) }
+            state.pause_count = state.pause_count.saturating_sub(1);
+            if state.pause_count > 0 { Vec::new() } else { std::mem::take(&mut state.waiting) }
         };
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    pub(crate) fn is_open(&self) -> bool {
-        self.0.state.lock().shut == 0
+    pub(crate) fn is_running(&self) -> bool {
+        self.0.state.lock().pause_count == 0
     }
 }
 
 impl Shared {
-    fn poll_open(&self, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_running(&self, context: &mut Context<'_>) -> Poll<()> {
         {
             let mut state = self.state.lock();
-            if state.shut > 0 {
+            if state.pause_count > 0 {
                 if !state.waiting.iter().any(|waker| waker.will_wake(context.waker())) {
                     state.waiting.push(context.waker().clone());
                 }
                 return Poll::Pending;
             }
         }
-        if self.shuffle > 0 && self.dice.chance(self.shuffle) {
+        if self.shuffle > 0 && self.rng.chance(self.shuffle) {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }

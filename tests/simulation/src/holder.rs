@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::plan::Millis;
 use crate::resource::Content;
-use crate::step::{Ask, End, Hold, Work};
+use crate::step::{AcquireStyle, HoldEnd, HoldPlan, Work};
 use crate::worker::Actor;
 
 /// What acquires: for ever (`None`), at once (no time) or for that time.
@@ -28,7 +28,7 @@ const SIGNALLED_WITHIN: Duration = Duration::from_millis(1100);
 
 /// Where something is held, and how.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct LockTarget {
     pub(crate) path: String,
     pub(crate) mode: Mode,
     /// Whether a resource is behind it.
@@ -39,30 +39,30 @@ impl Actor {
     /// Asks, and writes down what came of it.
     pub(crate) async fn acquire<G>(
         &self,
-        place: &Place,
-        ask: Ask,
+        target: &LockTarget,
+        ask: AcquireStyle,
         acquire: Acquire<'_, G>,
     ) -> Option<(OpId, G)>
     where
         G: Deref<Target = Held>,
     {
-        let only_if_free = matches!(ask, Ask::Try);
+        let only_if_free = matches!(ask, AcquireStyle::Try);
         let op = self.recorder().invoke(Call::Acquire {
-            lock: place.path.clone(),
-            mode: place.mode,
+            lock: target.path.clone(),
+            mode: target.mode,
             only_if_free,
         });
-        let Some(asked) = self.ask(ask, acquire).await else {
+        let Some(asked) = self.request_lock(ask, acquire).await else {
             self.recorder().info(op, CANCELLED);
             return None;
         };
         match asked {
             Ok(Some(guard)) => {
-                self.granted(op, place, &guard);
+                self.granted(op, target, &guard);
                 Some((op, guard))
             }
             Ok(None) => {
-                self.world.log.count("busy");
+                self.simulation.log.count("busy");
                 if only_if_free {
                     self.recorder().ok(op, Outcome::Busy);
                 } else {
@@ -72,84 +72,94 @@ impl Actor {
             }
             Err(error) => {
                 self.recorder().fail(op, format!("{:?}", error.kind()));
-                self.judge(&error, &[ErrorKind::Unavailable]);
+                self.check_error(&error, &[ErrorKind::Unavailable]);
                 None
             }
         }
     }
 
     /// Asks; `None` if it was given up.
-    pub(crate) async fn ask<G>(&self, ask: Ask, acquire: Acquire<'_, G>) -> Option<Result<Option<G>, Error>> {
+    pub(crate) async fn request_lock<G>(
+        &self,
+        ask: AcquireStyle,
+        acquire: Acquire<'_, G>,
+    ) -> Option<Result<Option<G>, Error>> {
         match ask {
-            Ask::Forever => Some(acquire(None).await),
-            Ask::Try => Some(acquire(Some(Duration::ZERO)).await),
-            Ask::For(time) => Some(acquire(Some(Duration::from_millis(time))).await),
-            Ask::Dropped { polls, pace } => {
+            AcquireStyle::Forever => Some(acquire(None).await),
+            AcquireStyle::Try => Some(acquire(Some(Duration::ZERO)).await),
+            AcquireStyle::For(time) => Some(acquire(Some(Duration::from_millis(time))).await),
+            AcquireStyle::Dropped { polls, pace } => {
                 let asked = poll_times(acquire(None), polls, Duration::from_millis(pace)).await;
                 if asked.is_none() {
-                    self.world.log.count("dropped");
+                    self.simulation.log.count("dropped");
                 }
                 asked
             }
         }
     }
 
-    pub(crate) fn granted(&self, op: OpId, place: &Place, held: &Held) {
+    pub(crate) fn granted(&self, op: OpId, target: &LockTarget, held: &Held) {
         let token = held.fencing_token();
         let believed = held.is_held();
-        self.say(format_args!(
+        self.log(format_args!(
             "granted {} {token}, {}",
-            place.path,
+            target.path,
             if believed { "held" } else { "lost by now" }
         ));
-        self.world.log.count("grants");
-        let session = self.world.beliefs.session_of(&place.path, token.order());
+        self.simulation.log.count("grants");
+        let session = self.simulation.exclusion.session_of(&target.path, token.order());
         self.recorder().ok(op, Outcome::Granted { token, session });
-        self.world.endings.begun(op, self.recorder(), held);
+        self.simulation.hold_ends.track_hold(op, self.recorder(), held);
         if believed {
-            self.world.beliefs.granted(&place.path, held, place.mode, &self.life.name, &self.world.log);
+            self.simulation.exclusion.granted(
+                &target.path,
+                held,
+                target.mode,
+                &self.incarnation.name,
+                &self.simulation.log,
+            );
         } else {
-            self.world.log.count("granted_stale");
+            self.simulation.log.count("granted_stale");
         }
     }
 
     /// Works under a guard, and gives it up.
-    pub(crate) async fn hold<G>(&self, (op, guard): (OpId, G), place: &Place, hold: &Hold)
+    pub(crate) async fn hold<G>(&self, (op, guard): (OpId, G), target: &LockTarget, hold: &HoldPlan)
     where
         G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
     {
         let held = Held::clone(&guard);
-        self.work(&held, place, &hold.work).await;
-        self.end((op, guard), place, hold.end).await;
+        self.work(&held, target, &hold.work).await;
+        self.end((op, guard), target, hold.end).await;
     }
 
-    pub(crate) async fn end<G>(&self, (op, guard): (OpId, G), place: &Place, end: End)
+    pub(crate) async fn end<G>(&self, (op, guard): (OpId, G), target: &LockTarget, end: HoldEnd)
     where
         G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
     {
         let held = Held::clone(&guard);
-        if let End::UntilLost(time) = end {
-            self.until_lost(&held, place, time).await;
+        if let HoldEnd::UntilLost(time) = end {
+            self.until_lost(&held, target, time).await;
         }
         let release = self.recorder().invoke(Call::Release { hold: op });
         match end {
-            End::Release | End::UntilLost(_) => match guard.release().await {
+            HoldEnd::Release | HoldEnd::UntilLost(_) => match guard.release().await {
                 Ok(()) => self.recorder().ok(release, Outcome::Done),
                 Err(ReleaseError::Lost(error)) => {
                     self.recorder().fail(release, format!("{:?}", error.kind()));
-                    self.world.log.count("released_lost");
+                    self.simulation.log.count("released_lost");
                 }
                 // Unknown, or something newer.
                 Err(_) => {
                     self.recorder().info(release, "Unknown");
-                    self.world.log.count("released_unknown");
+                    self.simulation.log.count("released_unknown");
                 }
             },
-            End::Drop => {
+            HoldEnd::Drop => {
                 drop(guard);
                 self.recorder().info(release, CANCELLED);
             }
-            End::ReleaseDropped => {
+            HoldEnd::ReleaseDropped => {
                 let released = poll_times(guard.release(), 1, Duration::ZERO).await;
                 match released {
                     Some(Ok(())) => self.recorder().ok(release, Outcome::Done),
@@ -158,14 +168,15 @@ impl Actor {
             }
         }
         if held.is_held() {
-            self.world
-                .log
-                .violated("E1", format_args!("{}: {} is held after its end", self.life.name, place.path));
+            self.simulation.log.record_violation(
+                "E1",
+                format_args!("{}: {} is held after its end", self.incarnation.name, target.path),
+            );
         }
     }
 
     /// Waits for the loss of a hold, for at most that time.
-    async fn until_lost(&self, held: &Held, place: &Place, time: Millis) {
+    async fn until_lost(&self, held: &Held, target: &LockTarget, time: Millis) {
         let over = sleep(Duration::from_millis(time));
         tokio::pin!(over);
         loop {
@@ -175,14 +186,14 @@ impl Actor {
                 () = &mut over => {}
                 () = sleep(Duration::from_millis(200)) => {}
             }
-            let running = self.life.running_for(self.world.clock.now());
-            if let Some(late) = self.world.beliefs.overdue(&place.path, held)
+            let running = self.incarnation.running_for(self.simulation.clock.now());
+            if let Some(late) = self.simulation.exclusion.overdue(&target.path, held)
                 && late.min(running) > SIGNALLED_WITHIN
             {
-                let name = &self.life.name;
-                self.world.log.violated(
+                let name = &self.incarnation.name;
+                self.simulation.log.record_violation(
                     "S4",
-                    format_args!("{name}: {} was lost {late:?} ago, and nobody has said so", place.path),
+                    format_args!("{name}: {} was lost {late:?} ago, and nobody has said so", target.path),
                 );
                 return;
             }
@@ -193,7 +204,7 @@ impl Actor {
     }
 
     /// Reads and writes the resource behind a hold, as long as it is believed in; a write goes out some time after the look at the belief.
-    pub(crate) async fn work(&self, held: &Held, place: &Place, work: &[Work]) {
+    pub(crate) async fn work(&self, held: &Held, target: &LockTarget, work: &[Work]) {
         let mut read: Option<Content> = None;
         for work in work {
             if !held.is_held() {
@@ -201,19 +212,19 @@ impl Actor {
             }
             match *work {
                 Work::Rest(time) => sleep(Duration::from_millis(time)).await,
-                Work::Read(_) | Work::Write(_) if !place.guards => {}
+                Work::Read(_) | Work::Write(_) if !target.guards => {}
                 Work::Read(time) => {
                     // Between the look and the access the process may be stopped.
                     tokio::task::yield_now().await;
-                    match self.read(held, place, time).await {
+                    match self.read(held, target, time).await {
                         Some(content) => read = Some(content),
                         None => return,
                     }
                 }
                 Work::Write(time) => {
-                    let Some(content) = read.filter(|_| place.mode == Mode::Exclusive) else { continue };
+                    let Some(content) = read.filter(|_| target.mode == Mode::Exclusive) else { continue };
                     tokio::task::yield_now().await;
-                    match self.write(held, place, content, time).await {
+                    match self.write(held, target, content, time).await {
                         Some(content) => read = Some(content),
                         None => return,
                     }
@@ -222,67 +233,67 @@ impl Actor {
         }
     }
 
-    async fn read(&self, held: &Held, place: &Place, time: Millis) -> Option<Content> {
-        let (token, shared) = (held.fencing_token(), place.mode == Mode::Shared);
-        let op = self.recorder().invoke(Call::Read { resource: place.path.clone(), token, shared });
-        let content = self.world.resource(&place.path).read(token, shared);
+    async fn read(&self, held: &Held, target: &LockTarget, time: Millis) -> Option<Content> {
+        let (token, shared) = (held.fencing_token(), target.mode == Mode::Shared);
+        let op = self.recorder().invoke(Call::Read { resource: target.path.clone(), token, shared });
+        let content = self.simulation.resource(&target.path).read(token, shared);
         sleep(Duration::from_millis(time)).await;
         match content {
             Ok(content) => {
                 let Content { version, value } = content;
-                self.world.log.count("reads");
+                self.simulation.log.count("reads");
                 self.recorder().ok(op, Outcome::Value { version, value });
                 Some(content)
             }
             Err(stale) => {
-                self.stale(op, place, &stale);
+                self.stale(op, target, &stale);
                 None
             }
         }
     }
 
-    async fn write(&self, held: &Held, place: &Place, seen: Content, time: Millis) -> Option<Content> {
-        let (token, value, based_on) = (held.fencing_token(), self.world.value(), seen.version);
-        let resource = place.path.clone();
+    async fn write(&self, held: &Held, target: &LockTarget, seen: Content, time: Millis) -> Option<Content> {
+        let (token, value, based_on) = (held.fencing_token(), self.simulation.value(), seen.version);
+        let resource = target.path.clone();
         let op = self.recorder().invoke(Call::Write { resource, token, based_on, value });
         let written =
-            self.world.write(&place.path, token, (based_on, value), Duration::from_millis(time)).await;
+            self.simulation.write(&target.path, token, (based_on, value), Duration::from_millis(time)).await;
         match written {
             Ok(version) => {
-                self.world.log.count("writes");
+                self.simulation.log.count("writes");
                 self.recorder().ok(op, Outcome::Written { version });
                 Some(Content { version, value })
             }
             Err(stale) => {
-                self.stale(op, place, &stale);
+                self.stale(op, target, &stale);
                 None
             }
         }
     }
 
-    fn stale(&self, op: OpId, place: &Place, stale: &leasehold_core::fencing::Stale) {
-        self.say(format_args!("{}: {stale}", place.path));
-        self.world.log.count("stale_rejections");
+    fn stale(&self, op: OpId, target: &LockTarget, stale: &leasehold_core::fencing::StaleToken) {
+        self.log(format_args!("{}: {stale}", target.path));
+        self.simulation.log.count("stale_rejections");
         self.recorder().fail(op, STALE);
     }
 
     /// Writes down an error, and whether it is one that may be.
-    pub(crate) fn judge(&self, error: &Error, allowed: &[ErrorKind]) {
-        self.say(format_args!("{error}"));
+    pub(crate) fn check_error(&self, error: &Error, allowed: &[ErrorKind]) {
+        self.log(format_args!("{error}"));
         let kind = error.kind();
-        let closed =
-            kind == ErrorKind::Closed && self.life.shutdowns.load(std::sync::atomic::Ordering::Relaxed) > 0;
-        self.world.log.count("errors");
+        let closed = kind == ErrorKind::Closed
+            && self.incarnation.shutdowns.load(std::sync::atomic::Ordering::Relaxed) > 0;
+        self.simulation.log.count("errors");
         if !closed && !allowed.contains(&kind) {
-            self.world.log.violated("E1", format_args!("{}: {error}", self.life.name));
+            self.simulation.log.record_violation("E1", format_args!("{}: {error}", self.incarnation.name));
         }
     }
 
-    pub(crate) fn say(&self, what: std::fmt::Arguments<'_>) {
-        self.world.log.say(format_args!("{} {what}", self.life.name));
+    pub(crate) fn log(&self, what: std::fmt::Arguments<'_>) {
+        self.simulation.log.record(format_args!("{} {what}", self.incarnation.name));
     }
 
     pub(crate) fn recorder(&self) -> &leasehold_history::Recorder {
-        &self.life.recorder
+        &self.incarnation.recorder
     }
 }

@@ -27,7 +27,7 @@ mod step;
 mod worker;
 mod world;
 
-pub use cancellation::{Enumerated, enumerate_a_leak, enumerate_cancellations};
+pub use cancellation::{CancellationReport, enumerate_a_leak, enumerate_cancellations};
 pub use log::{Counts, Violation};
 pub use minimise::{Minimised, minimise};
 pub use plan::Plan;

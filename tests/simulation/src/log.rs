@@ -10,11 +10,11 @@ use leasehold_core::sync::Mutex;
 /// Every call, every disturbance and what came of the steps.
 pub(crate) struct Log {
     clock: Clock,
-    inside: Mutex<Inside>,
+    state: Mutex<LogState>,
 }
 
 #[derive(Default)]
-struct Inside {
+struct LogState {
     hash: DefaultHasher,
     line: String,
     /// All of them, where somebody wants to read them.
@@ -33,17 +33,17 @@ pub struct Violation {
     /// Which, by its name in the guarantees.
     pub promise: String,
     /// What happened instead.
-    pub what: String,
+    pub description: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.promise, self.what)
+        write!(f, "{}: {}", self.promise, self.description)
     }
 }
 
 /// What is left of a log.
-pub(crate) struct Logged {
+pub(crate) struct LogSummary {
     pub(crate) hash: u64,
     pub(crate) lines: Vec<String>,
     pub(crate) counts: Counts,
@@ -53,47 +53,47 @@ pub(crate) struct Logged {
 
 impl Log {
     pub(crate) fn new(clock: Clock, keep_lines: bool) -> Self {
-        let inside = Inside { lines: keep_lines.then(Vec::new), ..Inside::default() };
-        Self { clock, inside: Mutex::new(inside) }
+        let state = LogState { lines: keep_lines.then(Vec::new), ..LogState::default() };
+        Self { clock, state: Mutex::new(state) }
     }
 
     /// Writes something down.
-    pub(crate) fn say(&self, what: fmt::Arguments<'_>) {
-        self.inside.lock().say(&self.clock, what);
+    pub(crate) fn record(&self, what: fmt::Arguments<'_>) {
+        self.state.lock().record(&self.clock, what);
     }
 
     /// Counts something.
     pub(crate) fn count(&self, what: &'static str) {
-        *self.inside.lock().counts.entry(what).or_default() += 1;
+        *self.state.lock().counts.entry(what).or_default() += 1;
     }
 
     /// Counts something that went wrong.
     pub(crate) fn fault(&self, kind: &'static str) {
-        *self.inside.lock().faults.entry(kind).or_default() += 1;
+        *self.state.lock().faults.entry(kind).or_default() += 1;
     }
 
     /// Writes down that a promise was not kept.
-    pub(crate) fn violated(&self, promise: &'static str, what: fmt::Arguments<'_>) {
-        let mut inside = self.inside.lock();
-        inside.say(&self.clock, format_args!("VIOLATED {promise}: {what}"));
-        inside.violations.push(Violation { promise: promise.to_owned(), what: what.to_string() });
+    pub(crate) fn record_violation(&self, promise: &'static str, what: fmt::Arguments<'_>) {
+        let mut state = self.state.lock();
+        state.record(&self.clock, format_args!("VIOLATED {promise}: {what}"));
+        state.violations.push(Violation { promise: promise.to_owned(), description: what.to_string() });
     }
 
     /// Ends it.
-    pub(crate) fn take(&self) -> Logged {
-        let inside = std::mem::take(&mut *self.inside.lock());
-        Logged {
-            hash: inside.hash.finish(),
-            lines: inside.lines.unwrap_or_default(),
-            counts: inside.counts,
-            faults: inside.faults,
-            violations: inside.violations,
+    pub(crate) fn take(&self) -> LogSummary {
+        let state = std::mem::take(&mut *self.state.lock());
+        LogSummary {
+            hash: state.hash.finish(),
+            lines: state.lines.unwrap_or_default(),
+            counts: state.counts,
+            faults: state.faults,
+            violations: state.violations,
         }
     }
 }
 
-impl Inside {
-    fn say(&mut self, clock: &Clock, what: fmt::Arguments<'_>) {
+impl LogState {
+    fn record(&mut self, clock: &Clock, what: fmt::Arguments<'_>) {
         use fmt::Write;
         self.line.clear();
         let micros = clock.now().since_origin().as_micros();

@@ -10,7 +10,7 @@ use leasehold_simulation::{Counts, Plan, Violation, minimise, run};
 use lexopt::{Arg, Parser, ValueExt};
 
 /// Of how many seeds one is run twice, to see that it goes the same way.
-const TWICE: u64 = 32;
+const RERUN_EVERY: u64 = 32;
 
 /// How many runs may be spent on making a plan smaller.
 const MINIMISING_RUNS: usize = 3000;
@@ -130,14 +130,14 @@ fn run_all(options: &Options) -> Total {
 
 impl Total {
     fn run(&mut self, seed: u64, verbose: bool) {
-        let plan = Plan::of(seed);
+        let plan = Plan::from_seed(seed);
         let mut outcome = run(&plan, verbose);
         if verbose {
             println!("{plan}{}", outcome.lines.join("\n"));
         }
-        if seed.is_multiple_of(TWICE) && run(&plan, false).hash != outcome.hash {
+        if seed.is_multiple_of(RERUN_EVERY) && run(&plan, false).hash != outcome.hash {
             let what = "a second run went another way".to_owned();
-            outcome.violations.push(Violation { promise: REPEATABLE.to_owned(), what });
+            outcome.violations.push(Violation { promise: REPEATABLE.to_owned(), description: what });
         }
         add(&mut self.counts, outcome.counts);
         add(&mut self.faults, outcome.faults);
@@ -161,7 +161,7 @@ fn add(to: &mut Counts, more: Counts) {
 
 /// Shows the smallest form of a failing seed.
 fn explain(seed: u64) {
-    let minimised = minimise(&Plan::of(seed), MINIMISING_RUNS);
+    let minimised = minimise(&Plan::from_seed(seed), MINIMISING_RUNS);
     eprintln!("\nseed {seed}, made smaller by {} runs:\n{}", minimised.runs, minimised.plan);
     minimised.outcome.violations.iter().for_each(|violation| eprintln!("{violation}"));
     eprintln!("\nits log:\n{}\n\nits history:", minimised.outcome.lines.join("\n"));

@@ -45,7 +45,7 @@ struct Search {
 
 impl Search {
     /// Takes another plan if it breaks the promise too.
-    fn takes(&mut self, plan: Plan) -> bool {
+    fn accept_if_failing(&mut self, plan: Plan) -> bool {
         if self.runs >= self.budget {
             return false;
         }
@@ -59,7 +59,7 @@ impl Search {
     }
 
     fn leave_out_most(&mut self) {
-        self.leave_out(|plan| &mut plan.drama);
+        self.leave_out(|plan| &mut plan.scheduled_faults);
         self.leave_out(|plan| &mut plan.workers);
         for worker in 0..self.plan.workers.len() {
             self.leave_out(|plan| &mut plan.workers[worker].steps);
@@ -67,13 +67,13 @@ impl Search {
         self.leave_out(|plan| &mut plan.calls.kinds);
         let mut calm = self.plan.clone();
         calm.settings.shuffle = 0;
-        self.takes(calm);
+        self.accept_if_failing(calm);
     }
 
     fn list_calls(&mut self) {
         let mut listed = self.plan.clone();
         listed.calls.only = Some(self.outcome.faulty_calls.clone());
-        if !self.takes(listed) {
+        if !self.accept_if_failing(listed) {
             return;
         }
         let mut calls: Vec<u64> = self.plan.calls.only.iter().flatten().copied().collect();
@@ -95,7 +95,7 @@ impl Search {
                 let rest = [&list[..at], &list[end..]].concat();
                 let mut plan = self.plan.clone();
                 put(&mut plan, &rest);
-                if self.takes(plan) {
+                if self.accept_if_failing(plan) {
                     *list = rest;
                 } else {
                     at = end;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::calls::CallFault;
-use crate::dice::Dice;
-use crate::disturbance::{Disturbance, Drama};
+use crate::dice::SeededRng;
+use crate::disturbance::{Disturbance, ScheduledFault};
 use crate::step::Step;
 
 /// Times of a plan are in milliseconds.
@@ -19,9 +19,9 @@ pub struct Plan {
     /// What is the same for all.
     pub(crate) settings: Settings,
     /// What is done, by whom.
-    pub(crate) workers: Vec<Worker>,
+    pub(crate) workers: Vec<WorkerPlan>,
     /// What happens to processes and to the service.
-    pub(crate) drama: Vec<Drama>,
+    pub(crate) scheduled_faults: Vec<ScheduledFault>,
     /// What happens to calls.
     pub(crate) calls: CallFaults,
 }
@@ -47,7 +47,7 @@ pub(crate) struct Settings {
 
 /// A sequence of steps in one process.
 #[derive(Debug, Clone)]
-pub(crate) struct Worker {
+pub(crate) struct WorkerPlan {
     /// The number of the process.
     pub(crate) process: usize,
     /// What it does, in this order.
@@ -65,23 +65,23 @@ pub(crate) struct CallFaults {
 
 impl Plan {
     /// The plan of a seed.
-    pub fn of(seed: u64) -> Self {
-        let dice = Dice::new(seed, 1);
-        let processes = usize::try_from(dice.between(2, 5)).expect("small");
-        let ttl = dice.pick(&[500, 1000, 2000, 5000]);
+    pub fn from_seed(seed: u64) -> Self {
+        let rng = SeededRng::new(seed, 1);
+        let processes = usize::try_from(rng.between(2, 5)).expect("small");
+        let ttl = rng.pick(&[500, 1000, 2000, 5000]);
         let settings = Settings {
             processes,
             ttl,
-            request_timeout: dice.pick(&[ttl / 4, ttl / 2, ttl]),
-            horizon: dice.between(3, 12) * 1000,
-            cohort: (dice.pick(&[2, 5, 100]), dice.pick(&[5, 100, ttl]), dice.pick(&[0, 10, ttl])),
-            shuffle: dice.pick(&[0, 20, 100, 300]),
+            request_timeout: rng.pick(&[ttl / 4, ttl / 2, ttl]),
+            horizon: rng.between(3, 12) * 1000,
+            cohort: (rng.pick(&[2, 5, 100]), rng.pick(&[5, 100, ttl]), rng.pick(&[0, 10, ttl])),
+            shuffle: rng.pick(&[0, 20, 100, 300]),
             fenced: true,
         };
-        let workers = draw_workers(&dice, &settings);
-        let drama = draw_drama(&dice, &settings);
-        let calls = draw_calls(&dice);
-        Self { seed, settings, workers, drama, calls }
+        let workers = draw_workers(&rng, &settings);
+        let scheduled = draw_scheduled_faults(&rng, &settings);
+        let calls = draw_calls(&rng);
+        Self { seed, settings, workers, scheduled_faults: scheduled, calls }
     }
 
     /// The same over resources that check no token: then nothing keeps a holder that was stopped from doing harm, and the simulation has to find
@@ -109,7 +109,7 @@ impl Plan {
     pub fn size(&self) -> [usize; 3] {
         let steps = self.workers.iter().map(|worker| worker.steps.len()).sum();
         let calls = self.calls.only.as_ref().map_or(usize::MAX, BTreeSet::len);
-        [steps, self.drama.len(), if self.calls.kinds.is_empty() { 0 } else { calls }]
+        [steps, self.scheduled_faults.len(), if self.calls.kinds.is_empty() { 0 } else { calls }]
     }
 }
 
@@ -123,8 +123,8 @@ impl fmt::Display for Plan {
                 writeln!(f, "    {step:?}")?;
             }
         }
-        for drama in &self.drama {
-            writeln!(f, "{:>6} ms {:?}", drama.at, drama.what)?;
+        for scheduled in &self.scheduled_faults {
+            writeln!(f, "{:>6} ms {:?}", scheduled.at, scheduled.disturbance)?;
         }
         match &self.calls.only {
             Some(only) => writeln!(f, "faults of the calls {only:?}, of {:?}", self.calls.kinds),
@@ -134,39 +134,38 @@ impl fmt::Display for Plan {
 }
 
 /// A seed uses few of the recipes, so that those meet each other often.
-fn draw_workers(dice: &Dice, settings: &Settings) -> Vec<Worker> {
-    let kinds: Vec<u64> = (0..dice.between(1, 3)).map(|_| dice.below(Step::KINDS)).collect();
+fn draw_workers(rng: &SeededRng, settings: &Settings) -> Vec<WorkerPlan> {
+    let kinds: Vec<u64> = (0..rng.between(1, 3)).map(|_| rng.below(Step::KINDS)).collect();
     let mut workers = Vec::new();
     for process in 0..settings.processes {
-        for _ in 0..dice.between(1, 3) {
-            let steps =
-                (0..dice.between(2, 8)).map(|_| Step::draw(dice, dice.pick(&kinds), settings)).collect();
-            workers.push(Worker { process, steps });
+        for _ in 0..rng.between(1, 3) {
+            let steps = (0..rng.between(2, 8)).map(|_| Step::draw(rng, rng.pick(&kinds), settings)).collect();
+            workers.push(WorkerPlan { process, steps });
         }
     }
     workers
 }
 
-fn draw_drama(dice: &Dice, settings: &Settings) -> Vec<Drama> {
-    let kinds: Vec<u64> = (0..dice.between(0, 4)).map(|_| dice.below(Disturbance::KINDS)).collect();
+fn draw_scheduled_faults(rng: &SeededRng, settings: &Settings) -> Vec<ScheduledFault> {
+    let kinds: Vec<u64> = (0..rng.between(0, 4)).map(|_| rng.below(Disturbance::KINDS)).collect();
     if kinds.is_empty() {
         return Vec::new();
     }
-    let mut drama: Vec<_> = (0..dice.between(1, 10))
-        .map(|_| Drama {
-            at: dice.below(settings.horizon),
-            what: Disturbance::draw(dice, dice.pick(&kinds), settings),
+    let mut scheduled: Vec<_> = (0..rng.between(1, 10))
+        .map(|_| ScheduledFault {
+            at: rng.below(settings.horizon),
+            disturbance: Disturbance::draw(rng, rng.pick(&kinds), settings),
         })
         .collect();
-    drama.sort_by_key(|drama| drama.at);
-    drama
+    scheduled.sort_by_key(|scheduled| scheduled.at);
+    scheduled
 }
 
-fn draw_calls(dice: &Dice) -> CallFaults {
+fn draw_calls(rng: &SeededRng) -> CallFaults {
     let mut kinds = Vec::new();
     for fault in CallFault::ALL {
-        if dice.chance(350) {
-            kinds.push((fault, dice.pick(&[20, 100, 500, 2000])));
+        if rng.chance(350) {
+            kinds.push((fault, rng.pick(&[20, 100, 500, 2000])));
         }
     }
     CallFaults { kinds, only: None }

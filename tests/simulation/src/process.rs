@@ -16,27 +16,27 @@ use leasehold_core::sync::Mutex;
 use leasehold_core::{BackendError, Cohort, CohortMutex, Coordinator, HolderInfo, Session, Timestamp};
 use leasehold_history::Recorder;
 use leasehold_memory::MemoryBackend;
-use leasehold_testkit::altered::{Alteration, Altered};
+use leasehold_testkit::altered::{BackendHooks, HookedBackend};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::beliefs::Beliefs;
-use crate::dice::Dice;
-use crate::gates::Gates;
+use crate::beliefs::ExclusionChecker;
+use crate::dice::SeededRng;
+use crate::gates::PauseControl;
 use crate::log::Log;
-use crate::world::{MUTEXES, World};
+use crate::world::{MUTEXES, Simulation};
 
 pub(crate) struct Process {
     pub(crate) number: usize,
-    lives: AtomicU64,
-    life: Mutex<Arc<Life>>,
+    incarnations: AtomicU64,
+    incarnation: Mutex<Arc<Incarnation>>,
     /// What each worker is at.
-    pub(crate) workers: Vec<Mutex<At>>,
+    pub(crate) workers: Vec<Mutex<WorkerPosition>>,
 }
 
 /// Where a worker is.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct At {
+pub(crate) struct WorkerPosition {
     /// How many steps it has begun.
     pub(crate) begun: usize,
     /// Whether it has none left.
@@ -44,12 +44,12 @@ pub(crate) struct At {
 }
 
 /// A process from its start to its death.
-pub(crate) struct Life {
+pub(crate) struct Incarnation {
     pub(crate) name: Arc<str>,
-    pub(crate) gates: Gates,
+    pub(crate) pause_control: PauseControl,
     pub(crate) backend: MemoryBackend,
     pub(crate) recorder: Recorder,
-    dice: Dice,
+    rng: SeededRng,
     dead: AtomicBool,
     /// Since when it was not paused.
     pub(crate) running_since: Mutex<Timestamp>,
@@ -68,79 +68,81 @@ pub(crate) struct Connected {
 }
 
 impl Process {
-    pub(crate) fn new(world: &Arc<World>, number: usize, workers: usize) -> Self {
-        let life = Mutex::new(Life::begin(world, number, 0));
+    pub(crate) fn new(simulation: &Arc<Simulation>, number: usize, workers: usize) -> Self {
+        let incarnation = Mutex::new(Incarnation::begin(simulation, number, 0));
         let workers = (0..workers).map(|_| Mutex::default()).collect();
-        Self { number, lives: AtomicU64::new(0), life, workers }
+        Self { number, incarnations: AtomicU64::new(0), incarnation, workers }
     }
 
     /// Where a worker is, to be looked at and changed.
-    pub(crate) fn at(&self, worker: usize) -> std::sync::MutexGuard<'_, At> {
+    pub(crate) fn position(&self, worker: usize) -> std::sync::MutexGuard<'_, WorkerPosition> {
         self.workers[worker].lock()
     }
 
     /// The workers that have not come to their ends, with the numbers of their steps.
     pub(crate) fn busy(&self) -> Vec<String> {
-        let at = |worker| (worker, *self.at(worker));
+        let at = |worker| (worker, *self.position(worker));
         let busy = (0..self.workers.len()).map(at).filter(|(_, at)| !at.is_done);
-        busy.map(|(worker, at)| format!("worker {worker} of {} at step {}", self.life().name, at.begun))
-            .collect()
+        busy.map(|(worker, at)| {
+            format!("worker {worker} of {} at step {}", self.incarnation().name, at.begun)
+        })
+        .collect()
     }
 
     /// The one that goes on now, or was the last.
-    pub(crate) fn life(&self) -> Arc<Life> {
-        Arc::clone(&self.life.lock())
+    pub(crate) fn incarnation(&self) -> Arc<Incarnation> {
+        Arc::clone(&self.incarnation.lock())
     }
 
     /// Begins another life in place of the last one.
-    pub(crate) fn revive(&self, world: &Arc<World>) {
-        let number = self.lives.fetch_add(1, Ordering::Relaxed) + 1;
-        let life = Life::begin(world, self.number, number);
-        *self.life.lock() = life;
+    pub(crate) fn restart(&self, simulation: &Arc<Simulation>) {
+        let number = self.incarnations.fetch_add(1, Ordering::Relaxed) + 1;
+        let incarnation = Incarnation::begin(simulation, self.number, number);
+        *self.incarnation.lock() = incarnation;
     }
 }
 
-impl Life {
-    fn begin(world: &Arc<World>, process: usize, life: u64) -> Arc<Self> {
-        let dice = Dice::new(world.plan.seed, (process as u64 + 1) << 32 | life << 8 | 3);
-        let gates = Gates::new(dice.clone(), world.plan.settings.shuffle);
+impl Incarnation {
+    fn begin(simulation: &Arc<Simulation>, process: usize, incarnation: u64) -> Arc<Self> {
+        let rng = SeededRng::new(simulation.plan.seed, (process as u64 + 1) << 32 | incarnation << 8 | 3);
+        let pause_control = PauseControl::new(rng.clone(), simulation.plan.settings.shuffle);
         let name: Arc<str> =
-            if life == 0 { format!("p{process}") } else { format!("p{process}.{life}") }.into();
-        let backend = world.service.backend().behind(gates.gate());
-        let recorder = world.recorder.process(&name);
-        let life = Arc::new(Self {
+            if incarnation == 0 { format!("p{process}") } else { format!("p{process}.{incarnation}") }.into();
+        let backend = simulation.service.backend().with_poll_hook(pause_control.poll_hook());
+        let recorder = simulation.recorder.process(&name);
+        let incarnation = Arc::new(Self {
             name,
-            gates,
+            pause_control,
             backend,
             recorder,
-            dice,
+            rng,
             dead: AtomicBool::new(false),
-            running_since: Mutex::new(world.clock.now()),
+            running_since: Mutex::new(simulation.clock.now()),
             connected: watch::Sender::new(None),
             shutdowns: AtomicUsize::new(0),
         });
-        life.connect(world);
-        life
+        incarnation.connect(simulation);
+        incarnation
     }
 
     /// Gives it a coordinator.
-    pub(crate) fn connect(&self, world: &Arc<World>) {
-        let settings = &world.plan.settings;
-        let watched = Watched {
+    pub(crate) fn connect(&self, simulation: &Arc<Simulation>) {
+        let settings = &simulation.plan.settings;
+        let watched = SessionRecorder {
             process: Arc::clone(&self.name),
-            log: Arc::clone(&world.log),
-            beliefs: Arc::clone(&world.beliefs),
+            log: Arc::clone(&simulation.log),
+            exclusion: Arc::clone(&simulation.exclusion),
             recorder: self.recorder.clone(),
         };
         let holder = HolderInfo { host: "simulated".into(), pid: 1, purpose: self.name.to_string() };
-        let coordinator = Coordinator::builder(Altered::new(self.backend.clone(), watched))
+        let coordinator = Coordinator::builder(HookedBackend::new(self.backend.clone(), watched))
             .ttl(Duration::from_millis(settings.ttl))
             .request_timeout(Duration::from_millis(settings.request_timeout))
             .connect_timeout(Duration::from_millis(settings.request_timeout))
             .holder(holder)
             .runtime(Handle::current())
-            .gate(self.gates.gate())
-            .entropy(self.dice.entropy())
+            .poll_hook(self.pause_control.poll_hook())
+            .random_source(self.rng.random_source())
             .connect_lazy()
             .expect("the options can work");
         let (turns, time, linger) = settings.cohort;
@@ -172,7 +174,7 @@ impl Life {
     /// Ends it: for good, or until its gate is opened, when another one has its place.
     pub(crate) fn die(&self) {
         self.dead.store(true, Ordering::Relaxed);
-        self.gates.shut();
+        self.pause_control.pause();
     }
 
     pub(crate) fn is_dead(&self) -> bool {
@@ -181,7 +183,7 @@ impl Life {
 
     /// For how long it has been running without a pause.
     pub(crate) fn running_for(&self, now: Timestamp) -> Duration {
-        if !self.gates.is_open() {
+        if !self.pause_control.is_running() {
             return Duration::ZERO;
         }
         now.saturating_since(*self.running_since.lock())
@@ -195,21 +197,21 @@ impl Life {
 
 /// Writes down what the sessions of a process believe.
 #[derive(Clone)]
-struct Watched {
+struct SessionRecorder {
     process: Arc<str>,
     log: Arc<Log>,
-    beliefs: Arc<Beliefs>,
+    exclusion: Arc<ExclusionChecker>,
     recorder: Recorder,
 }
 
 #[async_trait]
-impl Alteration for Watched {
-    async fn opened(&self, session: &Arc<dyn Session>) -> Result<(), BackendError> {
+impl BackendHooks for SessionRecorder {
+    async fn on_session_opened(&self, session: &Arc<dyn Session>) -> Result<(), BackendError> {
         let (id, cell) = (session.id(), Arc::clone(session.liveness()));
-        self.log.say(format_args!("{} has session {id}", self.process));
+        self.log.record(format_args!("{} has session {id}", self.process));
         self.log.count("sessions");
-        self.beliefs.session(&id, &cell);
-        tokio::spawn(self.recorder.clone().follow(id, cell));
+        self.exclusion.session(&id, &cell);
+        tokio::spawn(self.recorder.clone().record_session(id, cell));
         Ok(())
     }
 }

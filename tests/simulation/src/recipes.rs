@@ -8,16 +8,16 @@ use leasehold_history::{CANCELLED, Call, Outcome};
 use leasehold_testkit::polls::poll_times;
 use tokio::time::{sleep, timeout};
 
-use crate::holder::Place;
-use crate::step::{BarrierStep, End, RegisterStep};
+use crate::holder::LockTarget;
+use crate::step::{BarrierStep, HoldEnd, RegisterStep};
 use crate::worker::Actor;
-use crate::world::{World, path};
+use crate::world::{Simulation, path};
 
 /// What single requests may fail with.
-const REQUEST: [ErrorKind; 2] = [ErrorKind::Unavailable, ErrorKind::Indeterminate];
+const REQUEST_ERRORS: [ErrorKind; 2] = [ErrorKind::Unavailable, ErrorKind::Indeterminate];
 
 /// Polls so often, or to the end.
-async fn perhaps<T>(polls: Option<usize>, future: impl Future<Output = T>) -> Option<T> {
+async fn poll_at_most<T>(polls: Option<usize>, future: impl Future<Output = T>) -> Option<T> {
     match polls {
         Some(polls) => poll_times(future, polls, Duration::from_millis(20)).await,
         None => Some(future.await),
@@ -41,7 +41,7 @@ impl Actor {
             }
             Err(error) => {
                 self.recorder().fail(op, format!("{:?}", error.kind()));
-                return self.judge(&error, &[ErrorKind::Unavailable]);
+                return self.check_error(&error, &[ErrorKind::Unavailable]);
             }
         };
         if let RegisterStep::CompareAndSet = step {
@@ -50,7 +50,7 @@ impl Actor {
     }
 
     async fn write_register(&self, coordinator: &Coordinator, name: &str, if_version: Option<u64>) {
-        let (register, value) = (coordinator.register("r"), self.world.value().to_string());
+        let (register, value) = (coordinator.register("r"), self.simulation.value().to_string());
         let call = Call::RegisterWrite { register: name.to_owned(), value: value.clone(), if_version };
         let op = self.recorder().invoke(call);
         let written = match if_version {
@@ -61,12 +61,12 @@ impl Actor {
             Ok(Some(version)) => self.recorder().ok(op, Outcome::Written { version }),
             Ok(None) => self.recorder().ok(op, Outcome::VersionDiffers),
             Err(error) if error.kind() == ErrorKind::Indeterminate => {
-                self.world.log.count("indeterminate");
+                self.simulation.log.count("indeterminate");
                 self.recorder().info(op, "Indeterminate");
             }
             Err(error) => {
                 self.recorder().fail(op, format!("{:?}", error.kind()));
-                self.judge(&error, &[ErrorKind::Unavailable]);
+                self.check_error(&error, &[ErrorKind::Unavailable]);
             }
         }
     }
@@ -75,24 +75,24 @@ impl Actor {
         let counter = coordinator.counter("c");
         if amount == 0 {
             if let Err(error) = counter.get().await {
-                self.judge(&error, &[ErrorKind::Unavailable]);
+                self.check_error(&error, &[ErrorKind::Unavailable]);
             }
             return;
         }
         // Taken back if it certainly was not.
-        self.world.tallies().perhaps_added += amount;
-        match perhaps(polls, counter.add(amount)).await {
-            None => self.world.log.count("dropped"),
+        self.simulation.tallies().perhaps_added += amount;
+        match poll_at_most(polls, counter.add(amount)).await {
+            None => self.simulation.log.count("dropped"),
             Some(Ok(_)) => {
-                let mut tallies = self.world.tallies();
+                let mut tallies = self.simulation.tallies();
                 tallies.perhaps_added -= amount;
                 tallies.added += amount;
             }
             Some(Err(error)) => {
                 if error.kind() != ErrorKind::Indeterminate {
-                    self.world.tallies().perhaps_added -= amount;
+                    self.simulation.tallies().perhaps_added -= amount;
                 }
-                self.judge(&error, &REQUEST);
+                self.check_error(&error, &REQUEST_ERRORS);
             }
         }
     }
@@ -105,7 +105,7 @@ impl Actor {
             BarrierStep::Wait(time) => barrier.wait_for(Duration::from_millis(time)).await.map(drop),
         };
         if let Err(error) = done {
-            self.judge(&error, &REQUEST);
+            self.check_error(&error, &REQUEST_ERRORS);
         }
     }
 
@@ -118,36 +118,38 @@ impl Actor {
         const COUNT: u32 = 4;
         let latch = coordinator.latch("l", COUNT);
         if let Some(time) = wait {
-            match perhaps(polls, latch.wait_for(Duration::from_millis(time))).await {
+            match poll_at_most(polls, latch.wait_for(Duration::from_millis(time))).await {
                 Some(Ok(true)) => {
                     let counted = {
-                        let tallies = self.world.tallies();
+                        let tallies = self.simulation.tallies();
                         tallies.counted_down + tallies.perhaps_counted_down
                     };
-                    if counted < COUNT.into() && !self.world.data_lost.load(Ordering::Relaxed) {
-                        let name = &self.life.name;
-                        self.world.log.violated("Latch", format_args!("{name} passed after {counted}"));
+                    if counted < COUNT.into() && !self.simulation.data_lost.load(Ordering::Relaxed) {
+                        let name = &self.incarnation.name;
+                        self.simulation
+                            .log
+                            .record_violation("Latch", format_args!("{name} passed after {counted}"));
                     }
-                    self.world.log.count("latch_passed");
+                    self.simulation.log.count("latch_passed");
                 }
                 Some(Ok(false)) | None => {}
-                Some(Err(error)) => self.judge(&error, &REQUEST),
+                Some(Err(error)) => self.check_error(&error, &REQUEST_ERRORS),
             }
             return;
         }
-        self.world.tallies().perhaps_counted_down += 1;
-        match perhaps(polls, latch.count_down()).await {
-            None => self.world.log.count("dropped"),
+        self.simulation.tallies().perhaps_counted_down += 1;
+        match poll_at_most(polls, latch.count_down()).await {
+            None => self.simulation.log.count("dropped"),
             Some(Ok(_)) => {
-                let mut tallies = self.world.tallies();
+                let mut tallies = self.simulation.tallies();
                 tallies.perhaps_counted_down -= 1;
                 tallies.counted_down += 1;
             }
             Some(Err(error)) => {
                 if error.kind() != ErrorKind::Indeterminate {
-                    self.world.tallies().perhaps_counted_down -= 1;
+                    self.simulation.tallies().perhaps_counted_down -= 1;
                 }
-                self.judge(&error, &REQUEST);
+                self.check_error(&error, &REQUEST_ERRORS);
             }
         }
     }
@@ -160,33 +162,36 @@ impl Actor {
         polls: Option<usize>,
     ) {
         let once = coordinator.once("o").occurrence(occurrence.to_string());
-        let result = self.world.value().to_string();
+        let result = self.simulation.value().to_string();
         let run = once.run(|_held| async move {
             sleep(Duration::from_millis(work)).await;
             Ok::<_, Error>(result)
         });
-        match perhaps(polls, run).await {
-            None => self.world.log.count("dropped"),
+        match poll_at_most(polls, run).await {
+            None => self.simulation.log.count("dropped"),
             Some(Ok(Ok(completion))) => {
-                self.world.log.count("once_completed");
-                if self.world.data_lost.load(Ordering::Relaxed) {
+                self.simulation.log.count("once_completed");
+                if self.simulation.data_lost.load(Ordering::Relaxed) {
                     return;
                 }
-                let mut tallies = self.world.tallies();
+                let mut tallies = self.simulation.tallies();
                 let here = tallies.completed_here.entry(occurrence).or_default();
                 *here += usize::from(completion.ran_here());
                 let twice = *here > 1;
                 let result = completion.result().to_vec();
                 let recorded = tallies.completed.entry(occurrence).or_insert_with(|| result.clone());
                 if twice || *recorded != result {
-                    let name = &self.life.name;
+                    let name = &self.incarnation.name;
                     let what = format!("{name}: {occurrence} was completed twice: {recorded:?}, {result:?}");
-                    self.world.log.violated("Once", format_args!("{what}"));
+                    self.simulation.log.record_violation("Once", format_args!("{what}"));
                 }
             }
-            Some(Ok(Err(error))) => self.judge(&error, &[]),
+            Some(Ok(Err(error))) => self.check_error(&error, &[]),
             Some(Err(error)) => {
-                self.judge(&error, &[ErrorKind::Unavailable, ErrorKind::Indeterminate, ErrorKind::Lost]);
+                self.check_error(
+                    &error,
+                    &[ErrorKind::Unavailable, ErrorKind::Indeterminate, ErrorKind::Lost],
+                );
             }
         }
     }
@@ -195,95 +200,114 @@ impl Actor {
         &self,
         coordinator: &Coordinator,
         stay: u64,
-        end: End,
+        end: HoldEnd,
         polls: Option<usize>,
     ) {
         let group = coordinator.group("g");
-        let place = Place { path: path(Kind::Group, "g").to_string(), mode: Mode::Shared, guards: false };
+        let place =
+            LockTarget { path: path(Kind::Group, "g").to_string(), mode: Mode::Shared, guards: false };
         let op = self.recorder().invoke(Call::Acquire {
             lock: place.path.clone(),
             mode: place.mode,
             only_if_free: false,
         });
-        let membership = match perhaps(polls, group.join("member")).await {
+        let membership = match poll_at_most(polls, group.join("member")).await {
             None => {
-                self.world.log.count("dropped");
+                self.simulation.log.count("dropped");
                 return self.recorder().info(op, CANCELLED);
             }
             Some(Ok(membership)) => membership,
             Some(Err(error)) => {
                 self.recorder().fail(op, format!("{:?}", error.kind()));
-                return self.judge(&error, &[ErrorKind::Unavailable]);
+                return self.check_error(&error, &[ErrorKind::Unavailable]);
             }
         };
         self.granted(op, &place, &membership);
         if let Err(error) = membership.set_value("changed").await {
-            self.judge(&error, &[ErrorKind::Lost]);
+            self.check_error(&error, &[ErrorKind::Lost]);
         }
         match group.members().await {
             Ok(members) => {
                 let is_in = members.iter().any(|member| member.id == membership.id());
                 if !is_in && membership.is_held() {
-                    self.world.log.count("member_unseen");
+                    self.simulation.log.count("member_unseen");
                 }
             }
-            Err(error) => self.judge(&error, &[ErrorKind::Unavailable]),
+            Err(error) => self.check_error(&error, &[ErrorKind::Unavailable]),
         }
         sleep(Duration::from_millis(stay)).await;
         self.end((op, membership), &place, end).await;
     }
 
-    pub(crate) async fn stay_step(&self, coordinator: &Coordinator, time: u64, polls: Option<usize>) {
-        match perhaps(polls, coordinator.group("g").stay("member")).await {
-            None => self.world.log.count("dropped"),
-            Some(Err(error)) => self.judge(&error, &[ErrorKind::Unavailable]),
+    pub(crate) async fn persistent_membership_step(
+        &self,
+        coordinator: &Coordinator,
+        time: u64,
+        polls: Option<usize>,
+    ) {
+        match poll_at_most(polls, coordinator.group("g").join_persistent("member")).await {
+            None => self.simulation.log.count("dropped"),
+            Some(Err(error)) => self.check_error(&error, &[ErrorKind::Unavailable]),
             Some(Ok(staying)) => {
                 sleep(Duration::from_millis(time)).await;
                 if staying.leave().await.is_ok() {
-                    self.world.log.count("left_group");
+                    self.simulation.log.count("left_group");
                 }
             }
         }
     }
 
     /// Whether the counter has what was added to it.
-    pub(crate) async fn check_counter(world: &World, coordinator: &Coordinator) {
+    pub(crate) async fn check_counter(simulation: &Simulation, coordinator: &Coordinator) {
         let value = match coordinator.counter("c").get().await {
             Ok(value) => value,
             Err(error) => {
-                return world.log.violated("L2", format_args!("the counter cannot be read: {error}"));
+                return simulation
+                    .log
+                    .record_violation("L2", format_args!("the counter cannot be read: {error}"));
             }
         };
-        let tallies = world.tallies();
+        let tallies = simulation.tallies();
         let (least, most) = (tallies.added, tallies.added + tallies.perhaps_added);
-        if !(least..=most).contains(&value) && !world.data_lost.load(Ordering::Relaxed) {
-            world.log.violated("Counter", format_args!("{value}, and between {least} and {most} was added"));
+        if !(least..=most).contains(&value) && !simulation.data_lost.load(Ordering::Relaxed) {
+            simulation.log.record_violation(
+                "Counter",
+                format_args!("{value}, and between {least} and {most} was added"),
+            );
         }
     }
 
-    pub(crate) async fn pass_step(&self, coordinator: &Coordinator, patience: u64, polls: Option<usize>) {
+    pub(crate) async fn double_barrier_step(
+        &self,
+        coordinator: &Coordinator,
+        acquire_timeout: u64,
+        polls: Option<usize>,
+    ) {
         const PARTIES: u32 = 2;
         let barrier = coordinator.double_barrier("d", PARTIES);
-        let time = Duration::from_millis(patience);
-        self.world.tallies().entering += 1;
-        let entered = timeout(time, perhaps(polls, barrier.enter())).await;
-        let entering = self.world.tallies().entering;
+        let time = Duration::from_millis(acquire_timeout);
+        self.simulation.tallies().entering += 1;
+        let entered = timeout(time, poll_at_most(polls, barrier.enter())).await;
+        let entering = self.simulation.tallies().entering;
         let inside = match entered {
             Ok(Some(Ok(inside))) => inside,
             Ok(Some(Err(error))) => {
-                return self.judge(&error, &[ErrorKind::Lost, ErrorKind::PeerLost, ErrorKind::Unavailable]);
+                return self
+                    .check_error(&error, &[ErrorKind::Lost, ErrorKind::PeerLost, ErrorKind::Unavailable]);
             }
-            Ok(None) | Err(_) => return self.world.log.count("dropped"),
+            Ok(None) | Err(_) => return self.simulation.log.count("dropped"),
         };
-        self.world.log.count("double_barrier_passed");
+        self.simulation.log.count("double_barrier_passed");
         if entering < PARTIES.into() {
-            self.world.log.violated("Barrier", format_args!("{} is alone inside", self.life.name));
+            self.simulation
+                .log
+                .record_violation("Barrier", format_args!("{} is alone inside", self.incarnation.name));
         }
-        sleep(Duration::from_millis(patience % 50)).await;
+        sleep(Duration::from_millis(acquire_timeout % 50)).await;
         match timeout(time, inside.leave()).await {
-            Ok(Ok(())) => self.world.log.count("double_barrier_left"),
-            Ok(Err(error)) => self.judge(&error, &[ErrorKind::Lost, ErrorKind::PeerLost]),
-            Err(_) => self.world.log.count("dropped"),
+            Ok(Ok(())) => self.simulation.log.count("double_barrier_left"),
+            Ok(Err(error)) => self.check_error(&error, &[ErrorKind::Lost, ErrorKind::PeerLost]),
+            Err(_) => self.simulation.log.count("dropped"),
         }
     }
 }

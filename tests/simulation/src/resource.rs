@@ -1,13 +1,13 @@
 //! The resource that a lock protects.
 
 use leasehold_core::FencingToken;
-use leasehold_core::fencing::{Fence, Stale};
+use leasehold_core::fencing::{Fence, StaleToken};
 use leasehold_core::sync::Mutex;
 
 /// A value that was written so many times, behind a fence.
-pub(crate) struct Resource(Mutex<Inside>);
+pub(crate) struct Resource(Mutex<ResourceState>);
 
-struct Inside {
+struct ResourceState {
     /// None: it takes whatever comes.
     fence: Option<Fence>,
     content: Content,
@@ -23,25 +23,25 @@ pub(crate) struct Content {
 impl Resource {
     pub(crate) fn new(fenced: bool) -> Self {
         let fence = fenced.then(Fence::new);
-        Self(Mutex::new(Inside { fence, content: Content::default() }))
+        Self(Mutex::new(ResourceState { fence, content: Content::default() }))
     }
 
-    pub(crate) fn read(&self, token: FencingToken, shared: bool) -> Result<Content, Stale> {
-        let mut inside = self.0.lock();
-        if let Some(fence) = &mut inside.fence {
+    pub(crate) fn read(&self, token: FencingToken, shared: bool) -> Result<Content, StaleToken> {
+        let mut state = self.0.lock();
+        if let Some(fence) = &mut state.fence {
             if shared { fence.check_shared(token) } else { fence.check_exclusive(token) }?;
         }
-        Ok(inside.content)
+        Ok(state.content)
     }
 
     /// Writes, and answers the version that was overwritten.
-    pub(crate) fn write(&self, token: FencingToken, value: u64) -> Result<u64, Stale> {
-        let mut inside = self.0.lock();
-        if let Some(fence) = &mut inside.fence {
+    pub(crate) fn write(&self, token: FencingToken, value: u64) -> Result<u64, StaleToken> {
+        let mut state = self.0.lock();
+        if let Some(fence) = &mut state.fence {
             fence.check_exclusive(token)?;
         }
-        let version = inside.content.version;
-        inside.content = Content { version: version + 1, value };
+        let version = state.content.version;
+        state.content = Content { version: version + 1, value };
         Ok(version)
     }
 

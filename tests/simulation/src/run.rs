@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use leasehold_history::{Event, What};
+use leasehold_history::{Event, EventKind};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
@@ -23,10 +23,10 @@ use crate::disturbance::Disturbance;
 use crate::judgement;
 use crate::log::{Counts, Violation};
 use crate::plan::{Millis, Plan};
-use crate::process::{Life, Process};
+use crate::process::{Incarnation, Process};
 use crate::step::Step;
 use crate::worker::Actor;
-use crate::world::{World, queues};
+use crate::world::{Simulation, queues};
 
 /// What came of a run.
 #[derive(Debug)]
@@ -52,28 +52,28 @@ pub struct Outcome {
 /// # Panics
 /// If this was built without `--cfg tokio_unstable`: then a seed does not decide what happens.
 pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
-    hear_of_panics();
+    record_panics();
     let runtime = runtime(plan.seed);
     let plan = Arc::new(plan.clone());
-    let world = runtime.block_on(async {
-        let world = World::new(plan, keep_lines);
-        let processes = start(&world);
-        play(&world, &processes).await;
-        finish(&world, &processes).await;
-        world
+    let simulation = runtime.block_on(async {
+        let simulation = Simulation::new(plan, keep_lines);
+        let processes = start(&simulation);
+        play(&simulation, &processes).await;
+        finish(&simulation, &processes).await;
+        simulation
     });
     // Whoever died is still where it was.
     drop(runtime);
     for panic in PANICS.take() {
-        world.log.violated("E1", format_args!("panicked: {panic}"));
+        simulation.log.record_violation("E1", format_args!("panicked: {panic}"));
     }
-    let logged = world.log.take();
-    let history = world.recorder.events();
-    let judgement = judgement::judge(&world.plan, &history);
+    let logged = simulation.log.take();
+    let history = simulation.recorder.events();
+    let verdict = judgement::judge(&simulation.plan, &history);
     let (mut violations, mut counts) = (logged.violations, logged.counts);
-    violations.extend(judgement.violations);
-    counts.extend(judgement.counts);
-    counts.extend(Some(("stale_look", world.service.stale_looks())).filter(|(_, looks)| *looks > 0));
+    violations.extend(verdict.violations);
+    counts.extend(verdict.counts);
+    counts.extend(Some(("stale_look", simulation.service.stale_reads())).filter(|(_, looks)| *looks > 0));
     Outcome {
         hash: logged.hash,
         lines: logged.lines,
@@ -81,7 +81,7 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
         faults: logged.faults,
         violations,
         history,
-        faulty_calls: world.calls.faulty(),
+        faulty_calls: simulation.calls.faulty(),
     }
 }
 
@@ -107,7 +107,7 @@ thread_local! {
 }
 
 /// Has panics of simulated tasks, which their runtime catches, written down.
-fn hear_of_panics() {
+fn record_panics() {
     static HEARING: Once = Once::new();
     HEARING.call_once(|| {
         let before = std::panic::take_hook();
@@ -118,14 +118,14 @@ fn hear_of_panics() {
     });
 }
 
-fn start(world: &Arc<World>) -> Vec<Arc<Process>> {
-    let of = |process| world.plan.workers.iter().filter(move |worker| worker.process == process).count();
-    let processes: Vec<_> = (0..world.plan.settings.processes)
-        .map(|number| Arc::new(Process::new(world, number, of(number))))
+fn start(simulation: &Arc<Simulation>) -> Vec<Arc<Process>> {
+    let of = |process| simulation.plan.workers.iter().filter(move |worker| worker.process == process).count();
+    let processes: Vec<_> = (0..simulation.plan.settings.processes)
+        .map(|number| Arc::new(Process::new(simulation, number, of(number))))
         .collect();
-    processes.iter().for_each(|process| set_to_work(world, process));
+    processes.iter().for_each(|process| start_workers(simulation, process));
     // Somebody has to look at the clock of the service where all others are stopped.
-    let service = world.service.clone();
+    let service = simulation.service.clone();
     tokio::spawn(async move {
         loop {
             sleep(Duration::from_millis(250)).await;
@@ -136,53 +136,64 @@ fn start(world: &Arc<World>) -> Vec<Arc<Process>> {
 }
 
 /// Starts the workers of a process's present life.
-fn set_to_work(world: &Arc<World>, process: &Arc<Process>) {
-    let life = process.life();
-    let of_process = |(_, worker): &(usize, &crate::plan::Worker)| worker.process == process.number;
-    for (index, (number, _)) in world.plan.workers.iter().enumerate().filter(of_process).enumerate() {
-        let (world, process, life) = (Arc::clone(world), Arc::clone(process), Arc::clone(&life));
-        let gate = life.gates.gate();
-        tokio::spawn(gate.pass(Actor { world, process, life, number, index }.run()));
+fn start_workers(simulation: &Arc<Simulation>, process: &Arc<Process>) {
+    let incarnation = process.incarnation();
+    let of_process = |(_, worker): &(usize, &crate::plan::WorkerPlan)| worker.process == process.number;
+    for (index, (number, _)) in simulation.plan.workers.iter().enumerate().filter(of_process).enumerate() {
+        let (simulation, process, incarnation) =
+            (Arc::clone(simulation), Arc::clone(process), Arc::clone(&incarnation));
+        let gate = incarnation.pause_control.poll_hook();
+        tokio::spawn(gate.wrap(Actor { simulation, process, incarnation, number, index }.run()));
     }
 }
 
-async fn play(world: &Arc<World>, processes: &[Arc<Process>]) {
+async fn play(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
     let (kind, target) = ("unruly".to_owned(), "all".to_owned());
-    world.recorder.record(What::Fault { id: 0, kind, target, lasting: true });
+    simulation.recorder.record(EventKind::Fault { id: 0, kind, target, lasting: true });
     let mut now = 0;
-    for drama in &world.plan.drama {
-        sleep(Duration::from_millis(drama.at - now)).await;
-        now = drama.at;
-        world.log.say(format_args!("{:?}", drama.what));
-        world.log.fault(drama.what.name());
-        begin(world, processes, drama.what);
+    for scheduled in &simulation.plan.scheduled_faults {
+        sleep(Duration::from_millis(scheduled.at - now)).await;
+        now = scheduled.at;
+        simulation.log.record(format_args!("{:?}", scheduled.disturbance));
+        simulation.log.fault(scheduled.disturbance.name());
+        begin(simulation, processes, scheduled.disturbance);
     }
-    sleep(Duration::from_millis(world.plan.settings.horizon.saturating_sub(now))).await;
+    sleep(Duration::from_millis(simulation.plan.settings.horizon.saturating_sub(now))).await;
 }
 
-fn begin(world: &Arc<World>, processes: &[Arc<Process>], what: Disturbance) {
-    let service = &world.service;
-    let lasting = |process: usize, time: Millis, begin: fn(&Life), end: fn(&Life)| {
-        let life = processes[process].life();
-        begin(&life);
+fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], what: Disturbance) {
+    let service = &simulation.service;
+    let lasting = |process: usize, time: Millis, begin: fn(&Incarnation), end: fn(&Incarnation)| {
+        let incarnation = processes[process].incarnation();
+        begin(&incarnation);
         tokio::spawn(async move {
             sleep(Duration::from_millis(time)).await;
-            end(&life);
+            end(&incarnation);
         });
     };
     match what {
-        Disturbance::Pause { process, time } => pause(world, &processes[process].life(), time),
+        Disturbance::Pause { process, time } => pause(simulation, &processes[process].incarnation(), time),
         Disturbance::Crash { process, back_after, wakes_after } => {
-            crash(world, &processes[process], back_after, wakes_after);
+            crash(simulation, &processes[process], back_after, wakes_after);
         }
         Disturbance::ShutDown { process, grace, back_after } => {
-            shut_down(world, &processes[process].life(), grace, Some(back_after));
+            shut_down(simulation, &processes[process].incarnation(), grace, Some(back_after));
         }
         Disturbance::Cut { process, time } => {
-            lasting(process, time, |life| life.backend.cut(), |life| life.backend.heal());
+            lasting(
+                process,
+                time,
+                |incarnation| incarnation.backend.cut(),
+                |incarnation| incarnation.backend.heal(),
+            );
         }
         Disturbance::CutReplies { process, time } => {
-            lasting(process, time, |life| life.backend.cut_replies(), |life| life.backend.heal());
+            lasting(
+                process,
+                time,
+                |incarnation| incarnation.backend.cut_replies(),
+                |incarnation| incarnation.backend.heal(),
+            );
         }
         Disturbance::ServicePause { time } => {
             service.pause();
@@ -194,14 +205,14 @@ fn begin(world: &Arc<World>, processes: &[Arc<Process>], what: Disturbance) {
         }
         Disturbance::Restart => service.restart(),
         Disturbance::LeaderChange { more } => {
-            world.beliefs.leader_changed();
+            simulation.exclusion.leader_changed();
             service.change_leader(Duration::from_millis(more));
         }
         Disturbance::Expire { process } => {
-            let coordinator = processes[process].life().peek();
+            let coordinator = processes[process].incarnation().peek();
             let session = coordinator.and_then(|coordinator| coordinator.status().borrow().session.clone());
             if session.is_some_and(|session| service.expire_session(&session)) {
-                world.log.count("session_expired");
+                simulation.log.count("session_expired");
             }
         }
         Disturbance::RemoveEntry { queue, place } => {
@@ -209,7 +220,7 @@ fn begin(world: &Arc<World>, processes: &[Arc<Process>], what: Disturbance) {
             let entries = service.entries(path);
             if let Some(entry) = entries.get(usize::try_from(place).expect("small")) {
                 service.remove_entry(path, entry.attempt);
-                world.log.count("entry_was_there");
+                simulation.log.count("entry_was_there");
             }
         }
         Disturbance::RemoveQueue { queue } => {
@@ -219,11 +230,11 @@ fn begin(world: &Arc<World>, processes: &[Arc<Process>], what: Disturbance) {
             }
         }
         Disturbance::LoseData => {
-            world.data_lost.store(true, Ordering::Relaxed);
+            simulation.data_lost.store(true, Ordering::Relaxed);
             service.restart_without_data();
         }
         Disturbance::Unrelayed { time } => {
-            world.beliefs.service_lies();
+            simulation.exclusion.allow_early_expiry();
             service.relay_renewals(false);
             let service = service.clone();
             tokio::spawn(async move {
@@ -234,142 +245,167 @@ fn begin(world: &Arc<World>, processes: &[Arc<Process>], what: Disturbance) {
     }
 }
 
-fn pause(world: &Arc<World>, life: &Arc<Life>, time: Millis) {
-    if life.is_dead() {
+fn pause(simulation: &Arc<Simulation>, incarnation: &Arc<Incarnation>, time: Millis) {
+    if incarnation.is_dead() {
         return;
     }
-    if life.gates.is_open() {
-        world.recorder.record(What::Paused { whom: life.name.to_string() });
+    if incarnation.pause_control.is_running() {
+        simulation.recorder.record(EventKind::Paused { whom: incarnation.name.to_string() });
     }
-    life.gates.shut();
-    let (world, life) = (Arc::clone(world), Arc::clone(life));
+    incarnation.pause_control.pause();
+    let (simulation, incarnation) = (Arc::clone(simulation), Arc::clone(incarnation));
     tokio::spawn(async move {
         sleep(Duration::from_millis(time)).await;
-        wake(&world, &life);
+        resume(&simulation, &incarnation);
     });
 }
 
 /// Takes one reason away why a process does not run.
-fn wake(world: &World, life: &Life) {
-    life.resumed(world.clock.now());
-    life.gates.open();
-    if life.gates.is_open() {
-        world.log.say(format_args!("{} goes on", life.name));
-        world.recorder.record(What::Resumed { whom: life.name.to_string() });
+fn resume(simulation: &Simulation, incarnation: &Incarnation) {
+    incarnation.resumed(simulation.clock.now());
+    incarnation.pause_control.resume();
+    if incarnation.pause_control.is_running() {
+        simulation.log.record(format_args!("{} goes on", incarnation.name));
+        simulation.recorder.record(EventKind::Resumed { whom: incarnation.name.to_string() });
     }
 }
 
-fn crash(world: &Arc<World>, process: &Arc<Process>, back_after: Millis, wakes_after: Option<Millis>) {
-    let life = process.life();
-    if life.is_dead() {
+fn crash(
+    simulation: &Arc<Simulation>,
+    process: &Arc<Process>,
+    back_after: Millis,
+    wakes_after: Option<Millis>,
+) {
+    let incarnation = process.incarnation();
+    if incarnation.is_dead() {
         return;
     }
-    let whom = life.name.to_string();
+    let whom = incarnation.name.to_string();
     match wakes_after {
-        None => world.recorder.record(What::Killed { whom }),
-        Some(_) if life.gates.is_open() => world.recorder.record(What::Paused { whom }),
+        None => simulation.recorder.record(EventKind::Killed { whom }),
+        Some(_) if incarnation.pause_control.is_running() => {
+            simulation.recorder.record(EventKind::Paused { whom })
+        }
         Some(_) => {}
     }
-    life.die();
-    let (world, process) = (Arc::clone(world), Arc::clone(process));
+    incarnation.die();
+    let (simulation, process) = (Arc::clone(simulation), Arc::clone(process));
     tokio::spawn(async move {
         sleep(Duration::from_millis(back_after)).await;
-        process.revive(&world);
-        let successor = process.life();
-        world.log.say(format_args!("{} is in the place of {}", successor.name, life.name));
-        set_to_work(&world, &process);
+        process.restart(&simulation);
+        let successor = process.incarnation();
+        simulation.log.record(format_args!("{} is in the place of {}", successor.name, incarnation.name));
+        start_workers(&simulation, &process);
         let Some(wakes_after) = wakes_after else { return };
         sleep(Duration::from_millis(wakes_after)).await;
-        wake(&world, &life);
+        resume(&simulation, &incarnation);
         // It finds that it is not needed any more.
-        let grace = world.plan.settings.ttl;
-        shut_down(&world, &life, grace, None);
+        let grace = simulation.plan.settings.ttl;
+        shut_down(&simulation, &incarnation, grace, None);
     });
 }
 
 /// Shuts a coordinator down, and opens another one some time later, if there is to be one.
-fn shut_down(world: &Arc<World>, life: &Arc<Life>, grace: Millis, back_after: Option<Millis>) {
-    let Some(coordinator) = life.disconnect() else { return };
-    life.shutdowns.fetch_add(1, Ordering::Relaxed);
-    let (world, life) = (Arc::clone(world), Arc::clone(life));
-    let gate = life.gates.gate();
-    tokio::spawn(gate.pass(async move {
+fn shut_down(
+    simulation: &Arc<Simulation>,
+    incarnation: &Arc<Incarnation>,
+    grace: Millis,
+    back_after: Option<Millis>,
+) {
+    let Some(coordinator) = incarnation.disconnect() else { return };
+    incarnation.shutdowns.fetch_add(1, Ordering::Relaxed);
+    let (simulation, incarnation) = (Arc::clone(simulation), Arc::clone(incarnation));
+    let gate = incarnation.pause_control.poll_hook();
+    tokio::spawn(gate.wrap(async move {
         let done = coordinator.shutdown(Duration::from_millis(grace)).await;
-        world.log.say(format_args!("{} has shut down: {done:?}", life.name));
-        world.log.count(if done.is_ok() { "shut_down_in_time" } else { "shut_down_late" });
+        simulation.log.record(format_args!("{} has shut down: {done:?}", incarnation.name));
+        simulation.log.count(if done.is_ok() { "shut_down_in_time" } else { "shut_down_late" });
         drop(coordinator);
         if let Some(back_after) = back_after {
             sleep(Duration::from_millis(back_after)).await;
-            life.connect(&world);
+            incarnation.connect(&simulation);
         }
     }));
 }
 
 /// The longest that anything takes that is not waited for by somebody else: a TTL of a dead process, prolonged by a leader, a hold, the answer of
 /// a request.
-fn bound(world: &World) -> Duration {
-    let settings = &world.plan.settings;
-    let longest_step = world.plan.workers.iter().flat_map(|worker| &worker.steps).map(Step::longest).max();
+fn bound(simulation: &Simulation) -> Duration {
+    let settings = &simulation.plan.settings;
+    let longest_step =
+        simulation.plan.workers.iter().flat_map(|worker| &worker.steps).map(Step::longest).max();
     Duration::from_millis(longest_step.unwrap_or(0) + settings.ttl * 8 + settings.request_timeout * 4 + 5000)
 }
 
-async fn finish(world: &Arc<World>, processes: &[Arc<Process>]) {
-    world.log.say(format_args!("all is healed"));
-    world.calls.heal();
+async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
+    simulation.log.record(format_args!("all is healed"));
+    simulation.calls.heal();
     let busy = || processes.iter().flat_map(|process| process.busy()).collect::<Vec<_>>();
-    let mut progress = world.progress.subscribe();
+    let mut progress = simulation.progress.subscribe();
     while !busy().is_empty() {
         progress.mark_unchanged();
-        if timeout(bound(world), progress.changed()).await.is_err() && !busy().is_empty() {
-            world.log.violated("L2", format_args!("nobody has got on for {:?}: {:?}", bound(world), busy()));
+        if timeout(bound(simulation), progress.changed()).await.is_err() && !busy().is_empty() {
+            simulation.log.record_violation(
+                "L2",
+                format_args!("nobody has got on for {:?}: {:?}", bound(simulation), busy()),
+            );
             return;
         }
     }
     // The last pauses and cuts end by themselves.
-    sleep(bound(world)).await;
-    world.recorder.record(What::Healed { id: 0 });
+    sleep(bound(simulation)).await;
+    simulation.recorder.record(EventKind::Healed { id: 0 });
     // What is left now would be there for as long as its session lives.
     for path in &queues() {
-        let left: Vec<_> = world.service.entries(path).iter().map(|entry| entry.attempt).collect();
+        let left: Vec<_> = simulation.service.entries(path).iter().map(|entry| entry.attempt).collect();
         if !left.is_empty() {
-            world.log.violated("L1", format_args!("{path}: {left:?} are left, and nobody holds or waits"));
+            simulation
+                .log
+                .record_violation("L1", format_args!("{path}: {left:?} are left, and nobody holds or waits"));
         }
     }
-    if let Some(coordinator) = processes.first().and_then(|process| process.life().peek()) {
-        Actor::check_counter(world, &coordinator).await;
+    if let Some(coordinator) = processes.first().and_then(|process| process.incarnation().peek()) {
+        Actor::check_counter(simulation, &coordinator).await;
     }
     for process in processes {
-        let life = process.life();
-        let Some(coordinator) = life.disconnect() else {
-            world.log.violated("L2", format_args!("{} does not come back from its shutdown", life.name));
+        let incarnation = process.incarnation();
+        let Some(coordinator) = incarnation.disconnect() else {
+            simulation.log.record_violation(
+                "L2",
+                format_args!("{} does not come back from its shutdown", incarnation.name),
+            );
             continue;
         };
         if let Err(error) = coordinator.shutdown(Duration::from_secs(10)).await {
-            world.log.violated("L1", format_args!("{}: {error}", life.name));
+            simulation.log.record_violation("L1", format_args!("{}: {error}", incarnation.name));
         }
     }
-    sleep(bound(world)).await;
-    check_quiescence(world);
+    sleep(bound(simulation)).await;
+    check_quiescence(simulation);
 }
 
-fn check_quiescence(world: &World) {
+fn check_quiescence(simulation: &Simulation) {
     // Whoever died waits for ever.
-    let nobody_died = !world.plan.drama.iter().any(|drama| matches!(drama.what, Disturbance::Crash { .. }));
-    if nobody_died && !world.service.is_empty() {
-        world.log.violated("L1", format_args!("a session, an entry or a watch is left"));
+    let nobody_died = !simulation
+        .plan
+        .scheduled_faults
+        .iter()
+        .any(|scheduled| matches!(scheduled.disturbance, Disturbance::Crash { .. }));
+    if nobody_died && !simulation.service.is_empty() {
+        simulation.log.record_violation("L1", format_args!("a session, an entry or a watch is left"));
     }
-    let mut left = world.service.keys("");
+    let mut left = simulation.service.keys("");
     let registers: BTreeSet<_> =
-        world.service.registers().into_iter().map(|(path, _)| path.to_string()).collect();
+        simulation.service.registers().into_iter().map(|(path, _)| path.to_string()).collect();
     left.retain(|key| !registers.contains(key));
-    left.extend(world.service.sessions().into_iter().map(|session| format!("session {session}")));
+    left.extend(simulation.service.sessions().into_iter().map(|session| format!("session {session}")));
     if !left.is_empty() {
-        world.log.violated("L1", format_args!("left: {left:?}"));
+        simulation.log.record_violation("L1", format_args!("left: {left:?}"));
     }
-    world.recorder.record(What::Quiescent { left });
-    for (path, resource) in world.resources() {
+    simulation.recorder.record(EventKind::Quiescent { left });
+    for (path, resource) in simulation.resources() {
         let content = resource.content();
         let (resource, version, value) = (path.clone(), content.version, content.value);
-        world.recorder.record(What::Verdict { resource, version, value });
+        simulation.recorder.record(EventKind::Verdict { resource, version, value });
     }
 }

@@ -1,25 +1,25 @@
 //! What a worker does, one after the other.
 
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 use crate::plan::{Millis, Settings};
 
 /// One operation, or one hold with all that is done in it.
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
     /// One of two mutexes.
-    Mutex { name: usize, limits: Option<(Millis, Millis)>, ask: Ask, hold: Hold },
+    Mutex { name: usize, limits: Option<(Millis, Millis)>, ask: AcquireStyle, hold: HoldPlan },
     /// One of the same, through the cohort of the process.
-    Cohort { name: usize, ask: Ask, hold: Hold },
+    Cohort { name: usize, ask: AcquireStyle, hold: HoldPlan },
     /// The read/write lock, shared.
-    Read { ask: Ask, hold: Hold },
+    Read { ask: AcquireStyle, hold: HoldPlan },
     /// The read/write lock, exclusively; then perhaps shared.
-    Write { ask: Ask, hold: Hold, downgrade: bool },
+    Write { ask: AcquireStyle, hold: HoldPlan, downgrade: bool },
     /// Some permits of the semaphore.
-    Permits { count: u32, ask: Ask, hold: Hold },
+    Permits { count: u32, ask: AcquireStyle, hold: HoldPlan },
     /// To lead.
-    Campaign { ask: Ask, hold: Hold, proclaim: bool },
+    Campaign { ask: AcquireStyle, hold: HoldPlan, proclaim: bool },
     /// Both mutexes.
-    Multi { ask: Ask, hold: Hold },
+    Multi { ask: AcquireStyle, hold: HoldPlan },
     /// The register.
     Register(RegisterStep),
     /// The counter.
@@ -31,7 +31,7 @@ pub(crate) enum Step {
     /// Something that is done once.
     Once { occurrence: u64, work: Millis, polls: Option<usize> },
     /// To be in the group.
-    Join { stay: Millis, end: End, polls: Option<usize> },
+    Join { stay: Millis, end: HoldEnd, polls: Option<usize> },
     /// To be in the group, whatever happens to the session.
     Stay { time: Millis, polls: Option<usize> },
     /// To pass the double barrier of two.
@@ -44,7 +44,7 @@ pub(crate) enum Step {
 
 /// How something is asked for.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Ask {
+pub(crate) enum AcquireStyle {
     /// As long as it takes.
     Forever,
     /// At once or not at all.
@@ -57,11 +57,11 @@ pub(crate) enum Ask {
 
 /// What is done in a hold.
 #[derive(Debug, Clone)]
-pub(crate) struct Hold {
+pub(crate) struct HoldPlan {
     /// In this order.
     pub(crate) work: Vec<Work>,
     /// And then.
-    pub(crate) end: End,
+    pub(crate) end: HoldEnd,
 }
 
 /// Something that is done in a hold.
@@ -77,7 +77,7 @@ pub(crate) enum Work {
 
 /// How a hold ends.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum End {
+pub(crate) enum HoldEnd {
     /// It is released.
     Release,
     /// Its guard is dropped.
@@ -115,42 +115,42 @@ impl Step {
     pub(crate) const KINDS: u64 = 20;
 
     /// One of the kind of that number; what is most used has several.
-    pub(crate) fn draw(dice: &Dice, kind: u64, settings: &Settings) -> Self {
-        let ask = || Ask::draw(dice, settings);
-        let hold = || Hold::draw(dice, settings);
-        let polls = || dice.chance(250).then(|| usize::try_from(dice.between(1, 12)).expect("small"));
-        let wait = || dice.between(1, settings.ttl * 3);
+    pub(crate) fn draw(rng: &SeededRng, kind: u64, settings: &Settings) -> Self {
+        let ask = || AcquireStyle::draw(rng, settings);
+        let hold = || HoldPlan::draw(rng, settings);
+        let polls = || rng.chance(250).then(|| usize::try_from(rng.between(1, 12)).expect("small"));
+        let wait = || rng.between(1, settings.ttl * 3);
         match kind {
             0..=2 => {
-                let limits = dice.chance(150).then(|| (dice.below(300), dice.between(300, settings.ttl)));
-                Self::Mutex { name: dice.pick(&[0, 1]), limits, ask: ask(), hold: hold() }
+                let limits = rng.chance(150).then(|| (rng.below(300), rng.between(300, settings.ttl)));
+                Self::Mutex { name: rng.pick(&[0, 1]), limits, ask: ask(), hold: hold() }
             }
-            3 if dice.chance(600) => Self::Read { ask: ask(), hold: hold() },
-            3 => Self::Write { ask: ask(), hold: hold(), downgrade: dice.chance(400) },
+            3 if rng.chance(600) => Self::Read { ask: ask(), hold: hold() },
+            3 => Self::Write { ask: ask(), hold: hold(), downgrade: rng.chance(400) },
             4 | 5 => {
-                let count = u32::try_from(dice.between(1, 3)).expect("small");
+                let count = u32::try_from(rng.between(1, 3)).expect("small");
                 Self::Permits { count, ask: ask(), hold: hold() }
             }
-            6 | 7 => Self::Campaign { ask: ask(), hold: hold(), proclaim: dice.chance(500) },
+            6 | 7 => Self::Campaign { ask: ask(), hold: hold(), proclaim: rng.chance(500) },
             8 => Self::Multi { ask: ask(), hold: hold() },
-            9 => Self::Register(dice.pick(&[
+            9 => Self::Register(rng.pick(&[
                 RegisterStep::Read,
                 RegisterStep::Write,
                 RegisterStep::CompareAndSet,
             ])),
-            10 => Self::Count { amount: i64::try_from(dice.between(0, 5)).expect("small"), polls: polls() },
-            11 => Self::Barrier(match dice.below(3) {
+            10 => Self::Count { amount: i64::try_from(rng.between(0, 5)).expect("small"), polls: polls() },
+            11 => Self::Barrier(match rng.below(3) {
                 0 => BarrierStep::Set,
                 1 => BarrierStep::Lift,
                 _ => BarrierStep::Wait(wait()),
             }),
-            12 => Self::Latch { wait: dice.chance(500).then(wait), polls: polls() },
-            13 => Self::Once { occurrence: dice.below(2), work: dice.below(settings.ttl), polls: polls() },
-            14 => Self::Join { stay: wait(), end: End::draw(dice, settings), polls: polls() },
+            12 => Self::Latch { wait: rng.chance(500).then(wait), polls: polls() },
+            13 => Self::Once { occurrence: rng.below(2), work: rng.below(settings.ttl), polls: polls() },
+            14 => Self::Join { stay: wait(), end: HoldEnd::draw(rng, settings), polls: polls() },
             15 => Self::Pass { patience: wait(), polls: polls() },
             17 => Self::Stay { time: wait(), polls: polls() },
-            16 => Self::Admin { name: dice.pick(&[0, 1]), force: dice.chance(500) },
-            18 => Self::Cohort { name: dice.pick(&[0, 1]), ask: ask(), hold: hold() },
+            16 => Self::Admin { name: rng.pick(&[0, 1]), force: rng.chance(500) },
+            18 => Self::Cohort { name: rng.pick(&[0, 1]), ask: ask(), hold: hold() },
             _ => Self::Observe { time: wait() },
         }
     }
@@ -173,7 +173,7 @@ impl Step {
             Self::Latch { wait, .. } => wait.unwrap_or(0),
             Self::Once { work, .. } => *work,
             Self::Join { stay, end, .. } => *stay + end.longest(),
-            Self::Pass { patience, .. } => *patience * 2,
+            Self::Pass { patience: acquire_timeout, .. } => *acquire_timeout * 2,
             Self::Register(_) | Self::Count { .. } | Self::Barrier(_) | Self::Admin { .. } => 0,
         }
     }
@@ -202,7 +202,7 @@ impl Step {
     }
 }
 
-impl Ask {
+impl AcquireStyle {
     fn longest(self) -> Millis {
         match self {
             Self::Forever | Self::Try => 0,
@@ -211,20 +211,20 @@ impl Ask {
         }
     }
 
-    fn draw(dice: &Dice, settings: &Settings) -> Self {
-        match dice.below(10) {
+    fn draw(rng: &SeededRng, settings: &Settings) -> Self {
+        match rng.below(10) {
             0..=4 => Self::Forever,
             5 => Self::Try,
-            6 | 7 => Self::For(dice.between(1, settings.ttl * 2)),
+            6 | 7 => Self::For(rng.between(1, settings.ttl * 2)),
             _ => Self::Dropped {
-                polls: usize::try_from(dice.between(1, 20)).expect("small"),
-                pace: dice.pick(&[1, 10, 100, settings.ttl]),
+                polls: usize::try_from(rng.between(1, 20)).expect("small"),
+                pace: rng.pick(&[1, 10, 100, settings.ttl]),
             },
         }
     }
 }
 
-impl Hold {
+impl HoldPlan {
     fn longest(&self) -> Millis {
         let time = |work: &Work| match *work {
             Work::Read(time) | Work::Write(time) | Work::Rest(time) => time,
@@ -232,20 +232,20 @@ impl Hold {
         self.work.iter().map(time).sum::<Millis>() + self.end.longest()
     }
 
-    fn draw(dice: &Dice, settings: &Settings) -> Self {
+    fn draw(rng: &SeededRng, settings: &Settings) -> Self {
         let mut work = Vec::new();
-        for _ in 0..dice.below(3) {
-            let time = || if dice.chance(100) { dice.below(settings.ttl * 2) } else { dice.below(5) };
+        for _ in 0..rng.below(3) {
+            let time = || if rng.chance(100) { rng.below(settings.ttl * 2) } else { rng.below(5) };
             work.extend([Work::Read(time()), Work::Rest(time()), Work::Write(time())]);
         }
-        if dice.chance(300) {
-            work.push(Work::Rest(dice.below(settings.ttl * 2)));
+        if rng.chance(300) {
+            work.push(Work::Rest(rng.below(settings.ttl * 2)));
         }
-        Self { work, end: End::draw(dice, settings) }
+        Self { work, end: HoldEnd::draw(rng, settings) }
     }
 }
 
-impl End {
+impl HoldEnd {
     fn longest(self) -> Millis {
         match self {
             Self::UntilLost(time) => time,
@@ -253,12 +253,12 @@ impl End {
         }
     }
 
-    fn draw(dice: &Dice, settings: &Settings) -> Self {
-        match dice.below(6) {
+    fn draw(rng: &SeededRng, settings: &Settings) -> Self {
+        match rng.below(6) {
             0..=2 => Self::Release,
             3 => Self::Drop,
             4 => Self::ReleaseDropped,
-            _ => Self::UntilLost(dice.between(1, settings.ttl * 2)),
+            _ => Self::UntilLost(rng.between(1, settings.ttl * 2)),
         }
     }
 }

@@ -7,19 +7,19 @@ use leasehold_core::{Coordinator, ErrorKind, Held, Kind, Mode, Recipe, RwLockWri
 use leasehold_history::{CANCELLED, Call, Outcome};
 use tokio::time::{sleep, timeout};
 
-use crate::holder::{Acquire, Place};
-use crate::process::{Connected, Life, Process};
-use crate::step::{Ask, Hold, Step};
-use crate::world::{MUTEXES, World, path};
+use crate::holder::{Acquire, LockTarget};
+use crate::process::{Connected, Incarnation, Process};
+use crate::step::{AcquireStyle, HoldPlan, Step};
+use crate::world::{MUTEXES, Simulation, path};
 
 /// The permits of the semaphore.
 const LIMIT: u32 = 3;
 
 /// A worker of one life of a process.
 pub(crate) struct Actor {
-    pub(crate) world: Arc<World>,
+    pub(crate) simulation: Arc<Simulation>,
     pub(crate) process: Arc<Process>,
-    pub(crate) life: Arc<Life>,
+    pub(crate) incarnation: Arc<Incarnation>,
     /// Its number in the plan, and within its process.
     pub(crate) number: usize,
     pub(crate) index: usize,
@@ -45,55 +45,56 @@ macro_rules! acquiring {
 impl Actor {
     /// Takes the steps that nobody has taken.
     pub(crate) async fn run(self) {
-        let plan = Arc::clone(&self.world.plan);
+        let plan = Arc::clone(&self.simulation.plan);
         let steps = &plan.workers[self.number].steps;
         loop {
-            if self.life.is_dead() {
+            if self.incarnation.is_dead() {
                 // Woken after another one took its place.
                 return;
             }
-            let next = self.process.at(self.index).begun;
+            let next = self.process.position(self.index).begun;
             let Some(step) = steps.get(next) else {
-                self.process.at(self.index).is_done = true;
-                return self.world.progress.send_modify(|progress| *progress += 1);
+                self.process.position(self.index).is_done = true;
+                return self.simulation.progress.send_modify(|progress| *progress += 1);
             };
-            let connected = self.life.connected().await;
-            self.say(format_args!("worker {} begins {step:?}", self.number));
+            let connected = self.incarnation.connected().await;
+            self.log(format_args!("worker {} begins {step:?}", self.number));
             // A step that its process does not survive is not taken again.
-            self.process.at(self.index).begun = next + 1;
-            self.take(&connected, step).await;
-            self.say(format_args!("worker {} has ended {}", self.number, step.name()));
-            self.world.log.count("steps");
-            self.world.log.count(step.name());
-            self.world.progress.send_modify(|progress| *progress += 1);
+            self.process.position(self.index).begun = next + 1;
+            self.run_step(&connected, step).await;
+            self.log(format_args!("worker {} has ended {}", self.number, step.name()));
+            self.simulation.log.count("steps");
+            self.simulation.log.count(step.name());
+            self.simulation.progress.send_modify(|progress| *progress += 1);
         }
     }
 
-    async fn take(&self, Connected { coordinator, cohorts }: &Connected, step: &Step) {
+    async fn run_step(&self, Connected { coordinator, cohorts }: &Connected, step: &Step) {
         match step {
             Step::Mutex { name, limits, ask, hold } => {
                 let mut mutex = coordinator.mutex(MUTEXES[*name]);
                 if let Some((min, max)) = *limits {
                     mutex = mutex.min_hold(Duration::from_millis(min)).max_hold(Duration::from_millis(max));
                 }
-                let place = mutex_place(*name);
+                let target = mutex_target(*name);
                 let acquire = acquiring!(mutex.lock(), try_lock, try_lock_for);
-                if let Some(held) = self.acquire(&place, *ask, acquire).await {
-                    self.hold(held, &place, hold).await;
+                if let Some(held) = self.acquire(&target, *ask, acquire).await {
+                    self.hold(held, &target, hold).await;
                 }
             }
             Step::Cohort { name, ask, hold } => {
-                let (mutex, place) = (&cohorts[*name], mutex_place(*name));
+                let (mutex, target) = (&cohorts[*name], mutex_target(*name));
                 let acquire = acquiring!(mutex.lock(), try_lock, try_lock_for);
-                if let Some(held) = self.acquire(&place, *ask, acquire).await {
-                    self.hold(held, &place, hold).await;
+                if let Some(held) = self.acquire(&target, *ask, acquire).await {
+                    self.hold(held, &target, hold).await;
                 }
             }
             Step::Read { ask, hold } => {
-                let (lock, place) = (coordinator.rw_lock("rw"), place(Kind::RwLock, "rw", Mode::Shared));
+                let (lock, target) =
+                    (coordinator.rw_lock("rw"), lock_target(Kind::RwLock, "rw", Mode::Shared));
                 let acquire = acquiring!(lock.read(), try_read, try_read_for);
-                if let Some(held) = self.acquire(&place, *ask, acquire).await {
-                    self.hold(held, &place, hold).await;
+                if let Some(held) = self.acquire(&target, *ask, acquire).await {
+                    self.hold(held, &target, hold).await;
                 }
             }
             Step::Write { ask, hold, downgrade } => {
@@ -102,22 +103,22 @@ impl Actor {
             Step::Permits { count, ask, hold } => {
                 let (semaphore, count) = (coordinator.semaphore("s", LIMIT), *count);
                 let mode = Mode::Permits { count, limit: LIMIT, granted: false };
-                let place = Place { guards: false, ..place(Kind::Semaphore, "s", mode) };
+                let target = LockTarget { guards: false, ..lock_target(Kind::Semaphore, "s", mode) };
                 let acquire =
                     acquiring!(semaphore.acquire_many(count), try_acquire_many, try_acquire_many_for);
-                if let Some(held) = self.acquire(&place, *ask, acquire).await {
-                    self.hold(held, &place, hold).await;
+                if let Some(held) = self.acquire(&target, *ask, acquire).await {
+                    self.hold(held, &target, hold).await;
                 }
             }
             Step::Campaign { ask, hold, proclaim } => {
-                let (election, place) =
-                    (coordinator.election("e"), place(Kind::Election, "e", Mode::Exclusive));
+                let (election, target) =
+                    (coordinator.election("e"), lock_target(Kind::Election, "e", Mode::Exclusive));
                 let acquire = acquiring!(election.campaign("candidate"), try_campaign, try_campaign_for);
-                if let Some((op, leadership)) = self.acquire(&place, *ask, acquire).await {
+                if let Some((op, leadership)) = self.acquire(&target, *ask, acquire).await {
                     if *proclaim && let Err(error) = leadership.proclaim("leader").await {
-                        self.judge(&error, &[ErrorKind::Lost]);
+                        self.check_error(&error, &[ErrorKind::Lost]);
                     }
-                    self.hold((op, leadership), &place, hold).await;
+                    self.hold((op, leadership), &target, hold).await;
                 }
             }
             Step::Multi { ask, hold } => self.multi_step(coordinator, *ask, hold).await,
@@ -129,61 +130,69 @@ impl Actor {
                 self.once_step(coordinator, *occurrence, *work, *polls).await;
             }
             Step::Join { stay, end, polls } => self.join_step(coordinator, *stay, *end, *polls).await,
-            Step::Stay { time, polls } => self.stay_step(coordinator, *time, *polls).await,
-            Step::Pass { patience, polls } => self.pass_step(coordinator, *patience, *polls).await,
+            Step::Stay { time, polls } => self.persistent_membership_step(coordinator, *time, *polls).await,
+            Step::Pass { patience: acquire_timeout, polls } => {
+                self.double_barrier_step(coordinator, *acquire_timeout, *polls).await
+            }
             Step::Admin { name, force } => self.admin_step(coordinator, *name, *force).await,
             Step::Observe { time } => self.observe_step(coordinator, *time).await,
         }
     }
 
-    async fn write_step(&self, coordinator: &Coordinator, ask: Ask, hold: &Hold, downgrade: bool) {
+    async fn write_step(
+        &self,
+        coordinator: &Coordinator,
+        ask: AcquireStyle,
+        hold: &HoldPlan,
+        downgrade: bool,
+    ) {
         let lock = coordinator.rw_lock("rw");
-        let mut place = place(Kind::RwLock, "rw", Mode::Exclusive);
+        let mut target = lock_target(Kind::RwLock, "rw", Mode::Exclusive);
         let acquire = acquiring!(lock.write(), try_write, try_write_for);
-        let Some((op, guard)) = self.acquire::<RwLockWriteGuard>(&place, ask, acquire).await else { return };
+        let Some((op, guard)) = self.acquire::<RwLockWriteGuard>(&target, ask, acquire).await else { return };
         let held = guard.held();
-        self.work(&held, &place, &hold.work).await;
+        self.work(&held, &target, &hold.work).await;
         if !downgrade {
-            return self.end((op, guard), &place, hold.end).await;
+            return self.end((op, guard), &target, hold.end).await;
         }
         let change = self.recorder().invoke(Call::Downgrade { hold: op });
         // From when it is asked for, others may read.
-        self.world.beliefs.downgraded(&place.path, &held);
-        place.mode = Mode::Shared;
+        self.simulation.exclusion.downgraded(&target.path, &held);
+        target.mode = Mode::Shared;
         match guard.downgrade().await {
             Ok(guard) => {
-                self.world.log.count("downgrades");
+                self.simulation.log.count("downgrades");
                 self.recorder().ok(change, Outcome::Done);
-                self.hold((op, guard), &place, hold).await;
+                self.hold((op, guard), &target, hold).await;
             }
             Err(error) => {
                 // Readers may have been let in before it was lost.
                 self.recorder().info(change, format!("{:?}", error.kind()));
-                self.judge(&error, &[ErrorKind::Lost]);
+                self.check_error(&error, &[ErrorKind::Lost]);
             }
         }
     }
 
-    async fn multi_step(&self, coordinator: &Coordinator, ask: Ask, hold: &Hold) {
+    async fn multi_step(&self, coordinator: &Coordinator, ask: AcquireStyle, hold: &HoldPlan) {
         let mutex = |name: usize| coordinator.mutex(MUTEXES[name]);
         let multi = leasehold_core::MultiLock::new().member("it", mutex(1)).member("it", mutex(0));
-        let places = [mutex_place(0), mutex_place(1)];
-        let only_if_free = matches!(ask, Ask::Try);
-        let ops = places.each_ref().map(|place| {
-            let (lock, mode) = (place.path.clone(), place.mode);
+        let places = [mutex_target(0), mutex_target(1)];
+        let only_if_free = matches!(ask, AcquireStyle::Try);
+        let ops = places.each_ref().map(|target| {
+            let (lock, mode) = (target.path.clone(), target.mode);
             self.recorder().invoke(Call::Acquire { lock, mode, only_if_free })
         });
         let acquire = acquiring!(multi.lock(), try_lock, try_lock_for);
-        let guard = match self.ask(ask, acquire).await {
+        let guard = match self.request_lock(ask, acquire).await {
             None => return ops.iter().for_each(|op| self.recorder().info(*op, CANCELLED)),
             Some(Err(error)) => {
                 ops.iter().for_each(|op| self.recorder().fail(*op, format!("{:?}", error.kind())));
                 // A try does not take back what it has lost.
-                return self.judge(&error, &[ErrorKind::Unavailable, ErrorKind::Lost]);
+                return self.check_error(&error, &[ErrorKind::Unavailable, ErrorKind::Lost]);
             }
             Some(Ok(None)) => {
                 return ops.iter().for_each(|op| match ask {
-                    Ask::Try => self.recorder().ok(*op, Outcome::Busy),
+                    AcquireStyle::Try => self.recorder().ok(*op, Outcome::Busy),
                     _ => self.recorder().info(*op, CANCELLED),
                 });
             }
@@ -192,14 +201,14 @@ impl Actor {
         let members: Vec<Held> = guard.held().members().iter().map(|member| member.held()).collect();
         let releases: Vec<_> = std::iter::zip(&members, &places)
             .zip(ops)
-            .map(|((held, place), op)| {
-                self.granted(op, place, held);
+            .map(|((held, target), op)| {
+                self.granted(op, target, held);
                 op
             })
             .collect();
-        for (held, place) in std::iter::zip(&members, &places) {
+        for (held, target) in std::iter::zip(&members, &places) {
             if guard.held().is_held() {
-                self.work(held, place, &hold.work).await;
+                self.work(held, target, &hold.work).await;
             }
         }
         let releases: Vec<_> =
@@ -223,8 +232,8 @@ impl Actor {
             asked.map(|asked| format!("asked: {asked}"))
         };
         match done {
-            Ok(done) => self.say(format_args!("{done}")),
-            Err(error) => self.judge(&error, &[ErrorKind::Unavailable, ErrorKind::Indeterminate]),
+            Ok(done) => self.log(format_args!("{done}")),
+            Err(error) => self.check_error(&error, &[ErrorKind::Unavailable, ErrorKind::Indeterminate]),
         }
     }
 
@@ -232,17 +241,17 @@ impl Actor {
         let election = coordinator.election("e");
         let mut states = match election.observe() {
             Ok(states) => states,
-            Err(error) => return self.judge(&error, &[]),
+            Err(error) => return self.check_error(&error, &[]),
         };
         let mut highest = None;
         let watched = async {
             while let Some(leader) = states.next().await {
                 let token = leader.map(|leader| leader.fencing_token());
-                self.say(format_args!("sees leader {token:?}"));
+                self.log(format_args!("sees leader {token:?}"));
                 if token.is_some() && token < highest {
-                    self.world
+                    self.simulation
                         .log
-                        .violated("S3", format_args!("leader {token:?} was shown after {highest:?}"));
+                        .record_violation("S3", format_args!("leader {token:?} was shown after {highest:?}"));
                 }
                 highest = highest.max(token);
             }
@@ -252,10 +261,10 @@ impl Actor {
     }
 }
 
-fn mutex_place(name: usize) -> Place {
-    place(Kind::Lock, MUTEXES[name], Mode::Exclusive)
+fn mutex_target(name: usize) -> LockTarget {
+    lock_target(Kind::Lock, MUTEXES[name], Mode::Exclusive)
 }
 
-fn place(kind: Kind, name: &str, mode: Mode) -> Place {
-    Place { path: path(kind, name).to_string(), mode, guards: true }
+fn lock_target(kind: Kind, name: &str, mode: Mode) -> LockTarget {
+    LockTarget { path: path(kind, name).to_string(), mode, guards: true }
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use leasehold_core::sync::Mutex;
 use leasehold_core::{Clock, FencingToken, KeyPath, Kind, LockBackend, Namespace};
-use leasehold_history::{Recorder, What};
-use leasehold_memory::{Change, Changed, Fault, MemoryService, Operation, Removal};
+use leasehold_history::{EventKind, Recorder};
+use leasehold_memory::{EntryEvent, EntryEventKind, Fault, MemoryService, Operation, RemovalReason};
 use tokio::sync::watch;
 
-use crate::beliefs::Beliefs;
+use crate::beliefs::ExclusionChecker;
 use crate::calls::{self, CallFault};
-use crate::endings::Endings;
+use crate::endings::HoldEnds;
 use crate::log::Log;
 use crate::plan::Plan;
 use crate::resource::Resource;
@@ -22,16 +22,16 @@ use crate::resource::Resource;
 pub(crate) const MUTEXES: [&str; 2] = ["m0", "m1"];
 
 /// What the workers of all processes meet at.
-pub(crate) struct World {
+pub(crate) struct Simulation {
     pub(crate) plan: Arc<Plan>,
     pub(crate) service: MemoryService,
     pub(crate) clock: Clock,
     pub(crate) log: Arc<Log>,
     pub(crate) recorder: Recorder,
-    pub(crate) beliefs: Arc<Beliefs>,
-    pub(crate) endings: Arc<Endings>,
+    pub(crate) exclusion: Arc<ExclusionChecker>,
+    pub(crate) hold_ends: Arc<HoldEnds>,
     resources: BTreeMap<String, Arc<Resource>>,
-    pub(crate) calls: Arc<Calls>,
+    pub(crate) calls: Arc<CallFaultInjector>,
     /// Counts up whenever a worker gets on.
     pub(crate) progress: watch::Sender<u64>,
     values: AtomicU64,
@@ -54,36 +54,37 @@ pub(crate) struct Tallies {
     pub(crate) entering: u64,
 }
 
-impl World {
+impl Simulation {
     pub(crate) fn new(plan: Arc<Plan>, keep_lines: bool) -> Arc<Self> {
         let service = MemoryService::with_tokio_time();
         let clock = service.backend().clock();
         let log = Arc::new(Log::new(clock.clone(), keep_lines));
         let recorder = Recorder::in_memory("world", clock.clone());
         let ttl = Duration::from_millis(plan.settings.ttl);
-        let beliefs = Arc::new(Beliefs::new(clock.clone(), plan.breaks_locks(), ttl));
-        let endings = Endings::new(Arc::clone(&log));
-        let calls = Arc::new(Calls::new(&plan, &log));
+        let exclusion = Arc::new(ExclusionChecker::new(clock.clone(), plan.breaks_locks(), ttl));
+        let hold_ends = HoldEnds::new(Arc::clone(&log));
+        let calls = Arc::new(CallFaultInjector::new(&plan, &log));
         let fenced = plan.settings.fenced;
         let resources =
             queues().into_iter().map(|path| (path.to_string(), Arc::new(Resource::new(fenced)))).collect();
         service.on_call({
-            let (calls, beliefs) = (Arc::clone(&calls), Arc::clone(&beliefs));
+            let (calls, exclusion) = (Arc::clone(&calls), Arc::clone(&exclusion));
             move |call| {
                 if let (Operation::Renew, Some(session)) = (call.operation, &call.session) {
-                    beliefs.renews(session);
+                    exclusion.renews(session);
                 }
                 calls.decide(call)
             }
         });
         service.on_change({
-            let (log, beliefs, tap) = (Arc::clone(&log), Arc::clone(&beliefs), recorder.process("service"));
-            let (calls, endings) = (Arc::clone(&calls), Arc::clone(&endings));
+            let (log, exclusion, tap) =
+                (Arc::clone(&log), Arc::clone(&exclusion), recorder.process("service"));
+            let (calls, hold_ends) = (Arc::clone(&calls), Arc::clone(&hold_ends));
             move |change| {
-                endings.write_down();
+                hold_ends.record_ended();
                 calls.applied(change);
-                log.say(format_args!("{} {} {:?}", change.path, change.attempt, change.what));
-                beliefs.changed(change, &log);
+                log.record(format_args!("{} {} {:?}", change.path, change.attempt, change.kind));
+                exclusion.changed(change, &log);
                 tap.record(as_event(change));
             }
         });
@@ -93,8 +94,8 @@ impl World {
             clock,
             log,
             recorder,
-            beliefs,
-            endings,
+            exclusion,
+            hold_ends,
             resources,
             calls,
             progress: watch::Sender::new(0),
@@ -128,13 +129,13 @@ impl World {
         token: FencingToken,
         (based_on, value): (u64, u64),
         takes: Duration,
-    ) -> Result<u64, leasehold_core::fencing::Stale> {
-        let (world, path) = (Arc::clone(self), path.to_owned());
+    ) -> Result<u64, leasehold_core::fencing::StaleToken> {
+        let (simulation, path) = (Arc::clone(self), path.to_owned());
         let letter = tokio::spawn(async move {
             tokio::time::sleep(takes).await;
-            let overwritten = world.resource(&path).write(token, value)?;
+            let overwritten = simulation.resource(&path).write(token, value)?;
             if overwritten != based_on {
-                world.log.violated(
+                simulation.log.record_violation(
                     "S1",
                     format_args!("{path}: {token} wrote over version {overwritten}, having read {based_on}"),
                 );
@@ -164,20 +165,20 @@ pub(crate) fn queues() -> [KeyPath; 8] {
     ]
 }
 
-fn as_event(change: &Change) -> What {
+fn as_event(change: &EntryEvent) -> EventKind {
     let (lock, entry) = (change.path.to_string(), change.attempt.to_string());
-    match change.what {
-        Changed::Created { order, mode, .. } => {
-            What::EntryCreated { lock, entry, order, position: order, mode }
+    match change.kind {
+        EntryEventKind::Created { order, mode, .. } => {
+            EventKind::EntryCreated { lock, entry, order, position: order, mode }
         }
-        Changed::Mode(mode) => What::EntryChanged { lock, entry, mode },
-        Changed::Removed(why) => What::EntryRemoved {
+        EntryEventKind::ModeChanged(mode) => EventKind::EntryChanged { lock, entry, mode },
+        EntryEventKind::Removed(why) => EventKind::EntryRemoved {
             lock,
             entry,
             why: match why {
-                Removal::Withdrawn => leasehold_history::Removal::Withdrawn,
-                Removal::SessionEnded => leasehold_history::Removal::Expired,
-                _ => leasehold_history::Removal::Forced,
+                RemovalReason::Withdrawn => leasehold_history::RemovalCause::Withdrawn,
+                RemovalReason::SessionEnded => leasehold_history::RemovalCause::Expired,
+                _ => leasehold_history::RemovalCause::Forced,
             },
         },
         _ => unreachable!("there are no other changes"),
@@ -185,15 +186,15 @@ fn as_event(change: &Change) -> What {
 }
 
 /// Decides what becomes of each call.
-pub(crate) struct Calls {
+pub(crate) struct CallFaultInjector {
     plan: Arc<Plan>,
     log: Arc<Log>,
     healed: AtomicBool,
-    inside: Mutex<CallsInside>,
+    state: Mutex<InjectorState>,
 }
 
 #[derive(Default)]
-struct CallsInside {
+struct InjectorState {
     /// The sessions whose next look is refused.
     compacted: BTreeSet<String>,
     /// The attempts of enqueues whose reply is lost.
@@ -202,10 +203,10 @@ struct CallsInside {
     faulty: BTreeSet<u64>,
 }
 
-impl Calls {
+impl CallFaultInjector {
     fn new(plan: &Arc<Plan>, log: &Arc<Log>) -> Self {
         let (plan, log) = (Arc::clone(plan), Arc::clone(log));
-        Self { plan, log, healed: AtomicBool::new(false), inside: Mutex::default() }
+        Self { plan, log, healed: AtomicBool::new(false), state: Mutex::default() }
     }
 
     /// From now on nothing goes wrong.
@@ -215,14 +216,14 @@ impl Calls {
 
     /// The calls that something happened to.
     pub(crate) fn faulty(&self) -> BTreeSet<u64> {
-        self.inside.lock().faulty.clone()
+        self.state.lock().faulty.clone()
     }
 
     /// The service has done something.
-    fn applied(&self, change: &Change) {
-        let mut inside = self.inside.lock();
-        if matches!(change.what, Changed::Created { .. })
-            && inside.unanswered.remove(&change.attempt.to_string())
+    fn applied(&self, change: &EntryEvent) {
+        let mut state = self.state.lock();
+        if matches!(change.kind, EntryEventKind::Created { .. })
+            && state.unanswered.remove(&change.attempt.to_string())
         {
             self.log.count("created_unanswered");
         }
@@ -230,7 +231,7 @@ impl Calls {
 
     fn decide(&self, call: &leasehold_memory::Call) -> Fault {
         let fault = self.fault(call);
-        self.log.say(format_args!(
+        self.log.record(format_args!(
             "call {} {} session {} {} {}{}",
             call.nth,
             call.operation,
@@ -247,23 +248,23 @@ impl Calls {
         if self.healed.load(Ordering::Relaxed) {
             return None;
         }
-        let mut inside = self.inside.lock();
+        let mut state = self.state.lock();
         if call.operation == Operation::Contenders
-            && call.session.as_ref().is_some_and(|session| inside.compacted.remove(session))
+            && call.session.as_ref().is_some_and(|session| state.compacted.remove(session))
         {
             self.log.count("compacted_look");
             return Some((CallFault::Compacted, Fault::Refuse));
         }
         let plan = &self.plan;
         let (kind, fault) = calls::draw(&plan.calls, &plan.settings, plan.seed, call.nth, call.operation)?;
-        inside.faulty.insert(call.nth);
+        state.faulty.insert(call.nth);
         if let (CallFault::Compacted, Some(session)) = (kind, &call.session) {
-            inside.compacted.insert(session.clone());
+            state.compacted.insert(session.clone());
         }
         if let (CallFault::ReplyLost, Operation::Enqueue, Some(attempt)) =
             (kind, call.operation, &call.attempt)
         {
-            inside.unanswered.insert(attempt.to_string());
+            state.unanswered.insert(attempt.to_string());
         }
         self.log.fault(kind.name());
         Some((kind, fault))

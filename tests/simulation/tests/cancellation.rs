@@ -2,7 +2,7 @@
 #![cfg(tokio_unstable)]
 
 #[test]
-fn a_future_that_is_dropped_at_any_poll_leaves_nothing_and_nobody_waits_for_it() {
+fn cancellation_at_any_poll_leaks_and_blocks_nothing() {
     let all = leasehold_simulation::enumerate_cancellations();
     println!("{} operations, {} cancellations", all.operations, all.cancellations);
     assert!(all.failures.is_empty(), "{:#?}", all.failures);

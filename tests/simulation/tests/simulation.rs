@@ -5,10 +5,10 @@
 use leasehold_simulation::{Counts, Plan, Violation, minimise, run};
 
 #[test]
-fn a_seed_goes_the_same_way_each_time_and_another_one_another_way() {
+fn same_seed_repeats_and_other_seed_differs() {
     let mut hashes = Vec::new();
     for seed in 0..40 {
-        let plan = Plan::of(seed);
+        let plan = Plan::from_seed(seed);
         let (first, second) = (run(&plan, true), run(&plan, true));
         assert_eq!(first.lines, second.lines, "seed {seed}");
         assert_eq!((first.hash, &first.history), (second.hash, &second.history), "seed {seed}");
@@ -21,8 +21,8 @@ fn a_seed_goes_the_same_way_each_time_and_another_one_another_way() {
 }
 
 #[test]
-fn nothing_that_a_log_shows_depends_on_whether_it_is_kept() {
-    let plan = Plan::of(7);
+fn keeping_the_log_does_not_change_the_run() {
+    let plan = Plan::from_seed(7);
     assert_eq!(run(&plan, true).hash, run(&plan, false).hash);
 }
 
@@ -97,10 +97,10 @@ const REACHED: &[&str] = &[
 ];
 
 #[test]
-fn all_faults_and_states_come_about_and_no_promise_is_broken() {
+fn seeds_reach_all_faults_and_states_without_violation() {
     let mut counts = Counts::new();
     for seed in 0..600 {
-        let outcome = run(&Plan::of(seed), false);
+        let outcome = run(&Plan::from_seed(seed), false);
         assert_eq!(outcome.violations, [], "seed {seed}");
         for (what, count) in outcome.counts.into_iter().chain(outcome.faults) {
             *counts.entry(what).or_default() += count;
@@ -111,8 +111,8 @@ fn all_faults_and_states_come_about_and_no_promise_is_broken() {
 }
 
 #[test]
-fn without_fences_an_update_is_lost_and_the_plan_of_that_is_made_small() {
-    let mut found = (0..3000).map(|seed| Plan::of(seed).without_fences()).filter(|plan| {
+fn lost_update_without_fences_is_found_and_minimised() {
+    let mut found = (0..3000).map(|seed| Plan::from_seed(seed).without_fences()).filter(|plan| {
         let outcome = run(plan, false);
         outcome.violations.iter().any(|violation| violation.promise == "S1")
     });
@@ -121,7 +121,7 @@ fn without_fences_an_update_is_lost_and_the_plan_of_that_is_made_small() {
     let small = minimise(&plan, 2000);
     let after = small.plan.size();
     assert_eq!(small.outcome.violations[0].promise, "S1");
-    let by_the_checker = |violation: &Violation| violation.what.starts_with("S1 ");
+    let by_the_checker = |violation: &Violation| violation.description.starts_with("S1 ");
     assert!(small.outcome.violations.iter().any(by_the_checker), "{:?}", small.outcome.violations);
     // Some steps are there only for the time that they take.
     assert!(after[0] * 4 <= before[0], "{after:?} of {before:?}:\n{}", small.plan);

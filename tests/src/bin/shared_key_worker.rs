@@ -6,7 +6,7 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use leasehold::redis::{RedisConfig, SharedKeys};
+use leasehold::redis::{RedisConfig, SingleKeyClient};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -14,7 +14,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [endpoint, key, ttl] = arguments.as_slice() else {
         return Err("usage: leasehold-test-shared-key-worker ENDPOINT KEY TTL-IN-MS".into());
     };
-    let keys = SharedKeys::builder(RedisConfig::new(endpoint)).connect().await?;
+    let keys = SingleKeyClient::builder(RedisConfig::new(endpoint)).connect().await?;
     let guard = keys.lock(key).ttl(Duration::from_millis(ttl.parse()?)).lock().await?;
     println!("held");
     // It blocks the runtime; what renews has a thread of its own.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use leasehold_core::{Coordinator, CoordinatorBuilder, ErrorKind, Recipe, ReleaseError};
-use leasehold_testkit::proxy::{Counts, Proxy};
+use leasehold_testkit::proxy::{Proxy, ProxyCounts};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -12,14 +12,14 @@ use tokio::time::timeout;
 pub(crate) const TTL: Duration = Duration::from_secs(10);
 
 /// Of a request, and of a shutdown. A reply that is lost with its connection is given up by then.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(4);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What a machine may take that is busy with other conversations, to connect again included.
-const BUSY: Duration = Duration::from_secs(8);
+const SLACK: Duration = Duration::from_secs(8);
 
 /// Which bytes are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Counted {
+pub(crate) enum Direction {
     /// Those that reach the server.
     Requests,
     /// Those that reach the client.
@@ -31,7 +31,7 @@ pub(crate) enum Counted {
 pub(crate) struct Outcome {
     /// After how many bytes it was to be cut.
     pub(crate) bytes: usize,
-    pub(crate) counts: Counts,
+    pub(crate) counts: ProxyCounts,
     /// The cut kept the client from connecting at first.
     pub(crate) connected_again: bool,
     /// The release was not confirmed.
@@ -44,23 +44,23 @@ pub(crate) struct Outcome {
 ///
 /// # Panics
 /// If a promise is broken.
-pub(crate) async fn hold(
+pub(crate) async fn run_with_cut(
     endpoint: &str,
     builder: fn(&str) -> CoordinatorBuilder,
     direct: &Coordinator,
-    counted: Counted,
+    direction: Direction,
     bytes: usize,
 ) -> Outcome {
-    let name = format!("{counted:?}/{bytes}");
+    let name = format!("{direction:?}/{bytes}");
     let proxy = Proxy::start(endpoint).await;
-    match counted {
-        Counted::Requests => proxy.cut_after_request_bytes(bytes),
-        Counted::Replies => proxy.cut_after_reply_bytes(bytes),
+    match direction {
+        Direction::Requests => proxy.cut_after_request_bytes(bytes),
+        Direction::Replies => proxy.cut_after_reply_bytes(bytes),
     }
     // Each connection that there is by then is cut there, and none that is made when one was cut.
     let healed = Notify::new();
     let healing = async {
-        proxy.until(|counts| counts.cut_after_bytes > 0).await;
+        proxy.wait_until(|counts| counts.cut_after_bytes > 0).await;
         proxy.heal();
         healed.notify_one();
         std::future::pending().await
@@ -72,7 +72,7 @@ pub(crate) async fn hold(
     };
     let left = direct.admin().contenders(Recipe::Mutex, &name).await.unwrap();
     assert!(left.is_empty(), "{name}: {left:?}");
-    let counts = within(&name, "a connection", proxy.until(|counts| counts.connections == 0)).await;
+    let counts = within(&name, "a connection", proxy.wait_until(|counts| counts.connections == 0)).await;
     Outcome { bytes, counts, connected_again, release_unknown, handed_over_after }
 }
 
@@ -83,8 +83,9 @@ async fn converse(
     builder: fn(&str) -> CoordinatorBuilder,
     direct: &Coordinator,
 ) -> (bool, bool, Duration) {
-    let connect =
-        || builder(&proxy.endpoint()).ttl(TTL).connect_timeout(BUSY).request_timeout(PATIENCE).connect();
+    let connect = || {
+        builder(&proxy.endpoint()).ttl(TTL).connect_timeout(SLACK).request_timeout(REQUEST_TIMEOUT).connect()
+    };
     let mut connected_again = false;
     let coordinator = match within(name, "connect", connect()).await {
         Ok(coordinator) => coordinator,
@@ -128,14 +129,14 @@ async fn converse(
     let handed_over_after = began.elapsed();
     assert!(next.fencing_token() > token, "{name}");
     next.release().await.unwrap();
-    within(name, "shutdown", coordinator.shutdown(PATIENCE))
+    within(name, "shutdown", coordinator.shutdown(REQUEST_TIMEOUT))
         .await
         .unwrap_or_else(|error| panic!("{name}: {error:?}"));
     (connected_again, release_unknown, handed_over_after)
 }
 
 async fn within<T>(name: &str, what: &str, future: impl Future<Output = T>) -> T {
-    match timeout(PATIENCE + BUSY, future).await {
+    match timeout(REQUEST_TIMEOUT + SLACK, future).await {
         Ok(value) => value,
         Err(_) => panic!("{name}: {what} hangs"),
     }

@@ -3,7 +3,7 @@ use leasehold_core::Coordinator;
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::servers::{EtcdServer, ServerOptions};
 
-use crate::sweep::{Sweep, nothing_is_left};
+use crate::sweep::{Sweep, assert_no_leftovers};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd() {
@@ -13,7 +13,7 @@ async fn etcd() {
     };
     Sweep { service: "etcd", endpoint: server.endpoint(), builder, stride: 7 }.run().await;
     let mut admin = Client::connect([server.endpoint()], None).await.unwrap();
-    nothing_is_left(async || {
+    assert_no_leftovers(async || {
         let keys = admin.get("", Some(GetOptions::new().with_all_keys().with_keys_only())).await.unwrap();
         let leases = admin.leases().await.unwrap();
         let keys = keys.kvs().iter().map(|pair| String::from_utf8_lossy(pair.key()).into_owned());

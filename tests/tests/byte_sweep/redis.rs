@@ -2,7 +2,7 @@ use leasehold_core::Coordinator;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 
-use crate::sweep::{Sweep, nothing_is_left};
+use crate::sweep::{Sweep, assert_no_leftovers};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis() {
@@ -11,7 +11,7 @@ async fn redis() {
         Coordinator::builder(RedisBackend::new(RedisConfig::new(endpoint)).expect("a good address"))
     };
     Sweep { service: "redis", endpoint: server.endpoint(), builder, stride: 20 }.run().await;
-    nothing_is_left(async || {
+    assert_no_leftovers(async || {
         let mut keys = server.keys("*").await;
         // The counters of the tokens stay for ever.
         keys.retain(|key| !key.ends_with(":seq"));

@@ -2,7 +2,7 @@ use leasehold_core::Coordinator;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 
-use crate::sweep::{Sweep, nothing_is_left};
+use crate::sweep::{Sweep, assert_no_leftovers};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn zookeeper() {
@@ -11,7 +11,7 @@ async fn zookeeper() {
         Coordinator::builder(ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint])).expect("a good address"))
     };
     Sweep { service: "zookeeper", endpoint: server.endpoint(), builder, stride: 5 }.run().await;
-    nothing_is_left(async || {
+    assert_no_leftovers(async || {
         // Sessions with what they have, one path a line.
         let dump = server.four_letter("dump").await;
         dump.lines().filter(|line| line.starts_with("\t/")).map(str::to_owned).collect()

@@ -16,7 +16,7 @@ const TTL: Duration = Duration::from_secs(3);
 const ELECTION: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy)]
-enum Who {
+enum MemberRole {
     Leader,
     Follower,
 }
@@ -27,13 +27,13 @@ async fn coordinator(endpoint: &str) -> Coordinator {
 }
 
 /// The holder and a waiter are attached to the member that is cut off, another waiter to one that is not.
-async fn a_member_is_cut_off(who: Who) {
+async fn a_member_is_cut_off(role: MemberRole) {
     let network = Network::start(3);
     let cluster = EtcdCluster::start(ServerOptions::default().network(&network)).await;
     let leader = cluster.leader().await;
-    let cut = match who {
-        Who::Leader => leader,
-        Who::Follower => (leader + 1) % 3,
+    let cut = match role {
+        MemberRole::Leader => leader,
+        MemberRole::Follower => (leader + 1) % 3,
     };
     let (near, far) = (cluster.node(cut).endpoint(), cluster.node((leader + 2) % 3).endpoint());
     let recorder = recorder();
@@ -73,10 +73,10 @@ async fn a_member_is_cut_off(who: Who) {
     println!(
         "lost {lost_after:?} after the cut, at {lost:?}; far waiter at {far_granted:?}, near one at {near_granted:?}"
     );
-    let stale = match who {
-        Who::Follower => Duration::ZERO,
+    let stale = match role {
+        MemberRole::Follower => Duration::ZERO,
         // A leader that has not stepped down yet acknowledges renewals, which the next one makes up for.
-        Who::Leader => ELECTION,
+        MemberRole::Leader => ELECTION,
     };
     assert!(lost_after < TTL + stale, "{lost_after:?}");
     assert!(lost < far_granted);
@@ -90,11 +90,11 @@ async fn a_member_is_cut_off(who: Who) {
     for coordinator in [holding, near_waiting, far_waiting] {
         soon(coordinator.shutdown(TTL)).await.unwrap();
     }
-    nothing_is_left(&far).await;
+    assert_no_leftovers(&far).await;
 }
 
 /// No lease and no key. Those that were lost end by expiry.
-async fn nothing_is_left(endpoint: &str) {
+async fn assert_no_leftovers(endpoint: &str) {
     let mut admin = Client::connect([endpoint], None).await.unwrap();
     let began = Instant::now();
     loop {
@@ -111,10 +111,10 @@ async fn nothing_is_left(endpoint: &str) {
 
 #[tokio::test]
 async fn a_follower_is_cut_off() {
-    a_member_is_cut_off(Who::Follower).await;
+    a_member_is_cut_off(MemberRole::Follower).await;
 }
 
 #[tokio::test]
 async fn a_leader_is_cut_off() {
-    a_member_is_cut_off(Who::Leader).await;
+    a_member_is_cut_off(MemberRole::Leader).await;
 }

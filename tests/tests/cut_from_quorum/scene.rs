@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_core::{Clock, Mode, Mutex, MutexGuard};
-use leasehold_history::{Call, Checker, History, Kind, OpId, Outcome, Recorder, Report, What};
+use leasehold_history::{Call, Checker, EventKind, History, OpId, Outcome, Recorder, Report, ViolationKind};
 pub(crate) use leasehold_testkit::soon;
 
 /// How late a process may be told of a loss on a busy machine.
@@ -15,7 +15,7 @@ pub(crate) fn recorder() -> Recorder {
 }
 
 /// Each history is of one lock.
-pub(crate) fn ask(recorder: &Recorder) -> OpId {
+pub(crate) fn invoke_acquire(recorder: &Recorder) -> OpId {
     recorder.invoke(Call::Acquire { lock: "the lock".into(), mode: Mode::Exclusive, only_if_free: false })
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Hold {
 /// Locks by the library, and records it.
 pub(crate) async fn lock(recorder: &Recorder, who: &str, mutex: Mutex) -> Hold {
     let recorder = recorder.process(who);
-    let op = ask(&recorder);
+    let op = invoke_acquire(&recorder);
     let guard = soon(mutex.lock()).await.unwrap();
     recorder.ok(op, Outcome::Granted { token: guard.fencing_token(), session: None });
     Hold { recorder, op, guard }
@@ -43,7 +43,7 @@ impl Hold {
     /// Waits until the holder is told that it is lost, and records it.
     pub(crate) async fn lost(&self) -> leasehold_core::LossReason {
         let reason = soon(self.guard.lost()).await;
-        self.recorder.record(What::Lost { hold: self.op, reason: format!("{reason:?}") });
+        self.recorder.record(EventKind::Lost { hold: self.op, reason: format!("{reason:?}") });
         assert!(!self.is_held());
         reason
     }
@@ -55,12 +55,12 @@ impl Hold {
     }
 }
 
-pub(crate) fn judge(recorder: &Recorder) -> Report {
+pub(crate) fn check_history(recorder: &Recorder) -> Report {
     Checker::new().grace(GRACE).check(&History::new(recorder.events()))
 }
 
-pub(crate) fn assert_exactly(recorder: &Recorder, expected: &[Kind]) {
-    let report = judge(recorder);
+pub(crate) fn assert_exactly(recorder: &Recorder, expected: &[ViolationKind]) {
+    let report = check_history(recorder);
     let found: BTreeSet<_> = report.violations.iter().map(|violation| violation.kind).collect();
     assert_eq!(found, BTreeSet::from_iter(expected.iter().copied()), "{report}");
 }

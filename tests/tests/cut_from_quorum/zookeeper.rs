@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_core::{Coordinator, FencingToken, LossReason, WireProfile};
-use leasehold_history::{Kind as Violated, Outcome, What};
+use leasehold_core::{ClientLayout, Coordinator, FencingToken, LossReason};
+use leasehold_history::{EventKind, Outcome, ViolationKind as Violated};
 use leasehold_testkit::network::Network;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
@@ -42,14 +42,14 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     ];
     let held = lock(&by_sync, "holder", holding.mutex("a")).await;
 
-    let believer = Believer::start(&near).await;
+    let ping_holder = PingHolder::start(&near).await;
     let holder = by_pings.process("holder");
-    let op = ask(&holder);
-    let token = believer.token;
+    let op = invoke_acquire(&holder);
+    let token = ping_holder.token;
     holder.ok(op, Outcome::Granted { token, session: None });
     // Past what the opening of the sessions counts for.
     tokio::time::sleep(TTL).await;
-    assert!(held.is_held() && believer.believes());
+    assert!(held.is_held() && ping_holder.considers_held());
 
     let cut_at = Instant::now();
     let lost = async {
@@ -58,8 +58,8 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
         cut_at.elapsed()
     };
     let disbelieved = async {
-        believer.disbelieves().await;
-        holder.record(What::Lost { hold: op, reason: "Disconnected".into() });
+        ping_holder.wait_until_lost().await;
+        holder.record(EventKind::Lost { hold: op, reason: "Disconnected".into() });
         cut_at.elapsed()
     };
     let sync_next = async {
@@ -69,7 +69,7 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
         granted
     };
     let pings_next = async {
-        let next = lock(&by_pings, "next", next[1].at(WireProfile::Curator, PATH).mutex().unwrap()).await;
+        let next = lock(&by_pings, "next", next[1].at(ClientLayout::Curator, PATH).mutex().unwrap()).await;
         let granted = cut_at.elapsed();
         tokio::time::sleep(TTL).await;
         next.release().await;
@@ -90,7 +90,7 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     // The follower has answered all the while.
     assert!(disbelieved > pings_granted + TTL / 2, "{disbelieved:?}");
     assert_exactly(&by_sync, &[]);
-    assert_exactly(&by_pings, &[Violated::TwoBelievers]);
+    assert_exactly(&by_pings, &[Violated::TwoHolders]);
 
     network.heal();
     cluster.ready().await;
@@ -102,12 +102,12 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     for coordinator in next {
         soon(coordinator.shutdown(TTL)).await.unwrap();
     }
-    drop(believer);
-    nothing_is_left(&cluster).await;
+    drop(ping_holder);
+    assert_no_leftovers(&cluster).await;
 }
 
 /// No session, and so nothing that belongs to one. Those that were lost end by expiry.
-async fn nothing_is_left(cluster: &ZooKeeperCluster) {
+async fn assert_no_leftovers(cluster: &ZooKeeperCluster) {
     let leader = cluster.node(cluster.leader().await);
     let began = Instant::now();
     loop {
@@ -121,12 +121,12 @@ async fn nothing_is_left(cluster: &ZooKeeperCluster) {
 }
 
 /// Holds a lock in the way of Curator, and believes so for as long as its client does: while its server answers the pings.
-struct Believer {
+struct PingHolder {
     client: Client,
     token: FencingToken,
 }
 
-impl Believer {
+impl PingHolder {
     async fn start(endpoint: &str) -> Self {
         let client = Client::connector().with_session_timeout(TTL).connect(endpoint).await.unwrap();
         let [persistent, sequential] = [CreateMode::Persistent, CreateMode::EphemeralSequential]
@@ -138,11 +138,11 @@ impl Believer {
         Self { client, token }
     }
 
-    fn believes(&self) -> bool {
+    fn considers_held(&self) -> bool {
         self.client.state() == SessionState::SyncConnected
     }
 
-    async fn disbelieves(&self) {
+    async fn wait_until_lost(&self) {
         let mut states = self.client.state_watcher();
         soon(async { while states.changed().await == SessionState::SyncConnected {} }).await;
     }

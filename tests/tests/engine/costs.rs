@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold::Coordinator;
 use leasehold::memory::MemoryService;
-use leasehold_core::Gate;
+use leasehold_core::PollHook;
 use tokio::time::sleep;
 
 use crate::fixture::*;
@@ -17,17 +17,17 @@ use crate::fixture::*;
 async fn counted(service: &MemoryService) -> (Coordinator, Arc<AtomicU64>) {
     let polls = Arc::new(AtomicU64::new(0));
     let counting = polls.clone();
-    let gate = Gate::new(move |_| {
+    let gate = PollHook::new(move |_| {
         counting.fetch_add(1, Ordering::Relaxed);
         Poll::Ready(())
     });
-    let builder = over(service.backend());
-    (builder.gate(gate).connect().await.unwrap(), polls)
+    let builder = builder_for(service.backend());
+    (builder.poll_hook(gate).connect().await.unwrap(), polls)
 }
 
 /// Neither the clock nor the session's renewals concern them.
 #[tokio::test(start_paused = true)]
-async fn who_waits_or_holds_sleeps_until_something_happens() {
+async fn idle_waiters_and_holders_are_not_polled() {
     const WAITERS: u64 = 100;
     let service = MemoryService::with_tokio_time();
     let (node, polls) = counted(&service).await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::memory::{Call, Fault, MemoryService, Operation};
-use leasehold::{Coordinator, DoubleBarrier, ErrorKind, Inside};
+use leasehold::{Coordinator, DoubleBarrier, DoubleBarrierGuard, ErrorKind};
 use leasehold_core::sync::Mutex;
 use leasehold_core::{KeyPath, Kind, Namespace};
 use tokio::time::{sleep, timeout};
@@ -18,7 +18,7 @@ use crate::fixture::*;
 /// How long a run may take, in its own time.
 const LIMIT: Duration = Duration::from_secs(36_000);
 
-impl Dice {
+impl SeededRng {
     /// A fault in one of `rarity` calls; everything but the sessions themselves.
     fn fault(&self, call: &Call, rarity: u64) -> Fault {
         let is_wait = match call.operation {
@@ -41,10 +41,10 @@ impl Dice {
 
 /// What the parties of each round did, by the word of the parties.
 #[derive(Clone, Default)]
-struct History(Arc<Mutex<HashMap<u64, Doings>>>);
+struct History(Arc<Mutex<HashMap<u64, RoundRecord>>>);
 
 #[derive(Default)]
-struct Doings {
+struct RoundRecord {
     let_in: u32,
     left: u32,
     /// Let in, and not yet gone by their own doing.
@@ -52,10 +52,10 @@ struct Doings {
 }
 
 impl History {
-    fn let_in(&self, inside: &Inside, parties: u32) {
+    fn let_in(&self, inside: &DoubleBarrierGuard, parties: u32) {
         let mut rounds = self.0.lock();
-        for (round, doings) in rounds.iter() {
-            let others = doings.inside.iter().filter(|held| held.is_held()).count();
+        for (round, record) in rounds.iter() {
+            let others = record.inside.iter().filter(|held| held.is_held()).count();
             assert!(*round == inside.round() || others == 0, "round {round} is not over: {others} inside");
         }
         let round = rounds.entry(inside.round()).or_default();
@@ -76,7 +76,7 @@ impl History {
     }
 }
 
-async fn nothing_is_left(service: &MemoryService) {
+async fn assert_no_leftovers(service: &MemoryService) {
     let path = KeyPath::new(&Namespace::default(), Kind::DoubleBarrier, "one").unwrap();
     timeout(LIMIT, async {
         while !service.entries(&path).is_empty() {
@@ -88,7 +88,7 @@ async fn nothing_is_left(service: &MemoryService) {
 }
 
 /// Passes so many rounds, none of which may fail.
-async fn pass(barrier: DoubleBarrier, random: Dice, history: History, rounds: u32) {
+async fn pass(barrier: DoubleBarrier, random: SeededRng, history: History, rounds: u32) {
     for _ in 0..rounds {
         sleep(random.millis(20)).await;
         let inside = barrier.enter().await.expect("nobody dies");
@@ -106,7 +106,7 @@ async fn pass(barrier: DoubleBarrier, random: Dice, history: History, rounds: u3
 async fn faults_alone_break_no_round() {
     for seed in 0..150 {
         println!("seed {seed}");
-        let (random, history) = (Dice::of(seed), History::default());
+        let (random, history) = (SeededRng::new(seed), History::default());
         let service = MemoryService::with_tokio_time();
         let parties = 2 + random.below(3) as u32;
         let mut passing = Vec::new();
@@ -119,7 +119,7 @@ async fn faults_alone_break_no_round() {
         for party in passing {
             timeout(LIMIT, party).await.expect("nobody hangs").unwrap();
         }
-        nothing_is_left(&service).await;
+        assert_no_leftovers(&service).await;
     }
 }
 
@@ -128,7 +128,7 @@ async fn faults_alone_break_no_round() {
 async fn a_crowd_passes_in_rounds_of_n() {
     for seed in 1_000..1_080 {
         println!("seed {seed}");
-        let (random, history) = (Dice::of(seed), History::default());
+        let (random, history) = (SeededRng::new(seed), History::default());
         let service = MemoryService::with_tokio_time();
         let (parties, rounds) = (2 + random.below(2) as u32, 4);
         let nodes = [node(&service).await, node(&service).await];
@@ -149,10 +149,10 @@ async fn a_crowd_passes_in_rounds_of_n() {
 }
 
 /// What a party does, whatever happens to it, until it is told to stop.
-async fn muddle_through(
+async fn run_party(
     service: MemoryService,
     node: Coordinator,
-    random: Dice,
+    random: SeededRng,
     history: History,
     parties: u32,
 ) {
@@ -219,17 +219,17 @@ fn expire(service: &MemoryService, node: &Coordinator) {
 /// Parties give up, drop out and lose their sessions at every step, under faults. Nobody is let in wrongly, nobody
 /// is out too early, nobody hangs; and when it is over, the barrier works as if nothing had been.
 #[tokio::test(start_paused = true)]
-async fn deaths_at_every_step_harm_nobody_but_their_round() {
+async fn crash_at_any_step_breaks_only_its_own_round() {
     for seed in 2_000..2_300 {
         println!("seed {seed}");
-        let (random, history) = (Dice::of(seed), History::default());
+        let (random, history) = (SeededRng::new(seed), History::default());
         let service = MemoryService::with_tokio_time();
         let parties = 2 + random.below(2) as u32;
         let mut muddling = Vec::new();
         let crowd = parties + random.below(3) as u32;
         for _ in 0..crowd {
             let node = node(&service).await;
-            let party = muddle_through(service.clone(), node, random.clone(), history.clone(), parties);
+            let party = run_party(service.clone(), node, random.clone(), history.clone(), parties);
             muddling.push(tokio::spawn(party));
         }
         let faults = random.clone();
@@ -238,7 +238,7 @@ async fn deaths_at_every_step_harm_nobody_but_their_round() {
             timeout(LIMIT, party).await.expect("nobody hangs").unwrap();
         }
         service.clear_on_call();
-        nothing_is_left(&service).await;
+        assert_no_leftovers(&service).await;
         let mut passing = Vec::new();
         for _ in 0..parties {
             let barrier = node(&service).await.double_barrier("one", parties);

@@ -12,7 +12,7 @@ use futures::poll;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, ErrorKind, LossReason, MultiLock, Recipe, Released, ShutdownError};
 use leasehold_core::{BackendError, BackendErrorKind, Session};
-use leasehold_testkit::altered::{Alteration, Altered};
+use leasehold_testkit::altered::{BackendHooks, HookedBackend};
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
@@ -37,7 +37,7 @@ fn remove_entry(service: &MemoryService, place: usize) {
 /// A holder's entry is removed, and before the holder hears of it an enqueue that went unanswered brings another one of the same attempt, at
 /// the queue's end: that is not what was granted.
 #[tokio::test(start_paused = true)]
-async fn an_entry_that_came_back_is_not_the_one_that_is_held() {
+async fn recreated_entry_does_not_continue_the_hold() {
     let service = MemoryService::with_tokio_time();
     let (holder, next) = (node(&service).await, node(&service).await);
     send_the_first_enqueue_late(&service, &holder);
@@ -78,7 +78,7 @@ async fn a_token_is_that_of_the_entry_that_is_granted() {
 
 /// Giving up an entry that cannot be waited with any more takes as long as it takes, and the caller's budget is over when it is over.
 #[tokio::test(start_paused = true)]
-async fn a_budget_covers_a_removal_that_goes_unanswered() {
+async fn timeout_covers_an_unanswered_removal() {
     let service = MemoryService::with_tokio_time();
     let (holder, waiter) = (node(&service).await, node(&service).await);
     let held = holder.mutex("one").lock().await.unwrap();
@@ -97,14 +97,14 @@ async fn a_budget_covers_a_removal_that_goes_unanswered() {
         sleep(secs(1)).await;
         if patience.is_some() {
             assert!(waiting.await.unwrap().unwrap().is_none());
-            about(start.elapsed(), secs(3));
+            assert_about(start.elapsed(), secs(3));
         } else {
             let stopping = tokio::spawn({
                 let waiter = waiter.clone();
                 async move { waiter.shutdown(secs(1)).await }
             });
             assert_eq!(waiting.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
-            about(start.elapsed(), secs(2));
+            assert_about(start.elapsed(), secs(2));
             stopping.await.unwrap().unwrap_err();
         }
         service.clear_on_call();
@@ -116,7 +116,7 @@ async fn a_budget_covers_a_removal_that_goes_unanswered() {
 
 /// Why a try is contended is worth a look, but no more time than the try has.
 #[tokio::test(start_paused = true)]
-async fn a_try_is_over_in_time_also_if_it_must_look_whom_it_met() {
+async fn try_timeout_covers_the_holder_lookup() {
     let service = MemoryService::with_tokio_time();
     let node = node(&service).await;
     let _held = node.semaphore("one", 1).acquire().await.unwrap();
@@ -132,7 +132,7 @@ async fn a_try_is_over_in_time_also_if_it_must_look_whom_it_met() {
 
 /// Somebody who comes when everything has ended is turned away, and is nothing that the shutdown has left behind.
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_does_not_count_those_it_turns_away() {
+async fn shutdown_does_not_count_rejected_callers() {
     let service = MemoryService::with_tokio_time();
     let node = node(&service).await;
     let guard = node.mutex("one").lock().await.unwrap();
@@ -161,7 +161,7 @@ async fn work_is_not_begun_under_a_lock_that_is_lost() {
     });
     for recipe in 0..6 {
         let backend = service.backend();
-        let node = over(backend.clone()).connect().await.unwrap();
+        let node = builder_for(backend.clone()).connect().await.unwrap();
         let begun = Arc::new(AtomicU64::new(0));
         let count = {
             let begun = begun.clone();
@@ -200,7 +200,7 @@ async fn work_is_not_begun_under_a_lock_that_is_lost() {
 async fn a_release_by_force_ends_with_its_coordinator() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
-    let (holder, admin) = (over(backend.clone()).connect().await.unwrap(), node(&service).await);
+    let (holder, admin) = (builder_for(backend.clone()).connect().await.unwrap(), node(&service).await);
     let guard = holder.mutex("one").lock().await.unwrap();
     backend.cut();
     let breaking = tokio::spawn({
@@ -212,15 +212,15 @@ async fn a_release_by_force_ends_with_its_coordinator() {
     let _ = admin.shutdown(secs(1)).await;
     let error = breaking.await.unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
-    about(start.elapsed(), secs(1));
+    assert_about(start.elapsed(), secs(1));
     drop(guard);
 }
 
 /// Times that no clock reaches are times without an end, whatever is done with them.
 #[tokio::test(start_paused = true)]
-async fn times_without_an_end() {
+async fn huge_durations_mean_no_limit() {
     let service = MemoryService::with_tokio_time();
-    let forever = over(service.backend()).ttl(Duration::MAX).request_timeout(Duration::MAX);
+    let forever = builder_for(service.backend()).ttl(Duration::MAX).request_timeout(Duration::MAX);
     let forever = forever.connect_timeout(Duration::MAX).connect().await.unwrap();
     let mutex = forever.mutex("one");
     let guard = mutex.try_lock_for(Duration::MAX).await.unwrap().unwrap();
@@ -254,7 +254,7 @@ async fn times_without_an_end() {
 
 /// A minimum hold is one of whoever got the lock. Somebody who is gone at the moment of the grant never had it.
 #[tokio::test(start_paused = true)]
-async fn nobody_holds_for_a_minimum_what_nobody_received() {
+async fn minimum_hold_skips_an_undelivered_grant() {
     let service = MemoryService::with_tokio_time();
     let node = node(&service).await;
     let mutex = node.mutex("one").min_hold(secs(3600));
@@ -271,16 +271,16 @@ async fn nobody_holds_for_a_minimum_what_nobody_received() {
         sleep(millis(200)).await;
         assert_eq!(mutex.stats().acquisitions(), 1, "granted, and the guard is on its way");
     }
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(entries(&service), 0);
     drop(mutex.lock().await.unwrap());
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(entries(&service), 1, "who had it keeps it");
 }
 
 /// What a multi-lock took and gives back because it did not get everything was nobody's either.
 #[tokio::test(start_paused = true)]
-async fn what_a_failed_multi_lock_had_taken_is_not_held_for_a_minimum() {
+async fn minimum_hold_skips_members_of_a_failed_multi_lock() {
     let service = MemoryService::with_tokio_time();
     let (node, other) = (node(&service).await, node(&service).await);
     let busy = other.mutex("two").lock().await.unwrap();
@@ -289,22 +289,22 @@ async fn what_a_failed_multi_lock_had_taken_is_not_held_for_a_minimum() {
         .member("b", node.mutex("two").min_hold(secs(3600)));
     let start = Instant::now();
     assert!(both.try_lock().await.unwrap().is_none());
-    about(start.elapsed(), Duration::ZERO);
+    assert_about(start.elapsed(), Duration::ZERO);
     assert_eq!(entries(&service), 0);
     assert!(both.try_lock_for(secs(1)).await.unwrap().is_none());
-    about(start.elapsed(), secs(1));
-    everything_settles().await;
+    assert_about(start.elapsed(), secs(1));
+    wait_until_idle().await;
     assert_eq!(entries(&service), 0);
     busy.release().await.unwrap();
     drop(both.lock().await.unwrap());
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(entries(&service), 1, "who had both keeps them");
 }
 
 /// On a runtime of the application's that does not come to run nobody is told of a loss, but whoever asks is answered rightly, and a guard
 /// that is dropped then was lost all the same.
 #[test]
-fn a_loss_that_nobody_tells_is_seen_by_whoever_looks() {
+fn loss_is_visible_while_the_runtime_is_blocked() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let service = MemoryService::new();
     for asked in [false, true] {
@@ -324,11 +324,11 @@ fn a_loss_that_nobody_tells_is_seen_by_whoever_looks() {
 
 /// Its first sessions are over before they are open, as those of a process that is paused then.
 #[derive(Debug, Clone, Default)]
-struct Sluggish(Arc<AtomicU64>);
+struct SlowToOpen(Arc<AtomicU64>);
 
 #[async_trait]
-impl Alteration for Sluggish {
-    async fn opened(&self, session: &Arc<dyn Session>) -> Result<(), BackendError> {
+impl BackendHooks for SlowToOpen {
+    async fn on_session_opened(&self, session: &Arc<dyn Session>) -> Result<(), BackendError> {
         if self.0.fetch_add(1, Ordering::SeqCst) < 3 {
             session.close().await;
             return Err(BackendError::new(BackendErrorKind::SessionLost, "it has ended"));
@@ -341,8 +341,8 @@ impl Alteration for Sluggish {
 #[tokio::test(start_paused = true)]
 async fn a_session_that_ends_while_it_is_opened_is_followed_by_another_one() {
     let service = MemoryService::with_tokio_time();
-    let backend = Altered::new(service.backend(), Sluggish::default());
-    let builder = over(backend);
+    let backend = HookedBackend::new(service.backend(), SlowToOpen::default());
+    let builder = builder_for(backend);
     let error = builder.clone().connect().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     let node = builder.connect_lazy().unwrap();

@@ -10,7 +10,7 @@ use crate::fixture::*;
 
 /// Who leads is found out by two looks. Between them the leader goes: then it is the next one that leads, or nobody.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_vanishes_between_two_looks_is_no_error() {
+async fn leader_leaving_between_two_reads_is_no_error() {
     for followed in [true, false] {
         let service = MemoryService::with_tokio_time();
         let (leader, next, reader) = (node(&service).await, node(&service).await, node(&service).await);
@@ -44,7 +44,7 @@ async fn a_resignation_does_not_wait_for_a_proclamation() {
     let (node, other) = (node(&service).await, node(&service).await);
     let leads = node.election("one").campaign("first").await.unwrap();
     service.on_call(|call| match call.operation {
-        Operation::Publish => Fault::DeliverLate(Duration::from_secs(1)),
+        Operation::UpdateEntry => Fault::DeliverLate(Duration::from_secs(1)),
         _ => Fault::None,
     });
     let hung = timeout(Duration::from_millis(100), leads.proclaim("late")).await;

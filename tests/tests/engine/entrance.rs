@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, ErrorKind, Semaphore, WireProfile};
-use leasehold_core::{KeyPath, Kind, LockBackend, Namespace, WireLayout};
-use leasehold_testkit::altered::Altered;
+use leasehold::{ClientLayout, Coordinator, ErrorKind, Semaphore};
+use leasehold_core::{ForeignQueueLayout, KeyPath, Kind, LockBackend, Namespace};
+use leasehold_testkit::altered::HookedBackend;
 use leasehold_testkit::polls::drop_at_every_poll;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -20,23 +20,23 @@ const PATH: &str = "/app/permits";
 /// A coordinator over the memory service, which also declares Curator's semaphore.
 async fn node(service: &MemoryService) -> Coordinator {
     let mut promised = service.backend().capabilities();
-    promised.wire = &[(WireProfile::Curator, Kind::Semaphore)];
-    over(Altered::new(service.backend(), promised)).connect().await.unwrap()
+    promised.client_layouts = &[(ClientLayout::Curator, Kind::Semaphore)];
+    builder_for(HookedBackend::new(service.backend(), promised)).connect().await.unwrap()
 }
 
 fn semaphore(node: &Coordinator, limit: u32) -> Semaphore {
-    node.at(WireProfile::Curator, PATH).semaphore(limit).unwrap()
+    node.at(ClientLayout::Curator, PATH).semaphore(limit).unwrap()
 }
 
 /// How many entries there are at the entrance and among the permits.
 fn entries(service: &MemoryService, limit: u32) -> (usize, usize) {
-    let layout = WireLayout::new(WireProfile::Curator, Kind::Semaphore);
+    let layout = ForeignQueueLayout::new(ClientLayout::Curator, Kind::Semaphore);
     let at = |layout| service.entries(&KeyPath::verbatim(&Namespace::default(), layout, PATH).unwrap()).len();
-    (at(layout.at_entrance()), at(layout.with_limit(limit)))
+    (at(layout.for_gate_lock()), at(layout.with_limit(limit)))
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_limit_is_kept_and_reached_whoever_gives_up() {
+async fn limit_is_kept_and_reached_despite_cancellations() {
     const LIMIT: u32 = 2;
     let service = MemoryService::with_tokio_time();
     let (held, most, granted) =
@@ -74,7 +74,7 @@ async fn the_limit_is_kept_and_reached_whoever_gives_up() {
     timeout(Duration::from_secs(600), tasks.join_all()).await.expect("they stand still");
     assert_eq!(most.load(Ordering::SeqCst), LIMIT as usize);
     assert!(granted.load(Ordering::SeqCst) >= 240);
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(entries(&service, LIMIT), (0, 0));
 }
 
@@ -88,7 +88,7 @@ async fn dropped_at_any_poll_it_leaves_nothing() {
         millis(50),
         || semaphore.acquire(),
         async |polls| {
-            everything_settles().await;
+            wait_until_idle().await;
             assert_eq!(entries(&service, 1), (0, 0), "dropped at poll {polls}");
         },
     )
@@ -107,7 +107,7 @@ async fn dropped_at_any_poll_it_leaves_nothing() {
             waiting.await
         },
         async |polls| {
-            everything_settles().await;
+            wait_until_idle().await;
             assert_eq!(entries(&service, 1), (0, 0), "dropped at poll {polls}");
         },
     )
@@ -117,7 +117,7 @@ async fn dropped_at_any_poll_it_leaves_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_budget_covers_both_steps() {
+async fn one_timeout_covers_both_steps() {
     let service = MemoryService::with_tokio_time();
     let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
     let held = semaphore(&holder, 1).acquire().await.unwrap();
@@ -128,13 +128,13 @@ async fn one_budget_covers_both_steps() {
             let semaphore = semaphore(&first, 1);
             tokio::spawn(async move { semaphore.acquire().await.unwrap() })
         });
-        everything_settles().await;
+        wait_until_idle().await;
         let start = Instant::now();
         let semaphore = semaphore(&second, 1);
         assert!(semaphore.try_acquire_for(patience).await.unwrap().is_none());
         let took = start.elapsed();
         assert!(took >= patience && took <= patience + millis(1), "{took:?}");
-        everything_settles().await;
+        wait_until_idle().await;
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
         let start = Instant::now();
         assert!(semaphore.try_acquire().await.unwrap().is_none());
@@ -145,13 +145,13 @@ async fn one_budget_covers_both_steps() {
         if let Some(waiting) = waiting {
             waiting.abort();
         }
-        everything_settles().await;
+        wait_until_idle().await;
     }
     assert!(held.is_held());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_is_lost_in_either_step_leads_back_to_the_lines_end() {
+async fn session_loss_in_either_step_requeues_at_the_end() {
     let service = MemoryService::with_tokio_time();
     let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
     let held = semaphore(&holder, 1).acquire().await.unwrap();
@@ -174,7 +174,7 @@ async fn a_session_that_is_lost_in_either_step_leads_back_to_the_lines_end() {
     assert!(held.is_held() && !one.is_finished());
     held.release().await.unwrap();
     let permit = (&mut two).await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     assert!(!one.is_finished());
     // One that is granted loses its permit, and nobody waits longer for it.
     expire(&second);
@@ -223,7 +223,7 @@ async fn every_request_may_go_wrong_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusals_and_the_end_of_the_coordinator_are_told_in_either_step() {
+async fn refusal_and_shutdown_are_reported_in_either_step() {
     let service = MemoryService::with_tokio_time();
     let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
     let held = semaphore(&holder, 1).acquire().await.unwrap();
@@ -232,7 +232,7 @@ async fn refusals_and_the_end_of_the_coordinator_are_told_in_either_step() {
         tokio::spawn(async move { semaphore.acquire().await.map(drop).unwrap_err() })
     };
     let (one, two) = (waiting(&first), waiting(&second));
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(entries(&service, 1), (2, 1));
     let start = Instant::now();
     tokio::join!(first.shutdown(TTL), second.shutdown(TTL)).0.unwrap();
@@ -254,7 +254,7 @@ async fn refusals_and_the_end_of_the_coordinator_are_told_in_either_step() {
     for _ in 0..2 {
         let error = semaphore(&node, 1).acquire().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error:?}");
-        everything_settles().await;
+        wait_until_idle().await;
         assert_eq!(entries(&service, 1), (0, 0));
     }
 }

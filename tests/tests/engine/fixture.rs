@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, CoordinatorBuilder};
-use leasehold_core::{Entropy, KeyPath, Kind, LockBackend, Namespace};
+use leasehold_core::{KeyPath, Kind, LockBackend, Namespace, RandomSource};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -14,12 +14,12 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const TICK: Duration = Duration::from_millis(2);
 
 /// Configures a coordinator that runs on the test's runtime and uses its clock.
-pub(crate) fn over(backend: impl LockBackend) -> CoordinatorBuilder {
+pub(crate) fn builder_for(backend: impl LockBackend) -> CoordinatorBuilder {
     Coordinator::builder(backend).ttl(TTL).request_timeout(REQUEST_TIMEOUT).runtime(Handle::current())
 }
 
 pub(crate) async fn node(service: &MemoryService) -> Coordinator {
-    over(service.backend()).connect().await.unwrap()
+    builder_for(service.backend()).connect().await.unwrap()
 }
 
 pub(crate) fn session_of(node: &Coordinator) -> Option<String> {
@@ -44,26 +44,26 @@ pub(crate) fn millis(millis: u64) -> Duration {
 }
 
 /// On paused time a sleep ends when everything else is idle.
-pub(crate) async fn everything_settles() {
+pub(crate) async fn wait_until_idle() {
     sleep(millis(1)).await;
 }
 
 #[track_caller]
-pub(crate) fn about(took: Duration, expected: Duration) {
+pub(crate) fn assert_about(took: Duration, expected: Duration) {
     assert!(took >= expected && took <= expected + TICK, "{took:?} instead of {expected:?}");
 }
 
 /// Random numbers that follow from a seed. Clones draw from one sequence.
 #[derive(Clone)]
-pub(crate) struct Dice(Entropy);
+pub(crate) struct SeededRng(RandomSource);
 
-impl Dice {
-    pub(crate) fn of(seed: u64) -> Self {
-        Self(Entropy::seeded(seed))
+impl SeededRng {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(RandomSource::seeded(seed))
     }
 
     pub(crate) fn below(&self, bound: u64) -> u64 {
-        self.0.draw().unwrap() % bound
+        self.0.next_u64().unwrap() % bound
     }
 
     pub(crate) fn millis(&self, bound: u64) -> Duration {

@@ -16,7 +16,7 @@ use crate::fixture::*;
 
 /// A removal whose reply was lost is made again when the next one already holds: that one's entry is none of its business.
 #[tokio::test(start_paused = true)]
-async fn a_removal_that_is_repeated_takes_nothing_from_the_next() {
+async fn repeated_removal_keeps_the_next_holders_entry() {
     let service = MemoryService::with_tokio_time();
     let (holder, next) = (node(&service).await, node(&service).await);
     let held = holder.mutex("one").lock().await.unwrap();
@@ -37,7 +37,7 @@ async fn a_removal_that_is_repeated_takes_nothing_from_the_next() {
 
 /// A release has one waiter look at the queue, however many there are.
 #[tokio::test(start_paused = true)]
-async fn a_release_makes_one_waiter_look() {
+async fn release_wakes_only_one_waiter() {
     const WAITERS: u64 = 20;
     let service = MemoryService::with_tokio_time();
     let (holder, node) = (node(&service).await, node(&service).await);
@@ -59,14 +59,14 @@ async fn a_release_makes_one_waiter_look() {
     for handover in 1..=WAITERS {
         held.release().await.unwrap();
         held = grants.recv().await.unwrap();
-        everything_settles().await;
+        wait_until_idle().await;
         assert_eq!(looks.load(Ordering::SeqCst), handover);
     }
 }
 
 /// A try that meets somebody is over at once, whatever the recipe.
 #[tokio::test(start_paused = true)]
-async fn a_try_waits_for_nobody() {
+async fn contended_try_returns_immediately() {
     let service = MemoryService::with_tokio_time();
     let (holder, node) = (node(&service).await, node(&service).await);
     let _held = holder.mutex("one").lock().await.unwrap();
@@ -85,7 +85,7 @@ async fn a_try_waits_for_nobody() {
 
 /// A release that nobody confirms is over when the request time-out is, and the removal goes on.
 #[tokio::test(start_paused = true)]
-async fn a_release_is_answered_in_time() {
+async fn unconfirmed_release_returns_at_the_request_timeout() {
     let service = MemoryService::with_tokio_time();
     let node = node(&service).await;
     let guard = node.mutex("one").lock().await.unwrap();
@@ -108,7 +108,7 @@ async fn a_release_is_answered_in_time() {
 
 /// A question that is put several times has one budget for all of them.
 #[tokio::test(start_paused = true)]
-async fn a_read_is_over_in_time() {
+async fn read_retries_share_one_timeout() {
     let service = MemoryService::with_tokio_time();
     let node = node(&service).await;
     service.on_call(|call| match call.operation {
@@ -124,7 +124,7 @@ async fn a_read_is_over_in_time() {
 
 /// The caller goes in the very moment in which its acquisition is granted: by the enqueue, or by a look after a wait.
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_goes_at_the_moment_of_the_grant_holds_nothing() {
+async fn caller_cancelled_at_the_grant_holds_nothing() {
     for (contended, moment) in [(false, Operation::Enqueue), (true, Operation::Contenders)] {
         let service = MemoryService::with_tokio_time();
         let (holder, node) = (node(&service).await, node(&service).await);
@@ -221,7 +221,7 @@ async fn a_wait_that_is_refused_leaves_nothing() {
         });
         let error = node.mutex("one").lock().await.unwrap_err();
         assert_eq!((error.kind(), error.name()), (ErrorKind::PermissionDenied, Some("one")), "{error}");
-        everything_settles().await;
+        wait_until_idle().await;
         assert_eq!(entries(&service), 1, "refused: {refused}");
         assert!(held.is_held());
     }

@@ -12,40 +12,40 @@ use leasehold::FencingToken;
 use leasehold::fencing::Fence;
 use leasehold::memory::{MemoryBackend, MemoryService};
 use leasehold_core::{
-    AttemptId, AttemptIds, Certainty, Interest, KeyPath, Kind as PathKind, LockBackend, Mode, Namespace,
-    NewEntry, OpenSession, Session,
+    AttemptId, AttemptIds, EnqueueStatus, KeyPath, Kind as PathKind, LockBackend, Mode, Namespace, NewEntry,
+    Session, SessionOptions, WatchTarget,
 };
 use leasehold_history::{
-    Call, Checker, History, Kind, OpId, Outcome, Recorder, Removal, Report, STALE, What,
+    Call, Checker, EventKind, History, OpId, Outcome, Recorder, RemovalCause, Report, STALE, ViolationKind,
 };
 use tokio::time::sleep;
 
-use crate::fixture::Dice;
+use crate::fixture::SeededRng;
 
 const TTL: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(50);
 const RUNS: u64 = 20;
 
 /// One service, one lock, one resource, and the history.
-struct Scene {
+struct Fixture {
     service: MemoryService,
     path: KeyPath,
     recorder: Recorder,
     resource: Resource,
-    dice: Dice,
+    rng: SeededRng,
 }
 
-impl Scene {
-    fn new(seed: u64, checks: Checks) -> Self {
+impl Fixture {
+    fn new(seed: u64, checks: FenceChecks) -> Self {
         let service = MemoryService::with_tokio_time();
         let recorder = Recorder::in_memory("harness", service.backend().clock());
         let path = KeyPath::new(&Namespace::default(), PathKind::Lock, "one").unwrap();
-        Self { service, path, recorder, resource: Resource::new(checks), dice: Dice::of(seed) }
+        Self { service, path, recorder, resource: Resource::new(checks), rng: SeededRng::new(seed) }
     }
 
-    async fn client(&self, name: &str) -> Client {
+    async fn client(&self, name: &str) -> RawClient {
         let backend = self.service.backend();
-        let options = OpenSession {
+        let options = SessionOptions {
             namespace: Namespace::default(),
             ttl: TTL,
             connect_timeout: TTL,
@@ -54,52 +54,52 @@ impl Scene {
         };
         let session = backend.open_session(options).await.unwrap();
         let (recorder, path) = (self.recorder.process(name), self.path.clone());
-        Client { backend, session, recorder, path, ids: AttemptIds::new().unwrap() }
+        RawClient { backend, session, recorder, path, ids: AttemptIds::new().unwrap() }
     }
 
-    async fn nap(&self) {
-        sleep(Duration::from_millis(1 + self.dice.below(40))).await;
+    async fn sleep_randomly(&self) {
+        sleep(Duration::from_millis(1 + self.rng.below(40))).await;
     }
 
-    fn judge(&self, checker: Checker) -> Report {
+    fn check_history(&self, checker: Checker) -> Report {
         checker.grace(GRACE).check(&History::new(self.recorder.events()))
     }
 
-    fn assert_exactly(&self, seed: u64, expected: &[Kind]) {
-        let report = self.judge(Checker::new());
+    fn assert_exactly(&self, seed: u64, expected: &[ViolationKind]) {
+        let report = self.check_history(Checker::new());
         let found: BTreeSet<_> = report.violations.iter().map(|violation| violation.kind).collect();
         assert_eq!(found, BTreeSet::from_iter(expected.iter().copied()), "seed {seed}\n{report}");
     }
 
-    fn entry(&self, tenure: &Tenure, order: u64, what: fn(String, String, u64) -> What) {
-        self.recorder.record(what(self.path.to_string(), tenure.attempt.to_string(), order));
+    fn entry(&self, hold: &Hold, order: u64, what: fn(String, String, u64) -> EventKind) {
+        self.recorder.record(what(self.path.to_string(), hold.attempt.to_string(), order));
     }
 }
 
 /// What the resource looks at.
 #[derive(Clone, Copy, PartialEq)]
-enum Checks {
+enum FenceChecks {
     Everything,
     WritesOnly,
     Nothing,
 }
 
 struct Resource {
-    checks: Checks,
+    checks: FenceChecks,
     inside: Mutex<(Fence, u64, u64)>,
 }
 
 impl Resource {
-    fn new(checks: Checks) -> Self {
+    fn new(checks: FenceChecks) -> Self {
         Self { checks, inside: Mutex::new((Fence::new(), 0, 0)) }
     }
 
     /// The version, if the access is accepted.
-    fn read(&self, client: &Client, tenure: &Tenure) -> Option<u64> {
-        let token = tenure.token;
+    fn read(&self, client: &RawClient, hold: &Hold) -> Option<u64> {
+        let token = hold.token;
         let op = client.recorder.invoke(Call::Read { resource: "R".into(), token, shared: false });
         let mut inside = self.inside.lock().unwrap();
-        if self.checks == Checks::Everything && inside.0.check_exclusive(token).is_err() {
+        if self.checks == FenceChecks::Everything && inside.0.check_exclusive(token).is_err() {
             client.recorder.fail(op, STALE);
             return None;
         }
@@ -107,11 +107,11 @@ impl Resource {
         Some(inside.1)
     }
 
-    fn write(&self, client: &Client, tenure: &Tenure, based_on: u64) {
-        let (token, value) = (tenure.token, based_on + 1);
+    fn write(&self, client: &RawClient, hold: &Hold, based_on: u64) {
+        let (token, value) = (hold.token, based_on + 1);
         let op = client.recorder.invoke(Call::Write { resource: "R".into(), token, based_on, value });
         let mut inside = self.inside.lock().unwrap();
-        if self.checks != Checks::Nothing && inside.0.check_exclusive(token).is_err() {
+        if self.checks != FenceChecks::Nothing && inside.0.check_exclusive(token).is_err() {
             client.recorder.fail(op, STALE);
             return;
         }
@@ -121,7 +121,7 @@ impl Resource {
 }
 
 /// A client of the contract, without the library's engine.
-struct Client {
+struct RawClient {
     backend: MemoryBackend,
     session: Arc<dyn Session>,
     recorder: Recorder,
@@ -130,7 +130,7 @@ struct Client {
 }
 
 #[derive(Clone)]
-struct Tenure {
+struct Hold {
     op: OpId,
     attempt: AttemptId,
     token: FencingToken,
@@ -138,15 +138,15 @@ struct Tenure {
 
 /// When a client holds.
 #[derive(Clone, Copy, PartialEq)]
-enum Rule {
+enum GrantCondition {
     /// When its entry is the first.
     First,
     /// When the one that was ahead is gone: whether its own is still there it does not look.
     PredecessorGone,
 }
 
-impl Client {
-    fn ask(&self) -> OpId {
+impl RawClient {
+    fn invoke_acquire(&self) -> OpId {
         let lock = self.path.to_string();
         self.recorder.invoke(Call::Acquire { lock, mode: Mode::Exclusive, only_if_free: false })
     }
@@ -156,16 +156,16 @@ impl Client {
     }
 
     /// Creates an entry; its order becomes the token.
-    async fn enqueue(&self, op: OpId) -> Tenure {
+    async fn enqueue(&self, op: OpId) -> Hold {
         let attempt = self.ids.next();
         let entry = NewEntry { attempt, mode: Mode::Exclusive, value: "".into(), only_if_free: false };
         let placed = self.session.queue(&self.path).enqueue(entry).await.unwrap();
-        let leasehold_core::Enqueued::Placed { order, .. } = placed else { panic!("{placed:?}") };
-        Tenure { op, attempt, token: FencingToken::new(0, order, 0) }
+        let leasehold_core::EnqueueOutcome::Placed { order, .. } = placed else { panic!("{placed:?}") };
+        Hold { op, attempt, token: FencingToken::new(0, order, 0) }
     }
 
     /// Who is next ahead, and whether the own entry is there.
-    async fn look(&self, own: AttemptId) -> (Option<AttemptId>, bool) {
+    async fn read_queue(&self, own: AttemptId) -> (Option<AttemptId>, bool) {
         let (mut ahead, mut present) = (None, false);
         let mut look = |contenders: &leasehold_core::Contenders| {
             let before = contenders.iter().take_while(|contender| contender.attempt != own);
@@ -176,74 +176,74 @@ impl Client {
         (ahead, present)
     }
 
-    async fn wait(&self, tenure: &Tenure, rule: Rule) {
-        while let (Some(attempt), _) = self.look(tenure.attempt).await {
-            let interest = Interest::Entry { attempt, mode: Mode::Exclusive, version: None };
+    async fn wait(&self, hold: &Hold, rule: GrantCondition) {
+        while let (Some(attempt), _) = self.read_queue(hold.attempt).await {
+            let interest = WatchTarget::Entry { attempt, mode: Mode::Exclusive, version: None };
             self.session.queue(&self.path).changed(interest).await.unwrap();
-            if rule == Rule::PredecessorGone {
+            if rule == GrantCondition::PredecessorGone {
                 break;
             }
         }
-        self.granted(tenure.op, tenure.token);
+        self.granted(hold.op, hold.token);
     }
 
-    async fn lock(&self) -> Tenure {
-        let tenure = self.enqueue(self.ask()).await;
-        self.wait(&tenure, Rule::First).await;
-        tenure
+    async fn lock(&self) -> Hold {
+        let hold = self.enqueue(self.invoke_acquire()).await;
+        self.wait(&hold, GrantCondition::First).await;
+        hold
     }
 
-    async fn release(&self, tenure: &Tenure) {
-        let op = self.recorder.invoke(Call::Release { hold: tenure.op });
-        self.session.queue(&self.path).withdraw(tenure.attempt, Certainty::Placed).await.unwrap();
+    async fn release(&self, hold: &Hold) {
+        let op = self.recorder.invoke(Call::Release { hold: hold.op });
+        self.session.queue(&self.path).withdraw(hold.attempt, EnqueueStatus::Confirmed).await.unwrap();
         self.recorder.ok(op, Outcome::Done);
     }
 
-    fn lost(&self, tenure: &Tenure) {
-        self.recorder.record(What::Lost { hold: tenure.op, reason: "SessionEnded".into() });
+    fn lost(&self, hold: &Hold) {
+        self.recorder.record(EventKind::Lost { hold: hold.op, reason: "SessionEnded".into() });
     }
 }
 
 /// A reads, is paused beyond its TTL, and writes; B has read in between, and writes before or after.
-async fn a_pause_between_read_and_write(seed: u64, checks: Checks, b_writes_first: bool) -> Scene {
-    let scene = Scene::new(seed, checks);
-    let (a, b) = (scene.client("a").await, scene.client("b").await);
-    for _ in 0..scene.dice.below(4) {
-        let tenure = b.lock().await;
-        let version = scene.resource.read(&b, &tenure).unwrap();
-        scene.nap().await;
-        scene.resource.write(&b, &tenure, version);
-        b.release(&tenure).await;
+async fn a_pause_between_read_and_write(seed: u64, checks: FenceChecks, b_writes_first: bool) -> Fixture {
+    let fixture = Fixture::new(seed, checks);
+    let (a, b) = (fixture.client("a").await, fixture.client("b").await);
+    for _ in 0..fixture.rng.below(4) {
+        let hold = b.lock().await;
+        let version = fixture.resource.read(&b, &hold).unwrap();
+        fixture.sleep_randomly().await;
+        fixture.resource.write(&b, &hold, version);
+        b.release(&hold).await;
     }
     let old = a.lock().await;
-    let seen_by_a = scene.resource.read(&a, &old).unwrap();
-    scene.nap().await;
-    scene.recorder.record(What::Paused { whom: "a".into() });
+    let seen_by_a = fixture.resource.read(&a, &old).unwrap();
+    fixture.sleep_randomly().await;
+    fixture.recorder.record(EventKind::Paused { whom: "a".into() });
     a.backend.cut();
     let new = b.lock().await;
-    scene.nap().await;
-    let seen_by_b = scene.resource.read(&b, &new).unwrap();
+    fixture.sleep_randomly().await;
+    let seen_by_b = fixture.resource.read(&b, &new).unwrap();
     if b_writes_first {
-        scene.resource.write(&b, &new, seen_by_b);
+        fixture.resource.write(&b, &new, seen_by_b);
     }
-    scene.nap().await;
-    scene.recorder.record(What::Resumed { whom: "a".into() });
-    scene.resource.write(&a, &old, seen_by_a);
+    fixture.sleep_randomly().await;
+    fixture.recorder.record(EventKind::Resumed { whom: "a".into() });
+    fixture.resource.write(&a, &old, seen_by_a);
     a.lost(&old);
-    scene.nap().await;
+    fixture.sleep_randomly().await;
     if !b_writes_first {
-        scene.resource.write(&b, &new, seen_by_b);
+        fixture.resource.write(&b, &new, seen_by_b);
     }
     b.release(&new).await;
-    scene
+    fixture
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_nothing_taken_away_the_fence_saves_the_run() {
+async fn with_all_safeguards_the_fence_protects_the_resource() {
     for seed in 0..RUNS {
         for b_writes_first in [false, true] {
-            let scene = a_pause_between_read_and_write(seed, Checks::Everything, b_writes_first).await;
-            scene.judge(Checker::new().expect_stale_rejections(1)).assert_sound();
+            let fixture = a_pause_between_read_and_write(seed, FenceChecks::Everything, b_writes_first).await;
+            fixture.check_history(Checker::new().expect_stale_rejections(1)).assert_sound();
         }
     }
 }
@@ -252,8 +252,11 @@ async fn with_nothing_taken_away_the_fence_saves_the_run() {
 async fn without_a_fence() {
     for seed in 0..RUNS {
         for b_writes_first in [false, true] {
-            let scene = a_pause_between_read_and_write(seed, Checks::Nothing, b_writes_first).await;
-            scene.assert_exactly(seed, &[Kind::TokenRegressed, Kind::LostUpdate, Kind::SectionsOverlap]);
+            let fixture = a_pause_between_read_and_write(seed, FenceChecks::Nothing, b_writes_first).await;
+            fixture.assert_exactly(
+                seed,
+                &[ViolationKind::TokenRegressed, ViolationKind::LostUpdate, ViolationKind::SectionsOverlap],
+            );
         }
     }
 }
@@ -261,11 +264,14 @@ async fn without_a_fence() {
 #[tokio::test(start_paused = true)]
 async fn with_a_fence_on_writes_only() {
     for seed in 0..RUNS {
-        let scene = a_pause_between_read_and_write(seed, Checks::WritesOnly, false).await;
-        scene.assert_exactly(seed, &[Kind::TokenRegressed, Kind::LostUpdate, Kind::SectionsOverlap]);
+        let fixture = a_pause_between_read_and_write(seed, FenceChecks::WritesOnly, false).await;
+        fixture.assert_exactly(
+            seed,
+            &[ViolationKind::TokenRegressed, ViolationKind::LostUpdate, ViolationKind::SectionsOverlap],
+        );
         // It does see what comes after a write.
-        let scene = a_pause_between_read_and_write(seed, Checks::WritesOnly, true).await;
-        scene.judge(Checker::new().expect_stale_rejections(1)).assert_sound();
+        let fixture = a_pause_between_read_and_write(seed, FenceChecks::WritesOnly, true).await;
+        fixture.check_history(Checker::new().expect_stale_rejections(1)).assert_sound();
     }
 }
 
@@ -273,36 +279,36 @@ async fn with_a_fence_on_writes_only() {
 #[tokio::test(start_paused = true)]
 async fn with_sequence_numbers_as_tokens() {
     for seed in 0..RUNS {
-        let scene = Scene::new(seed, Checks::Everything);
-        let clients = [scene.client("a").await, scene.client("b").await];
+        let fixture = Fixture::new(seed, FenceChecks::Everything);
+        let clients = [fixture.client("a").await, fixture.client("b").await];
         let mut sequence = 0;
         for reaped in [false, true] {
             if reaped {
-                scene.service.remove_queue(&scene.path);
+                fixture.service.remove_queue(&fixture.path);
                 sequence = 0;
             }
-            for round in 0..2 + scene.dice.below(4) {
+            for round in 0..2 + fixture.rng.below(4) {
                 let client = &clients[(round % 2) as usize];
-                let op = client.ask();
-                let tenure = Tenure { token: FencingToken::new(0, sequence, 0), ..client.enqueue(op).await };
+                let op = client.invoke_acquire();
+                let hold = Hold { token: FencingToken::new(0, sequence, 0), ..client.enqueue(op).await };
                 sequence += 1;
-                client.wait(&tenure, Rule::First).await;
-                if let Some(version) = scene.resource.read(client, &tenure) {
-                    scene.resource.write(client, &tenure, version);
+                client.wait(&hold, GrantCondition::First).await;
+                if let Some(version) = fixture.resource.read(client, &hold) {
+                    fixture.resource.write(client, &hold, version);
                 }
-                scene.nap().await;
-                client.release(&tenure).await;
+                fixture.sleep_randomly().await;
+                client.release(&hold).await;
             }
         }
-        scene.assert_exactly(seed, &[Kind::TokenNotRising, Kind::TokenReused]);
+        fixture.assert_exactly(seed, &[ViolationKind::TokenNotRising, ViolationKind::TokenReused]);
     }
 }
 
 /// An administrator removes the entry of B, who waits behind A and before C.
-async fn an_entry_removed_from_the_midst(seed: u64, rule: Rule) -> Scene {
-    let scene = Scene::new(seed, Checks::Everything);
-    let (a, b, c) = (scene.client("a").await, scene.client("b").await, scene.client("c").await);
-    let created = |lock, entry, order| What::EntryCreated {
+async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fixture {
+    let fixture = Fixture::new(seed, FenceChecks::Everything);
+    let (a, b, c) = (fixture.client("a").await, fixture.client("b").await, fixture.client("c").await);
+    let created = |lock, entry, order| EventKind::EntryCreated {
         lock,
         entry,
         order,
@@ -311,16 +317,16 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: Rule) -> Scene {
     };
     let mut tenures = Vec::new();
     for client in [&a, &b, &c] {
-        let tenure = client.enqueue(client.ask()).await;
-        scene.entry(&tenure, tenure.token.order(), created);
-        scene.nap().await;
-        tenures.push(tenure);
+        let hold = client.enqueue(client.invoke_acquire()).await;
+        fixture.entry(&hold, hold.token.order(), created);
+        fixture.sleep_randomly().await;
+        tenures.push(hold);
     }
-    a.wait(&tenures[0], Rule::First).await;
+    a.wait(&tenures[0], GrantCondition::First).await;
     let waiting = async {
-        if rule == Rule::First {
+        if rule == GrantCondition::First {
             // The library looks whether its entry is there, and gives up or enqueues again.
-            while b.look(tenures[1].attempt).await.1 {
+            while b.read_queue(tenures[1].attempt).await.1 {
                 sleep(Duration::from_millis(1)).await;
             }
             b.recorder.fail(tenures[1].op, "Closed");
@@ -328,35 +334,36 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: Rule) -> Scene {
             b.wait(&tenures[1], rule).await;
         }
     };
-    let (first, second) = (1 + scene.dice.below(100), 100 + scene.dice.below(100));
+    let (first, second) = (1 + fixture.rng.below(100), 100 + fixture.rng.below(100));
     let administration = async {
         sleep(Duration::from_millis(first)).await;
-        assert!(scene.service.remove_entry(&scene.path, tenures[1].attempt));
-        let removed = |lock, entry, _| What::EntryRemoved { lock, entry, why: Removal::Forced };
-        scene.entry(&tenures[1], 0, removed);
+        assert!(fixture.service.remove_entry(&fixture.path, tenures[1].attempt));
+        let removed = |lock, entry, _| EventKind::EntryRemoved { lock, entry, why: RemovalCause::Forced };
+        fixture.entry(&tenures[1], 0, removed);
         sleep(Duration::from_millis(second)).await;
-        let withdrawn = |lock, entry, _| What::EntryRemoved { lock, entry, why: Removal::Withdrawn };
+        let withdrawn =
+            |lock, entry, _| EventKind::EntryRemoved { lock, entry, why: RemovalCause::Withdrawn };
         let op = a.recorder.invoke(Call::Release { hold: tenures[0].op });
-        scene.entry(&tenures[0], 0, withdrawn);
-        a.session.queue(&a.path).withdraw(tenures[0].attempt, Certainty::Placed).await.unwrap();
+        fixture.entry(&tenures[0], 0, withdrawn);
+        a.session.queue(&a.path).withdraw(tenures[0].attempt, EnqueueStatus::Confirmed).await.unwrap();
         a.recorder.ok(op, Outcome::Done);
     };
     // C looks a moment after B, or the order of the two would be chance and one run would show more than another.
     let patient = async {
         sleep(Duration::from_millis(first + second + 5)).await;
-        c.wait(&tenures[2], Rule::First).await;
+        c.wait(&tenures[2], GrantCondition::First).await;
     };
     tokio::join!(waiting, patient, administration);
-    scene
+    fixture
 }
 
 #[tokio::test(start_paused = true)]
 async fn with_a_grant_that_does_not_look_for_its_own_entry() {
     for seed in 0..RUNS {
-        let scene = an_entry_removed_from_the_midst(seed, Rule::PredecessorGone).await;
-        scene.assert_exactly(seed, &[Kind::TwoBelievers, Kind::GrantedWithoutEntry]);
-        let scene = an_entry_removed_from_the_midst(seed, Rule::First).await;
-        scene.judge(Checker::new()).assert_sound();
+        let fixture = an_entry_removed_from_the_midst(seed, GrantCondition::PredecessorGone).await;
+        fixture.assert_exactly(seed, &[ViolationKind::TwoHolders, ViolationKind::GrantedWithoutEntry]);
+        let fixture = an_entry_removed_from_the_midst(seed, GrantCondition::First).await;
+        fixture.check_history(Checker::new()).assert_sound();
     }
 }
 
@@ -364,23 +371,28 @@ async fn with_a_grant_that_does_not_look_for_its_own_entry() {
 #[tokio::test(start_paused = true)]
 async fn with_two_enqueues_in_one_transaction() {
     for seed in 0..RUNS {
-        let scene = Scene::new(seed, Checks::Everything);
-        let (a, b) = (scene.client("a").await, scene.client("b").await);
-        let (asked_a, asked_b) = (a.ask(), b.ask());
+        let fixture = Fixture::new(seed, FenceChecks::Everything);
+        let (a, b) = (fixture.client("a").await, fixture.client("b").await);
+        let (asked_a, asked_b) = (a.invoke_acquire(), b.invoke_acquire());
         let first = a.enqueue(asked_a).await;
-        let second = Tenure { token: first.token, ..b.enqueue(asked_b).await };
-        a.wait(&first, Rule::First).await;
+        let second = Hold { token: first.token, ..b.enqueue(asked_b).await };
+        a.wait(&first, GrantCondition::First).await;
         b.granted(second.op, second.token);
         let (seen_by_a, seen_by_b) =
-            (scene.resource.read(&a, &first).unwrap(), scene.resource.read(&b, &second).unwrap());
-        scene.nap().await;
-        scene.resource.write(&a, &first, seen_by_a);
-        scene.nap().await;
-        scene.resource.write(&b, &second, seen_by_b);
+            (fixture.resource.read(&a, &first).unwrap(), fixture.resource.read(&b, &second).unwrap());
+        fixture.sleep_randomly().await;
+        fixture.resource.write(&a, &first, seen_by_a);
+        fixture.sleep_randomly().await;
+        fixture.resource.write(&b, &second, seen_by_b);
         a.release(&first).await;
         b.release(&second).await;
-        let expected = [Kind::TokenReused, Kind::TwoBelievers, Kind::SectionsOverlap, Kind::LostUpdate];
-        scene.assert_exactly(seed, &expected);
+        let expected = [
+            ViolationKind::TokenReused,
+            ViolationKind::TwoHolders,
+            ViolationKind::SectionsOverlap,
+            ViolationKind::LostUpdate,
+        ];
+        fixture.assert_exactly(seed, &expected);
     }
 }
 
@@ -390,15 +402,15 @@ async fn with_two_enqueues_in_one_transaction() {
 async fn with_renewal_by_pings_that_are_not_relayed() {
     for seed in 0..RUNS {
         for believes_pings in [true, false] {
-            let scene = Scene::new(seed, Checks::Everything);
-            let (a, b) = (scene.client("a").await, scene.client("b").await);
-            let until = |time: Duration| scene.recorder.nanos(a.backend.clock().now() + time);
-            let live = |until| What::SessionLive { session: "a".into(), until };
+            let fixture = Fixture::new(seed, FenceChecks::Everything);
+            let (a, b) = (fixture.client("a").await, fixture.client("b").await);
+            let until = |time: Duration| fixture.recorder.nanos(a.backend.clock().now() + time);
+            let live = |until| EventKind::SessionLive { session: "a".into(), until };
             // Less than the TTL, as the library does: its own deadline passes first.
             a.recorder.record(live(until(TTL - GRACE)));
-            let op = a.ask();
-            let tenure = a.enqueue(op).await;
-            a.recorder.ok(op, Outcome::Granted { token: tenure.token, session: Some("a".into()) });
+            let op = a.invoke_acquire();
+            let hold = a.enqueue(op).await;
+            a.recorder.ok(op, Outcome::Granted { token: hold.token, session: Some("a".into()) });
             a.backend.cut();
             let pings = async {
                 for _ in 0..4 {
@@ -408,22 +420,22 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
                     }
                 }
                 // The follower gives up serving.
-                a.lost(&tenure);
+                a.lost(&hold);
             };
             let loss = async {
                 if !believes_pings {
                     sleep(TTL - GRACE).await;
-                    a.lost(&tenure);
+                    a.lost(&hold);
                 }
             };
             let next = async {
-                let tenure = b.lock().await;
+                let hold = b.lock().await;
                 sleep(TTL).await;
-                b.release(&tenure).await;
+                b.release(&hold).await;
             };
             tokio::join!(pings, loss, next);
-            scene.nap().await;
-            scene.assert_exactly(seed, if believes_pings { &[Kind::TwoBelievers] } else { &[] });
+            fixture.sleep_randomly().await;
+            fixture.assert_exactly(seed, if believes_pings { &[ViolationKind::TwoHolders] } else { &[] });
         }
     }
 }

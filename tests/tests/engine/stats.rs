@@ -44,7 +44,7 @@ async fn a_semaphore_counts_acquisitions_not_permits() {
     let stats = semaphore.stats();
     assert_eq!(holds(&stats), (2, 2, 1));
     assert_eq!(refusals(&stats), (1, 1, 1, 0), "what was never asked of the service is not counted");
-    about(stats.holds.max(), secs(5));
+    assert_about(stats.holds.max(), secs(5));
     assert_eq!(holds(&node.semaphore("one", 3).stats()), (0, 0, 0), "another handle");
 }
 
@@ -68,7 +68,7 @@ async fn an_election_counts_candidacies() {
     );
     let stats = election.stats();
     assert_eq!((holds(&stats), refusals(&stats)), ((1, 1, 0), (0, 0, 0, 0)));
-    about(stats.holds.max(), secs(7));
+    assert_about(stats.holds.max(), secs(7));
     let stats = rival.stats();
     assert_eq!((holds(&stats), refusals(&stats)), ((2, 2, 1), (1, 1, 0, 0)));
 }
@@ -79,7 +79,7 @@ async fn a_group_counts_memberships() {
     let node = node(&service).await;
     let group = node.group("one");
     let membership = group.join("a").await.unwrap();
-    let staying = group.clone().stay("b").await.unwrap();
+    let staying = group.clone().join_persistent("b").await.unwrap();
     assert_eq!(holds(&group.stats()), (2, 0, 0));
     sleep(secs(3)).await;
     membership.release().await.unwrap();
@@ -93,11 +93,11 @@ async fn a_group_counts_memberships() {
     staying.leave().await.unwrap();
     let stats = group.stats();
     assert_eq!((holds(&stats), refusals(&stats)), ((3, 3, 1), (0, 0, 0, 0)));
-    about(stats.waits.max(), Duration::ZERO);
+    assert_about(stats.waits.max(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
-async fn once_counts_places_in_line() {
+async fn once_counts_queue_entries() {
     let service = MemoryService::with_tokio_time();
     let (one, other) = (node(&service).await.once("one"), node(&service).await.once("one"));
     let running = tokio::spawn({
@@ -119,7 +119,7 @@ async fn once_counts_places_in_line() {
     assert_eq!((seen.result(), running.await.unwrap().ran_here()), (&"done".into(), true));
     let stats = one.stats();
     assert_eq!((holds(&stats), refusals(&stats)), ((1, 1, 0), (0, 0, 0, 0)));
-    about(stats.holds.max(), secs(5));
+    assert_about(stats.holds.max(), secs(5));
     sleep(secs(1)).await;
     let stats = other.stats();
     assert_eq!(stats.contended, 2, "and then it waited");

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{ErrorKind, LossReason, MultiLock};
-use leasehold_core::{LockBackend, Mode, Namespace, OpenSession, Publish};
+use leasehold_core::{LockBackend, Mode, Namespace, SessionOptions, UpdateEntry};
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
 
 #[tokio::test(start_paused = true)]
-async fn one_budget_covers_everything() {
+async fn one_timeout_covers_the_whole_acquisition() {
     let service = MemoryService::with_tokio_time();
     let (holder, waiter) = (node(&service).await, node(&service).await);
     let held = holder.mutex("one").lock().await.unwrap();
@@ -21,14 +21,14 @@ async fn one_budget_covers_everything() {
     assert!(waiter.mutex("one").try_lock_for(patience).await.unwrap().is_none());
     let took = start.elapsed();
     assert!(took >= patience && took <= patience + Duration::from_millis(1), "{took:?}");
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(service.entries(&path("one")).len(), 1);
     assert!(held.is_held());
 }
 
 /// Neither a change of the predecessor nor the grant of one member starts the time anew.
 #[tokio::test(start_paused = true)]
-async fn the_budget_does_not_start_anew() {
+async fn timeout_does_not_restart() {
     let patience = Duration::from_secs(4);
     let service = MemoryService::with_tokio_time();
     let (holder, waiter) = (node(&service).await, node(&service).await);
@@ -39,7 +39,7 @@ async fn the_budget_does_not_start_anew() {
             let mutex = holder.mutex("two");
             async move { mutex.lock().await }
         });
-        everything_settles().await;
+        wait_until_idle().await;
         let disturb = async {
             sleep(patience / 2).await;
             first.release().await.unwrap();
@@ -88,7 +88,7 @@ async fn a_service_that_does_not_answer_is_no_contention() {
 /// Each reply of an acquisition and its release is lost once, one by one, until a run needs no more calls than were
 /// disturbed.
 #[tokio::test(start_paused = true)]
-async fn every_lost_reply_is_made_good() {
+async fn every_lost_reply_is_recovered() {
     for disturb in
         [Fault::LoseReply, Fault::LoseRequest, Fault::Refuse, Fault::DeliverLate(Duration::from_secs(1))]
     {
@@ -178,7 +178,7 @@ async fn cancelled_at_every_call() {
 #[tokio::test(start_paused = true)]
 async fn a_grant_is_never_born_stale() {
     let service = MemoryService::with_tokio_time();
-    let slow = over(service.backend()).request_timeout(TTL * 3).connect().await.unwrap();
+    let slow = builder_for(service.backend()).request_timeout(TTL * 3).connect().await.unwrap();
     let first = session_of(&slow);
     let (session, count) = (first.clone(), AtomicU64::new(0));
     service.on_call(move |call| match call.operation {
@@ -194,7 +194,7 @@ async fn a_grant_is_never_born_stale() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_holder_is_told_before_the_service_forgets_it() {
+async fn loss_is_signalled_before_the_service_expires_the_session() {
     let service = MemoryService::with_tokio_time();
     let node = node(&service).await;
     let guard = node.mutex("one").lock().await.unwrap();
@@ -239,19 +239,19 @@ async fn a_shutdown_keeps_to_its_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_for_good_is_told_while_waiting_for_a_session() {
+async fn permanent_error_ends_the_wait_for_a_session() {
     let service = MemoryService::with_tokio_time();
     service.on_call(|call| match call.operation {
         Operation::OpenSession => Fault::Deny,
         _ => Fault::None,
     });
-    let refused = over(service.backend()).connect_lazy().unwrap();
+    let refused = builder_for(service.backend()).connect_lazy().unwrap();
     let error = refused.mutex("one").lock().await.unwrap_err();
     assert_eq!((error.kind(), error.backend()), (ErrorKind::PermissionDenied, Some("memory")));
     service.clear_on_call();
     refused.shutdown(Duration::ZERO).await.unwrap();
 
-    let lazy = over(service.backend()).ttl(Duration::from_secs(1)).connect_lazy().unwrap();
+    let lazy = builder_for(service.backend()).ttl(Duration::from_secs(1)).connect_lazy().unwrap();
     lazy.mutex("one").lock().await.unwrap().release().await.unwrap();
     lazy.shutdown(Duration::ZERO).await.unwrap();
     let error = lazy.mutex("one").lock().await.unwrap_err();
@@ -282,7 +282,7 @@ async fn an_entry_removed_while_its_enqueue_was_ambiguous_stays_away() {
 
 /// A waiter's entry that somebody has made something else of is no ground for a grant, and looking at it again would not help.
 #[tokio::test(start_paused = true)]
-async fn an_entry_whose_mode_a_stranger_has_changed_is_queued_anew() {
+async fn entry_with_externally_changed_mode_is_requeued() {
     let service = MemoryService::with_tokio_time();
     let (holder, waiter) = (node(&service).await, node(&service).await);
     let held = holder.mutex("one").lock().await.unwrap();
@@ -293,7 +293,7 @@ async fn an_entry_whose_mode_a_stranger_has_changed_is_queued_anew() {
     sleep(Duration::from_secs(1)).await;
     let entry = service.entries(&path("one"))[1].clone();
     let stranger = service.backend();
-    let options = OpenSession {
+    let options = SessionOptions {
         namespace: Namespace::default(),
         ttl: TTL,
         connect_timeout: REQUEST_TIMEOUT,
@@ -301,8 +301,9 @@ async fn an_entry_whose_mode_a_stranger_has_changed_is_queued_anew() {
         clock: stranger.clock(),
     };
     let session = stranger.open_session(options).await.unwrap();
-    let change = Publish { attempt: entry.attempt, mode: Mode::Shared, value: entry.value, if_version: None };
-    session.queue(&path("one")).publish(change).await.unwrap();
+    let change =
+        UpdateEntry { attempt: entry.attempt, mode: Mode::Shared, value: entry.value, if_version: None };
+    session.queue(&path("one")).update_entry(change).await.unwrap();
     sleep(Duration::from_secs(1)).await;
     let now = service.entries(&path("one"));
     assert_eq!(now.len(), 2);
@@ -315,7 +316,7 @@ async fn an_entry_whose_mode_a_stranger_has_changed_is_queued_anew() {
 
 /// Of those who wait in a semaphore's queue for a neighbour that says nothing, each looks again by itself: soon, and then slowly.
 #[tokio::test(start_paused = true)]
-async fn a_waiter_for_a_hint_looks_again_by_itself_and_does_not_poll() {
+async fn waiter_without_announcement_rereads_with_backoff() {
     let service = MemoryService::with_tokio_time();
     let node = node(&service).await;
     let held = node.semaphore("one", 1).acquire().await.unwrap();
@@ -331,7 +332,7 @@ async fn a_waiter_for_a_hint_looks_again_by_itself_and_does_not_poll() {
     for _ in 0..2 {
         let semaphore = node.semaphore("one", 1);
         waiting.push(tokio::spawn(async move { semaphore.acquire().await }));
-        everything_settles().await;
+        wait_until_idle().await;
     }
     // The first in line, at its enqueue and at the newcomer's; the newcomer at its own.
     assert_eq!(looks.load(Ordering::SeqCst), 3);
@@ -348,7 +349,7 @@ async fn a_waiter_for_a_hint_looks_again_by_itself_and_does_not_poll() {
 
 /// What one release makes room for comes in at once, each told by the one ahead of it.
 #[tokio::test(start_paused = true)]
-async fn a_run_is_granted_by_announcements_and_not_by_looking_again() {
+async fn waiters_are_granted_by_announcements_without_polling() {
     const LIMIT: u32 = 6;
     let service = MemoryService::with_tokio_time();
     let nodes = [node(&service).await, node(&service).await];
@@ -357,7 +358,7 @@ async fn a_run_is_granted_by_announcements_and_not_by_looking_again() {
     for (place, count) in [1, 2, 1, 2, 1].into_iter().enumerate() {
         let semaphore = nodes[place % 2].semaphore("one", LIMIT);
         waiting.push(tokio::spawn(async move { semaphore.acquire_many(count).await }));
-        everything_settles().await;
+        wait_until_idle().await;
     }
     // Long after every first look by itself.
     sleep(TTL * 3).await;
@@ -369,7 +370,7 @@ async fn a_run_is_granted_by_announcements_and_not_by_looking_again() {
         permits.push(waiter.await.unwrap().unwrap());
     }
     assert!(start.elapsed() <= Duration::from_millis(1), "{:?}", start.elapsed());
-    everything_settles().await;
+    wait_until_idle().await;
     assert!(!last.is_finished(), "there is nothing left for it");
     let start = Instant::now();
     permits.pop().unwrap().release().await.unwrap();

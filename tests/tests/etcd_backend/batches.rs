@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::{AttemptIds, Coordinator, Enqueued, Kind, NewEntry};
+use leasehold_core::{AttemptIds, Coordinator, EnqueueOutcome, Kind, NewEntry};
 use leasehold_testkit::polls::poll_times;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions};
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::fixture::*;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn many_locks_at_once_share_requests() {
@@ -24,15 +24,15 @@ async fn many_locks_at_once_share_requests() {
     let coordinator = coordinator(&proxy.endpoint()).await;
     // A service that answers faster than it is asked gets one by one whatever comes.
     proxy.delay(Duration::from_millis(50));
-    let before = handled(&server, "Txn").await;
+    let before = handled_requests(&server, "Txn").await;
     let tasks: JoinSet<_> = (0..LOCKS)
         .map(|name| {
             let mutex = coordinator.mutex(format!("{name}"));
             async move { mutex.lock().await.unwrap().release().await.unwrap() }
         })
         .collect();
-    timeout(PATIENCE, tasks.join_all()).await.expect("somebody waits in vain");
-    let requests = handled(&server, "Txn").await - before;
+    timeout(TIMEOUT, tasks.join_all()).await.expect("somebody waits in vain");
+    let requests = handled_requests(&server, "Txn").await - before;
     assert!(requests < LOCKS, "{requests} requests for {} transactions", LOCKS * 2);
 }
 
@@ -64,11 +64,11 @@ async fn each_lock_has_one_holder_and_rising_tokens() {
             }
         });
     }
-    timeout(PATIENCE, tasks.join_all()).await.expect("somebody waits in vain");
+    timeout(TIMEOUT, tasks.join_all()).await.expect("somebody waits in vain");
 }
 
 #[tokio::test]
-async fn what_is_refused_together_is_done_one_by_one() {
+async fn rejected_batch_is_retried_one_by_one() {
     const QUEUES: usize = 64;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), TTL).await;
@@ -80,18 +80,18 @@ async fn what_is_refused_together_is_done_one_by_one() {
         async move { queue.enqueue(entry).await }
     });
     for placed in join_all(enqueues).await {
-        assert!(matches!(placed.unwrap(), Enqueued::Placed { .. }));
+        assert!(matches!(placed.unwrap(), EnqueueOutcome::Placed { .. }));
     }
     // And the session's own.
     assert_eq!(keys(&server).await, QUEUES as i64 + 1);
 }
 
 #[tokio::test]
-async fn who_gives_up_at_any_moment_leaves_nothing_behind() {
+async fn cancellation_at_any_moment_leaves_nothing() {
     const LOCKS: usize = 400;
     let server = EtcdServer::start(ServerOptions::default()).await;
     // The session of those that give up does not end before the test.
-    let node = Coordinator::builder(backend(&server.endpoint())).ttl(PATIENCE * 10).connect().await.unwrap();
+    let node = Coordinator::builder(backend(&server.endpoint())).ttl(TIMEOUT * 10).connect().await.unwrap();
     let other = coordinator(&server.endpoint()).await;
     let name = |lock: usize| format!("{lock}");
     let impatient = (0..LOCKS).map(|lock| {
@@ -107,5 +107,5 @@ async fn who_gives_up_at_any_moment_leaves_nothing_behind() {
         let mutex = other.mutex(name(lock));
         async move { mutex.lock().await.unwrap().release().await.unwrap() }
     });
-    timeout(PATIENCE, join_all(next)).await.expect("each lock that was given up is free");
+    timeout(TIMEOUT, join_all(next)).await.expect("each lock that was given up is free");
 }

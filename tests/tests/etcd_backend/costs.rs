@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use etcd_client::WatchOptions;
-use leasehold_core::{AttemptIds, Certainty, Enqueued, Kind, NewEntry};
-use leasehold_testkit::conformance::cites;
+use leasehold_core::{AttemptIds, EnqueueOutcome, EnqueueStatus, Kind, NewEntry};
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, Metrics, ServerOptions};
 use tokio::time::{Instant, sleep, timeout};
@@ -48,7 +48,7 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
 
 #[tokio::test]
 async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
-    let _cited = cites("etcd", &[71]);
+    let _cited = record_behaviours("etcd", &[71]);
     // A session also watches its own key, over the same stream.
     const WATCHES: f64 = 2.0;
     const WAITERS: usize = 1_000;
@@ -59,14 +59,14 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     let queue = session.queue(&path(Kind::Lock, "a"));
     let mut attempts = Vec::new();
     for _ in 0..WAITERS {
-        attempts.push(place(&*queue, &ids).await);
+        attempts.push(enqueue(&*queue, &ids).await);
     }
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for pair in attempts.windows(2) {
         let (ahead, own, granted) = (pair[0], pair[1], granted.clone());
         let queue = session.queue(&path(Kind::Lock, "a"));
         tokio::spawn(async move {
-            queue.changed(gone(ahead)).await.unwrap();
+            queue.changed(entry_interest(ahead)).await.unwrap();
             granted.send(own).unwrap();
         });
     }
@@ -76,7 +76,7 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     assert_eq!(waiting.sum("etcd_debugging_mvcc_watcher_total"), WATCHES);
     assert_eq!(proxy.connections(), 1);
     for pair in attempts.windows(2) {
-        queue.withdraw(pair[0], Certainty::Placed).await.unwrap();
+        queue.withdraw(pair[0], EnqueueStatus::Confirmed).await.unwrap();
         let next = timeout(Duration::from_secs(60), grants.recv()).await.expect("nobody was woken");
         assert_eq!(next, Some(pair[1]));
     }
@@ -192,12 +192,12 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
 }
 
 #[tokio::test]
-async fn a_watch_that_nobody_needs_is_given_up() {
+async fn unused_watch_is_cancelled() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), TTL).await;
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&path(Kind::Lock, "a"));
-    place(&*queue, &ids).await;
+    enqueue(&*queue, &ids).await;
     contenders(&*queue).await;
     let watchers = async || server.metrics().await.sum("etcd_debugging_mvcc_watcher_total");
     // One of them is over the session's own key.
@@ -207,7 +207,7 @@ async fn a_watch_that_nobody_needs_is_given_up() {
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(watchers().await, 1.0);
     // The next look opens it again, and misses nothing.
-    place(&*queue, &ids).await;
+    enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await.len(), 2);
     assert_eq!(watchers().await, 2.0);
 }
@@ -227,8 +227,8 @@ async fn a_long_queue_is_listed_whole() {
         let placed = attempts.iter().map(|attempt| async {
             let new = NewEntry { value: vec![b'x'; 2_000].into(), ..entry(*attempt) };
             match queue.enqueue(new).await.unwrap() {
-                Enqueued::Placed { order, .. } => (order, *attempt),
-                Enqueued::Busy { .. } => panic!("nobody asked whether it is free"),
+                EnqueueOutcome::Placed { order, .. } => (order, *attempt),
+                EnqueueOutcome::Busy { .. } => panic!("nobody asked whether it is free"),
             }
         });
         orders.extend(futures::future::join_all(placed).await);

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use etcd_client::Permission;
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, Certainty, Enqueued, Kind, Liveness, LockBackend, LossReason, NewEntry,
-    OpenSession, RegisterWrite, RegisterWritten, Withdrawn,
+    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Kind, Liveness, LockBackend, LossReason,
+    NewEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, WithdrawOutcome,
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdCluster, EtcdServer, ServerOptions};
 use tokio::time::{Instant, timeout};
@@ -18,7 +18,7 @@ use crate::fixture::*;
 const SOON: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn nobody_listening_is_said_at_once() {
+async fn refused_connection_is_reported_immediately() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     drop(listener);
@@ -51,14 +51,14 @@ async fn one_endpoint_of_several_is_enough() {
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&path(Kind::Lock, "a"));
     for _ in 0..50 {
-        let attempt = place(&*queue, &ids).await;
-        queue.withdraw(attempt, Certainty::Placed).await.unwrap();
+        let attempt = enqueue(&*queue, &ids).await;
+        queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn users_and_passwords() {
-    let _cited = cites("etcd", &[29]);
+    let _cited = record_behaviours("etcd", &[29]);
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut admin = admin(&server).await;
     for (name, password) in [("root", "r"), ("app", "right"), ("other", "o"), ("visitor", "v")] {
@@ -87,7 +87,7 @@ async fn users_and_passwords() {
     let session = open(Some(("app", "right"))).await.unwrap();
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&path(Kind::Lock, "a"));
-    let attempt = place(&*queue, &ids).await;
+    let attempt = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [attempt]);
     // A session has a key of its own, so who may not write is refused when it is opened.
     for (user, kind) in [
@@ -102,7 +102,8 @@ async fn users_and_passwords() {
     let queue = outsider.queue(&path(Kind::Lock, "a"));
     let error = queue.enqueue(entry(ids.next())).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error:?}");
-    let error = timeout(SOON, queue.changed(gone(attempt))).await.expect("it waits in vain").unwrap_err();
+    let error =
+        timeout(SOON, queue.changed(entry_interest(attempt))).await.expect("it waits in vain").unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error:?}");
     outsider.close().await;
     session.close().await;
@@ -115,12 +116,12 @@ async fn waiting_survives_compaction_and_restarts() {
     let ids = AttemptIds::new().unwrap();
     let name = path(Kind::Lock, "a");
     let (held, waiting) = (holder.queue(&name), waiter.queue(&name));
-    let ahead = place(&*held, &ids).await;
-    let own = place(&*waiting, &ids).await;
+    let ahead = enqueue(&*held, &ids).await;
+    let own = enqueue(&*waiting, &ids).await;
     assert_eq!(contenders(&*waiting).await, [ahead, own]);
     let changed = tokio::spawn({
         let queue = waiter.queue(&name);
-        async move { queue.changed(gone(ahead)).await }
+        async move { queue.changed(entry_interest(ahead)).await }
     });
     let register = path(Kind::Register, "r");
     let register_changed = tokio::spawn({
@@ -135,18 +136,18 @@ async fn waiting_survives_compaction_and_restarts() {
     until_live(&*holder).await;
     assert!(!changed.is_finished() && !register_changed.is_finished());
     assert_eq!(contenders(&*waiting).await, [ahead, own]);
-    held.withdraw(ahead, Certainty::Placed).await.unwrap();
+    held.withdraw(ahead, EnqueueStatus::Confirmed).await.unwrap();
     timeout(SOON, changed).await.expect("the removal was missed").unwrap().unwrap();
     assert_eq!(contenders(&*waiting).await, [own]);
     let write = RegisterWrite { value: "v".into(), if_version: Some(0), if_held: Some((name.clone(), own)) };
     let written = holder.write(&register, write).await.unwrap();
-    assert!(matches!(written, RegisterWritten::Written { .. }));
+    assert!(matches!(written, RegisterWriteOutcome::Written { .. }));
     timeout(SOON, register_changed).await.expect("the write was missed").unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn what_happens_while_the_watch_is_broken_is_not_missed() {
-    let _cited = cites("etcd", &[68]);
+async fn changes_during_a_broken_watch_are_not_missed() {
+    let _cited = record_behaviours("etcd", &[68]);
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let (holder, waiter) = (open(&server.endpoint(), TTL).await, open(&proxy.endpoint(), TTL).await);
@@ -154,16 +155,16 @@ async fn what_happens_while_the_watch_is_broken_is_not_missed() {
     let name = path(Kind::Lock, "a");
     let (held, waiting) = (holder.queue(&name), waiter.queue(&name));
     for _ in 0..5 {
-        let ahead = place(&*held, &ids).await;
-        let own = place(&*waiting, &ids).await;
+        let ahead = enqueue(&*held, &ids).await;
+        let own = enqueue(&*waiting, &ids).await;
         assert_eq!(contenders(&*waiting).await, [ahead, own]);
         proxy.cut();
-        held.withdraw(ahead, Certainty::Placed).await.unwrap();
+        held.withdraw(ahead, EnqueueStatus::Confirmed).await.unwrap();
         compact(&server).await;
         proxy.heal();
-        timeout(SOON, waiting.changed(gone(ahead))).await.expect("the removal was missed").unwrap();
+        timeout(SOON, waiting.changed(entry_interest(ahead))).await.expect("the removal was missed").unwrap();
         until_live(&*waiter).await;
-        assert_eq!(waiting.withdraw(own, Certainty::Placed).await.unwrap(), Withdrawn::Removed);
+        assert_eq!(waiting.withdraw(own, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::Removed);
     }
 }
 
@@ -175,24 +176,24 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     let session = open(&proxy.endpoint(), Duration::from_secs(3)).await;
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&path(Kind::Lock, "a"));
-    place(&*queue, &ids).await;
+    enqueue(&*queue, &ids).await;
     let attempt = ids.next();
     proxy.hold_requests();
     // Larger than anything else that is on its way.
     let late = NewEntry { value: vec![b'x'; 4_000].into(), ..entry(attempt) };
     let (enqueued, ()) = tokio::join!(queue.enqueue(late), async {
-        proxy.until(|counts| counts.held_bytes > 4_000).await;
+        proxy.wait_until(|counts| counts.held_bytes > 4_000).await;
         // The client hears nothing, and the server does not hear that the client gave up.
         proxy.close_clients();
     });
     let error = enqueued.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
-    assert!(matches!(queue.enqueue(entry(attempt)).await, Ok(Enqueued::Placed { .. })), "the retry");
-    assert_eq!(queue.withdraw(attempt, Certainty::Ambiguous).await.unwrap(), Withdrawn::Removed);
-    let before = handled(&server, "Txn").await;
+    assert!(matches!(queue.enqueue(entry(attempt)).await, Ok(EnqueueOutcome::Placed { .. })), "the retry");
+    assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::Removed);
+    let before = handled_requests(&server, "Txn").await;
     proxy.release();
     timeout(SOON, async {
-        while handled(&server, "Txn").await == before {
+        while handled_requests(&server, "Txn").await == before {
             tokio::task::yield_now().await;
         }
     })
@@ -201,7 +202,7 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     assert_eq!(queue.entries().await.unwrap().len(), 1);
     let error = queue.enqueue(entry(attempt)).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Withdrawn);
-    assert_eq!(queue.withdraw(attempt, Certainty::Ambiguous).await.unwrap(), Withdrawn::WasGone);
+    assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
     assert_eq!(session.queues(Kind::Lock).await.unwrap(), [path(Kind::Lock, "a")]);
     session.close().await;
     assert_eq!(keys(&server).await, 0, "entry and tombstone went with the session");
@@ -220,8 +221,8 @@ async fn a_repeated_enqueue_finds_its_place() {
     let error = queue.enqueue(entry(attempt)).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
     until_live(&*session).await;
-    let rival = place(&*session.queue(&path(Kind::Lock, "a")), &ids).await;
-    assert!(matches!(queue.enqueue(entry(attempt)).await, Ok(Enqueued::Placed { .. })));
+    let rival = enqueue(&*session.queue(&path(Kind::Lock, "a")), &ids).await;
+    assert!(matches!(queue.enqueue(entry(attempt)).await, Ok(EnqueueOutcome::Placed { .. })));
     assert_eq!(contenders(&*queue).await, [attempt, rival]);
 }
 
@@ -231,8 +232,8 @@ async fn a_revoked_lease_ends_the_session() {
     let session = open(&server.endpoint(), Duration::from_secs(3)).await;
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&path(Kind::Lock, "a"));
-    let attempt = place(&*queue, &ids).await;
-    let (removed, ()) = tokio::join!(queue.changed(gone(attempt)), async {
+    let attempt = enqueue(&*queue, &ids).await;
+    let (removed, ()) = tokio::join!(queue.changed(entry_interest(attempt)), async {
         // The watch is open once the copy can be looked at.
         assert_eq!(contenders(&*queue).await, [attempt]);
         revoke(&server, &*session).await;
@@ -245,7 +246,7 @@ async fn a_revoked_lease_ends_the_session() {
 }
 
 #[tokio::test]
-async fn an_enqueue_tells_that_the_session_is_over() {
+async fn enqueue_reports_an_ended_session() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), Duration::from_secs(60)).await;
     revoke(&server, &*session).await;
@@ -273,29 +274,29 @@ async fn a_session_outlives_its_ttl_and_a_short_outage() {
 
 #[tokio::test]
 async fn a_silent_connection_is_left_for_a_new_one() {
-    let _cited = cites("etcd", &[67]);
+    let _cited = record_behaviours("etcd", &[67]);
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let ttl = Duration::from_secs(6);
     let session = open(&proxy.endpoint(), ttl).await;
     let (rival, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
     let name = path(Kind::Lock, "a");
-    let ahead = place(&*rival.queue(&name), &ids).await;
+    let ahead = enqueue(&*rival.queue(&name), &ids).await;
     let queue = session.queue(&name);
-    let own = place(&*queue, &ids).await;
+    let own = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [ahead, own]);
     proxy.drop_replies();
     let lost = timeout(ttl * 2, session.liveness().lost()).await;
     assert!(lost.is_err(), "a new connection renews: {lost:?}");
     // The watch moved too.
-    rival.queue(&name).withdraw(ahead, Certainty::Placed).await.unwrap();
-    timeout(SOON, queue.changed(gone(ahead))).await.expect("the removal was missed").unwrap();
+    rival.queue(&name).withdraw(ahead, EnqueueStatus::Confirmed).await.unwrap();
+    timeout(SOON, queue.changed(entry_interest(ahead))).await.expect("the removal was missed").unwrap();
 }
 
 /// A busy service answers nothing in time. What comes late comes, though, unless one stops listening to ask again.
 #[tokio::test]
 async fn renewals_that_are_answered_late_count() {
-    let _cited = cites("etcd", &[67]);
+    let _cited = record_behaviours("etcd", &[67]);
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let ttl = Duration::from_secs(6);
@@ -315,7 +316,7 @@ async fn a_session_that_is_opened_slowly_is_renewed_in_time() {
     proxy.delay(Duration::from_millis(800));
     let patient = Duration::from_secs(30);
     let ttl = Duration::from_secs(6);
-    let options = OpenSession { connect_timeout: patient, request_timeout: patient, ..options(ttl) };
+    let options = SessionOptions { connect_timeout: patient, request_timeout: patient, ..options(ttl) };
     let session = backend(&proxy.endpoint()).open_session(options).await.unwrap();
     tokio::time::sleep(ttl).await;
     assert!(session.liveness().is_alive(), "{:?}", session.liveness().current());
@@ -323,13 +324,13 @@ async fn a_session_that_is_opened_slowly_is_renewed_in_time() {
 
 #[tokio::test]
 async fn the_loss_is_signalled_before_the_entry_is_gone() {
-    let _cited = cites("etcd", &[67]);
+    let _cited = record_behaviours("etcd", &[67]);
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let session = open(&proxy.endpoint(), Duration::from_secs(2)).await;
     let (observer, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
     let name = path(Kind::Lock, "a");
-    let attempt = place(&*session.queue(&name), &ids).await;
+    let attempt = enqueue(&*session.queue(&name), &ids).await;
     let seen = observer.queue(&name);
     assert_eq!(contenders(&*seen).await, [attempt]);
     proxy.black_hole();
@@ -340,7 +341,7 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
                 Instant::now()
             },
             async {
-                seen.changed(gone(attempt)).await.unwrap();
+                seen.changed(entry_interest(attempt)).await.unwrap();
                 Instant::now()
             }
         )
@@ -351,17 +352,17 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
 }
 
 #[tokio::test]
-async fn a_closed_session_leaves_nothing_and_ends_what_waits() {
-    let _cited = cites("etcd", &[71]);
+async fn closed_session_leaves_nothing_and_ends_pending_waits() {
+    let _cited = record_behaviours("etcd", &[71]);
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), TTL).await;
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&path(Kind::Lock, "a"));
-    let attempt = place(&*queue, &ids).await;
+    let attempt = enqueue(&*queue, &ids).await;
     contenders(&*queue).await;
     let waiting = tokio::spawn({
         let queue = session.queue(&path(Kind::Lock, "a"));
-        async move { queue.changed(gone(attempt)).await }
+        async move { queue.changed(entry_interest(attempt)).await }
     });
     tokio::task::yield_now().await;
     session.close().await;
@@ -379,7 +380,7 @@ async fn a_dropped_session_stops_renewing() {
     let ids = AttemptIds::new().unwrap();
     // The handle outlives the session.
     let queue = session.queue(&path(Kind::Lock, "a"));
-    place(&*queue, &ids).await;
+    enqueue(&*queue, &ids).await;
     drop(session);
     timeout(Duration::from_secs(10), async {
         while keys(&server).await > 0 {
@@ -392,22 +393,22 @@ async fn a_dropped_session_stops_renewing() {
 
 #[tokio::test]
 async fn sessions_outlive_the_leader() {
-    let _cited = cites("etcd", &[69]);
+    let _cited = record_behaviours("etcd", &[69]);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let config = EtcdConfig::new(cluster.endpoints());
     let session = EtcdBackend::new(config).unwrap().open_session(options(TTL)).await.unwrap();
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&path(Kind::Lock, "a"));
-    let (ahead, own) = (place(&*queue, &ids).await, place(&*queue, &ids).await);
+    let (ahead, own) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
     assert_eq!(contenders(&*queue).await, [ahead, own]);
     let changed = tokio::spawn({
         let queue = session.queue(&path(Kind::Lock, "a"));
-        async move { queue.changed(gone(ahead)).await }
+        async move { queue.changed(entry_interest(ahead)).await }
     });
     cluster.node(cluster.leader().await).kill().await;
     timeout(Duration::from_secs(10), async {
         loop {
-            match queue.withdraw(ahead, Certainty::Placed).await {
+            match queue.withdraw(ahead, EnqueueStatus::Confirmed).await {
                 Ok(_) => break,
                 Err(error) => assert!(error.is_transient(), "{error:?}"),
             }
@@ -424,7 +425,7 @@ async fn sessions_outlive_the_leader() {
 /// A leader without followers serves on for an election time-out at most, and the followers have never renewed anything.
 #[tokio::test]
 async fn without_a_quorum_nothing_is_renewed() {
-    let _cited = cites("etcd", &[66]);
+    let _cited = record_behaviours("etcd", &[66]);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
     let ttl = Duration::from_secs(4);
@@ -450,7 +451,7 @@ async fn without_a_quorum_nothing_is_renewed() {
 /// The next leader counts every lease anew, so it gives nothing away before the holder has stopped believing.
 #[tokio::test]
 async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
-    let _cited = cites("etcd", &[70]);
+    let _cited = record_behaviours("etcd", &[70]);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
     let [near, far] = [1, 2].map(|step| cluster.node((leader + step) % 3).endpoint());
@@ -458,7 +459,7 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let ttl = Duration::from_secs(3);
     let (session, observer) = (open(&proxy.endpoint(), ttl).await, open(&far, TTL).await);
     let (name, ids) = (path(Kind::Lock, "a"), AttemptIds::new().unwrap());
-    let attempt = place(&*session.queue(&name), &ids).await;
+    let attempt = enqueue(&*session.queue(&name), &ids).await;
     let seen = observer.queue(&name);
     assert_eq!(contenders(&*seen).await, [attempt]);
     cluster.node(leader).kill().await;
@@ -470,7 +471,7 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
                 Instant::now()
             },
             async {
-                seen.changed(gone(attempt)).await.unwrap();
+                seen.changed(entry_interest(attempt)).await.unwrap();
                 Instant::now()
             }
         )
@@ -493,7 +494,7 @@ async fn an_application_s_client_serves_as_well() {
     let ids = AttemptIds::new().unwrap();
     let mut attempts = Vec::new();
     for session in &sessions {
-        attempts.push(place(&*session.queue(&path(Kind::Lock, "a")), &ids).await);
+        attempts.push(enqueue(&*session.queue(&path(Kind::Lock, "a")), &ids).await);
     }
     for session in &sessions {
         assert_eq!(contenders(&*session.queue(&path(Kind::Lock, "a"))).await, attempts);
@@ -515,11 +516,14 @@ async fn an_expired_token_is_replaced() {
         let queue = session.queue(&path(Kind::Lock, name));
         // The stream of watches was opened with an old token.
         let listed = queue.entries().await.unwrap().len();
-        let attempt = place(&*queue, &ids).await;
+        let attempt = enqueue(&*queue, &ids).await;
         assert_eq!((listed, contenders(&*queue).await), (0, vec![attempt]));
         tokio::time::sleep(Duration::from_secs(3)).await;
         let looked = session.queue(&path(Kind::Election, name));
         assert_eq!(contenders(&*looked).await, [], "a new watch with nothing but an old token");
-        assert_eq!(queue.withdraw(attempt, Certainty::Placed).await.unwrap(), Withdrawn::Removed);
+        assert_eq!(
+            queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap(),
+            WithdrawOutcome::Removed
+        );
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use etcd_client::{Client, CompactionOptions, GetOptions};
 use leasehold_core::{
-    AttemptId, AttemptIds, Clock, Coordinator, Interest, KeyPath, Kind, Liveness, LockBackend, Mode,
-    Namespace, NewEntry, OpenSession, Queue, Session,
+    AttemptId, AttemptIds, Clock, Coordinator, KeyPath, Kind, Liveness, LockBackend, Mode, Namespace,
+    NewEntry, Queue, Session, SessionOptions, WatchTarget,
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::servers::EtcdServer;
@@ -17,8 +17,8 @@ pub(crate) fn backend(endpoint: &str) -> EtcdBackend {
     EtcdBackend::new(EtcdConfig::new([endpoint])).unwrap()
 }
 
-pub(crate) fn options(ttl: Duration) -> OpenSession {
-    OpenSession {
+pub(crate) fn options(ttl: Duration) -> SessionOptions {
+    SessionOptions {
         namespace: Namespace::default(),
         ttl,
         connect_timeout: Duration::from_secs(30),
@@ -43,14 +43,14 @@ pub(crate) fn entry(attempt: AttemptId) -> NewEntry {
     NewEntry { attempt, mode: Mode::Exclusive, value: "value".into(), only_if_free: false }
 }
 
-pub(crate) async fn place(queue: &dyn Queue, ids: &AttemptIds) -> AttemptId {
+pub(crate) async fn enqueue(queue: &dyn Queue, ids: &AttemptIds) -> AttemptId {
     let attempt = ids.next();
     queue.enqueue(entry(attempt)).await.unwrap();
     attempt
 }
 
-pub(crate) fn gone(attempt: AttemptId) -> Interest {
-    Interest::Entry { attempt, mode: Mode::Exclusive, version: None }
+pub(crate) fn entry_interest(attempt: AttemptId) -> WatchTarget {
+    WatchTarget::Entry { attempt, mode: Mode::Exclusive, version: None }
 }
 
 pub(crate) async fn contenders(queue: &dyn Queue) -> Vec<AttemptId> {
@@ -60,7 +60,7 @@ pub(crate) async fn contenders(queue: &dyn Queue) -> Vec<AttemptId> {
 }
 
 /// How many requests of a method the server has handled.
-pub(crate) async fn handled(server: &EtcdServer, method: &str) -> u64 {
+pub(crate) async fn handled_requests(server: &EtcdServer, method: &str) -> u64 {
     server.metrics().await.with("grpc_server_handled_total", &[("grpc_method", method)]) as u64
 }
 

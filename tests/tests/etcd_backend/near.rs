@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use etcd_client::GetOptions;
 use leasehold_core::{
-    AttemptId, AttemptIds, Certainty, Coordinator, ErrorKind, Interest, Kind, LockBackend, Mode, Publish,
-    Published, Queue, Session,
+    AttemptId, AttemptIds, Coordinator, EnqueueStatus, ErrorKind, Kind, LockBackend, Mode, Queue, Session,
+    UpdateEntry, UpdateEntryOutcome, WatchTarget,
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_testkit::soon;
@@ -20,16 +20,16 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::fixture::*;
 
 /// Nothing is copied.
-fn near_backend(endpoint: &str) -> EtcdBackend {
+fn head_notify_backend(endpoint: &str) -> EtcdBackend {
     EtcdBackend::new(EtcdConfig::new([endpoint]).copies_up_to(0)).unwrap()
 }
 
-async fn near_session(endpoint: &str) -> Arc<dyn Session> {
-    near_backend(endpoint).open_session(options(TTL)).await.unwrap()
+async fn head_notify_session(endpoint: &str) -> Arc<dyn Session> {
+    head_notify_backend(endpoint).open_session(options(TTL)).await.unwrap()
 }
 
-async fn near_coordinator(endpoint: &str) -> Coordinator {
-    Coordinator::builder(near_backend(endpoint)).ttl(TTL).connect().await.unwrap()
+async fn head_notify_coordinator(endpoint: &str) -> Coordinator {
+    Coordinator::builder(head_notify_backend(endpoint)).ttl(TTL).connect().await.unwrap()
 }
 
 fn name() -> leasehold_core::KeyPath {
@@ -54,30 +54,30 @@ struct Waiter {
 
 impl Waiter {
     async fn enter(endpoint: &str) -> Self {
-        Self::of(near_session(endpoint).await, &AttemptIds::new().unwrap()).await
+        Self::of(head_notify_session(endpoint).await, &AttemptIds::new().unwrap()).await
     }
 
     async fn of(session: Arc<dyn Session>, ids: &AttemptIds) -> Self {
         let queue = session.queue(&name());
-        let attempt = place(&*queue, ids).await;
+        let attempt = enqueue(&*queue, ids).await;
         Self { session, queue, attempt }
     }
 
-    async fn ahead(&self) -> Option<AttemptId> {
+    async fn predecessor(&self) -> Option<AttemptId> {
         let mut seen = Vec::new();
         let look = &mut |c: &leasehold_core::Contenders| seen = c.iter().map(|c| c.attempt).collect();
-        soon(self.queue.near(look)).await.unwrap();
+        soon(self.queue.predecessor(look)).await.unwrap();
         assert!(seen.is_empty() || seen.last() == Some(&self.attempt), "{seen:?}");
         assert!(!seen.is_empty(), "it is not in the queue");
         seen.len().checked_sub(2).map(|at| seen[at])
     }
 
     /// How long it takes until nobody is ahead.
-    async fn first(&self) -> Duration {
+    async fn wait_until_first(&self) -> Duration {
         let begun = Instant::now();
         let first = async {
-            while let Some(ahead) = self.ahead().await {
-                self.queue.near_changed(gone(ahead)).await.unwrap();
+            while let Some(ahead) = self.predecessor().await {
+                self.queue.predecessor_changed(entry_interest(ahead)).await.unwrap();
             }
         };
         soon(first).await;
@@ -85,7 +85,7 @@ impl Waiter {
     }
 
     async fn leave(&self) {
-        self.queue.withdraw(self.attempt, Certainty::Placed).await.unwrap();
+        self.queue.withdraw(self.attempt, EnqueueStatus::Confirmed).await.unwrap();
     }
 }
 
@@ -101,14 +101,14 @@ fn renewals(metrics: &Metrics) -> usize {
 #[tokio::test]
 async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     const WAITERS: usize = 24;
-    let _cited = cites("etcd", &[71]);
+    let _cited = record_behaviours("etcd", &[71]);
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut waiters = Vec::new();
     for _ in 0..WAITERS {
         waiters.push(Waiter::enter(&server.endpoint()).await);
-        waiters.last().unwrap().ahead().await;
+        waiters.last().unwrap().predecessor().await;
     }
-    assert_eq!(waiters[0].ahead().await, None);
+    assert_eq!(waiters[0].predecessor().await, None);
     // Each session watches its own key, and the one by which it is told of its turn.
     let watchers = async || server.metrics().await.sum("etcd_debugging_mvcc_watcher_total") as usize;
     soon(async {
@@ -132,7 +132,7 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     // The first one has to look who is there; then as many are told at once as a turn has room for.
     for next in leaving {
         current.leave().await;
-        next.first().await;
+        next.wait_until_first().await;
         current = next;
     }
     let after = server.metrics().await;
@@ -155,49 +155,49 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
 }
 
 #[tokio::test]
-async fn who_dies_at_the_head_tells_nobody_and_is_missed() {
+async fn next_waiter_detects_a_dead_head() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut waiters = Vec::new();
     for _ in 0..4 {
         waiters.push(Waiter::enter(&server.endpoint()).await);
     }
-    assert_eq!(waiters[0].ahead().await, None);
+    assert_eq!(waiters[0].predecessor().await, None);
     revoke(&server, &*waiters[0].session).await;
-    assert!(waiters[1].first().await < Duration::from_secs(2));
+    assert!(waiters[1].wait_until_first().await < Duration::from_secs(2));
     // In the middle it makes no difference to anybody yet.
     revoke(&server, &*waiters[2].session).await;
-    let ahead = waiters[3].ahead().await.unwrap();
-    let mut waits = Box::pin(waiters[3].queue.near_changed(gone(ahead)));
+    let ahead = waiters[3].predecessor().await.unwrap();
+    let mut waits = Box::pin(waiters[3].queue.predecessor_changed(entry_interest(ahead)));
     assert!(timeout(Duration::from_millis(300), &mut waits).await.is_err());
     waiters[1].leave().await;
     soon(waits).await.unwrap();
-    assert!(waiters[3].first().await < Duration::from_secs(2));
+    assert!(waiters[3].wait_until_first().await < Duration::from_secs(2));
 }
 
 #[tokio::test]
-async fn what_an_administrator_removes_is_found_out() {
+async fn entry_deleted_by_an_administrator_is_detected() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let [a, b, c] = [
         Waiter::enter(&server.endpoint()).await,
         Waiter::enter(&server.endpoint()).await,
         Waiter::enter(&server.endpoint()).await,
     ];
-    assert_eq!((a.ahead().await, b.ahead().await), (None, Some(a.attempt)));
+    assert_eq!((a.predecessor().await, b.predecessor().await), (None, Some(a.attempt)));
     let mut admin = admin(&server).await;
     let a_key = key_of(&server, a.attempt).await;
     let c_key = key_of(&server, c.attempt).await;
     // The holder hears of its own, and who comes next that it is its turn.
-    let mut own = Box::pin(a.queue.near_changed(gone(a.attempt)));
+    let mut own = Box::pin(a.queue.predecessor_changed(entry_interest(a.attempt)));
     assert!(timeout(Duration::from_millis(100), &mut own).await.is_err());
     admin.delete(a_key, None).await.unwrap();
     soon(own).await.unwrap();
     let mut seen = 1;
-    a.queue.near(&mut |contenders| seen = contenders.len()).await.unwrap();
+    a.queue.predecessor(&mut |contenders| seen = contenders.len()).await.unwrap();
     assert_eq!(seen, 0);
-    b.first().await;
+    b.wait_until_first().await;
     // A waiter hears of its own too.
-    assert!(c.ahead().await.is_some());
-    let waits = c.queue.near_changed(gone(c.attempt));
+    assert!(c.predecessor().await.is_some());
+    let waits = c.queue.predecessor_changed(entry_interest(c.attempt));
     admin.delete(c_key, None).await.unwrap();
     soon(waits).await.unwrap();
     // Nobody is behind any more.
@@ -207,7 +207,7 @@ async fn what_an_administrator_removes_is_found_out() {
 
 /// A queue that was long is as cheap as any once those have gone who did not copy it.
 #[tokio::test]
-async fn the_mark_goes_with_those_who_put_it() {
+async fn marker_key_is_deleted_after_its_waiters_leave() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let marked = async || {
         let mark = admin(&server).await.get(format!("{}!near", name()), None).await.unwrap();
@@ -215,35 +215,35 @@ async fn the_mark_goes_with_those_who_put_it() {
     };
     let holder = open(&server.endpoint(), TTL).await;
     let (held, ids) = (holder.queue(&name()), AttemptIds::new().unwrap());
-    let mut last = place(&*held, &ids).await;
+    let mut last = enqueue(&*held, &ids).await;
     let waiter = Waiter::enter(&server.endpoint()).await;
-    assert!(marked().await && waiter.ahead().await == Some(last));
+    assert!(marked().await && waiter.predecessor().await == Some(last));
     // It copies, as the holder does, and the queue is never empty.
     let other = open(&server.endpoint(), TTL).await;
     let (copied, other_ids) = (other.queue(&name()), AttemptIds::new().unwrap());
-    let mut next = place(&*copied, &other_ids).await;
-    held.withdraw(last, Certainty::Placed).await.unwrap();
-    waiter.first().await;
+    let mut next = enqueue(&*copied, &other_ids).await;
+    held.withdraw(last, EnqueueStatus::Confirmed).await.unwrap();
+    waiter.wait_until_first().await;
     waiter.leave().await;
     waiter.session.close().await;
     soon(async {
         while marked().await {
-            last = place(&*held, &ids).await;
-            copied.withdraw(next, Certainty::Placed).await.unwrap();
-            next = place(&*copied, &other_ids).await;
-            held.withdraw(last, Certainty::Placed).await.unwrap();
+            last = enqueue(&*held, &ids).await;
+            copied.withdraw(next, EnqueueStatus::Confirmed).await.unwrap();
+            next = enqueue(&*copied, &other_ids).await;
+            held.withdraw(last, EnqueueStatus::Confirmed).await.unwrap();
         }
     })
     .await;
     // And then it is one transaction again.
     let before = received(&server.metrics().await, "Txn");
-    copied.withdraw(next, Certainty::Placed).await.unwrap();
+    copied.withdraw(next, EnqueueStatus::Confirmed).await.unwrap();
     assert_eq!(received(&server.metrics().await, "Txn"), before + 1);
 }
 
 /// Keys that are none of ours neither make a queue long nor are they ahead of anybody.
 #[tokio::test]
-async fn strangers_are_no_contenders() {
+async fn foreign_keys_are_not_contenders() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut admin = admin(&server).await;
     for stranger in 0..6 {
@@ -256,10 +256,10 @@ async fn strangers_are_no_contenders() {
         Waiter::of(copies.clone(), &AttemptIds::new().unwrap()).await.leave().await;
         assert_eq!(helpers().await, 0, "it waits for its turn alone");
     }
-    let waits = near_session(&server.endpoint()).await;
+    let waits = head_notify_session(&server.endpoint()).await;
     for _ in 0..3 {
         let waiter = Waiter::of(waits.clone(), &AttemptIds::new().unwrap()).await;
-        assert_eq!(waiter.ahead().await, None);
+        assert_eq!(waiter.predecessor().await, None);
         waiter.leave().await;
         assert_eq!(helpers().await, 1, "the session's key stays for a while, the mark does not");
     }
@@ -267,13 +267,13 @@ async fn strangers_are_no_contenders() {
 
 /// Once a queue is long, a session does not hear of everything in it any more.
 #[tokio::test]
-async fn who_waits_for_his_turn_gives_up_the_copy() {
+async fn waiter_in_a_long_queue_drops_its_replica() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let watchers = async || server.metrics().await.sum("etcd_debugging_mvcc_watcher_total") as usize;
     let (session, others) = (open(&server.endpoint(), TTL).await, open(&server.endpoint(), TTL).await);
     let (ids, queue) = (AttemptIds::new().unwrap(), others.queue(&name()));
     for _ in 0..5 {
-        place(&*queue, &ids).await;
+        enqueue(&*queue, &ids).await;
     }
     let ids = AttemptIds::new().unwrap();
     let first = Waiter::of(session.clone(), &ids).await;
@@ -301,10 +301,12 @@ async fn who_waits_for_his_turn_gives_up_the_copy() {
 
 /// Entries that their owners neither withdraw nor ask about: the coordinators do.
 #[tokio::test]
-async fn nothing_stays_beside_what_was_removed_by_force() {
+async fn forced_removal_leaves_no_helper_keys() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (one, other) =
-        (near_coordinator(&server.endpoint()).await, near_coordinator(&server.endpoint()).await);
+    let (one, other) = (
+        head_notify_coordinator(&server.endpoint()).await,
+        head_notify_coordinator(&server.endpoint()).await,
+    );
     let held = one.mutex("a").lock().await.unwrap();
     let waits = tokio::spawn({
         let mutex = other.mutex("a");
@@ -340,15 +342,15 @@ async fn nothing_stays_beside_what_was_removed_by_force() {
 
 /// An entry that its session sees in a copy is told like the others, and nothing comes of that.
 #[tokio::test]
-async fn a_turn_that_nobody_waits_for_ends_there() {
+async fn notification_of_a_replicating_session_has_no_effect() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let holder = Waiter::enter(&server.endpoint()).await;
-    let (session, ids) = (near_session(&server.endpoint()).await, AttemptIds::new().unwrap());
+    let (session, ids) = (head_notify_session(&server.endpoint()).await, AttemptIds::new().unwrap());
     let queue = session.queue(&name());
     // Of the entries of one handle the first one waits to be told. It leaves the key by which the session is told behind.
-    let (first, second) = (place(&*queue, &ids).await, place(&*queue, &ids).await);
-    queue.withdraw(first, Certainty::Placed).await.unwrap();
-    assert_eq!(holder.ahead().await, None);
+    let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
+    queue.withdraw(first, EnqueueStatus::Confirmed).await.unwrap();
+    assert_eq!(holder.predecessor().await, None);
     let key = format!("{}!turn-{:016x}", name(), second.session_nonce());
     let told = async || {
         let key = admin(&server).await.get(key.as_str(), None).await.unwrap();
@@ -363,18 +365,18 @@ async fn a_turn_that_nobody_waits_for_ends_there() {
 
 /// Somebody gives up just when he is told that it is his turn.
 #[tokio::test]
-async fn a_turn_of_one_who_has_left_is_passed_on() {
+async fn notification_of_a_withdrawn_waiter_is_passed_on() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut waiters = Vec::new();
     for _ in 0..3 {
         waiters.push(Waiter::enter(&server.endpoint()).await);
-        waiters.last().unwrap().ahead().await;
+        waiters.last().unwrap().predecessor().await;
     }
     let [a, b, c] = <[Waiter; 3]>::try_from(waiters).ok().unwrap();
     let begun = Instant::now();
     let told = async {
-        while let Some(ahead) = c.ahead().await {
-            c.queue.near_changed(gone(ahead)).await.unwrap();
+        while let Some(ahead) = c.predecessor().await {
+            c.queue.predecessor_changed(entry_interest(ahead)).await.unwrap();
         }
         begun.elapsed()
     };
@@ -399,12 +401,12 @@ async fn a_turn_of_one_who_has_left_is_passed_on() {
 
 /// A turn comes while the way to the service is broken.
 #[tokio::test]
-async fn a_turn_that_was_missed_is_looked_up() {
+async fn missed_notification_is_read_after_reconnect() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let (a, b) = (Waiter::enter(&server.endpoint()).await, Waiter::enter(&proxy.endpoint()).await);
-    assert_eq!((a.ahead().await, b.ahead().await), (None, Some(a.attempt)));
-    let waits = tokio::spawn(async move { (b.first().await, b) });
+    assert_eq!((a.predecessor().await, b.predecessor().await), (None, Some(a.attempt)));
+    let waits = tokio::spawn(async move { (b.wait_until_first().await, b) });
     sleep(Duration::from_millis(50)).await;
     proxy.cut();
     a.leave().await;
@@ -415,33 +417,34 @@ async fn a_turn_that_was_missed_is_looked_up() {
 }
 
 #[tokio::test]
-async fn a_change_of_an_entry_is_told_to_its_owner() {
+async fn entry_change_is_reported_to_its_owner() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (a, b) = (Waiter::enter(&server.endpoint()).await, Waiter::enter(&server.endpoint()).await);
-    assert_eq!(a.ahead().await, None);
+    assert_eq!(a.predecessor().await, None);
     let order = a.queue.entry(a.attempt).await.unwrap().unwrap().version;
     let seen =
-        |version| Interest::Entry { attempt: a.attempt, mode: Mode::Exclusive, version: Some(version) };
-    let waits = a.queue.near_changed(seen(order));
-    let change = Publish { attempt: a.attempt, mode: Mode::Exclusive, value: "new".into(), if_version: None };
+        |version| WatchTarget::Entry { attempt: a.attempt, mode: Mode::Exclusive, version: Some(version) };
+    let waits = a.queue.predecessor_changed(seen(order));
+    let change =
+        UpdateEntry { attempt: a.attempt, mode: Mode::Exclusive, value: "new".into(), if_version: None };
     // By somebody else.
-    let (told, published) = tokio::join!(soon(waits), b.queue.publish(change.clone()));
+    let (told, published) = tokio::join!(soon(waits), b.queue.update_entry(change.clone()));
     told.unwrap();
-    let Ok(Published::Done { version }) = published else { panic!("{published:?}") };
+    let Ok(UpdateEntryOutcome::Done { version }) = published else { panic!("{published:?}") };
     // It holds on.
-    assert_eq!(a.ahead().await, None);
-    soon(a.queue.near_changed(seen(order))).await.unwrap();
-    let mut waits = Box::pin(a.queue.near_changed(seen(version)));
+    assert_eq!(a.predecessor().await, None);
+    soon(a.queue.predecessor_changed(seen(order))).await.unwrap();
+    let mut waits = Box::pin(a.queue.predecessor_changed(seen(version)));
     assert!(timeout(Duration::from_millis(700), &mut waits).await.is_err());
-    let own = a.queue.publish(change).await;
-    assert!(matches!(own, Ok(Published::Done { version: newer }) if newer > version), "{own:?}");
+    let own = a.queue.update_entry(change).await;
+    assert!(matches!(own, Ok(UpdateEntryOutcome::Done { version: newer }) if newer > version), "{own:?}");
     soon(waits).await.unwrap();
 }
 
 /// Sessions that copy the queue and sessions that do not, tries, people who give up, and ends of sessions: nobody is forgotten, and never
 /// two are inside.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_kinds_of_contenders_exclude_each_other_and_nobody_is_forgotten() {
+async fn mixed_contenders_exclude_each_other_and_none_starves() {
     const CLIENTS: u64 = 24;
     const ROUNDS: u64 = 40;
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -450,7 +453,7 @@ async fn all_kinds_of_contenders_exclude_each_other_and_nobody_is_forgotten() {
     for client in 0..CLIENTS {
         let backend = match client % 3 {
             0 => backend(&server.endpoint()),
-            1 => near_backend(&server.endpoint()),
+            1 => head_notify_backend(&server.endpoint()),
             _ => EtcdBackend::new(EtcdConfig::new([server.endpoint()]).copies_up_to(2)).unwrap(),
         };
         let coordinator = Coordinator::builder(backend).ttl(TTL).connect().await.unwrap();
@@ -493,7 +496,7 @@ async fn all_kinds_of_contenders_exclude_each_other_and_nobody_is_forgotten() {
     }
     let ended = timeout(Duration::from_secs(120), clients.join_all()).await.expect("somebody is forgotten");
     assert!(ended.iter().map(|(_, held)| held).sum::<u64>() > CLIENTS * ROUNDS / 2);
-    drop(near_coordinator(&server.endpoint()).await);
+    drop(head_notify_coordinator(&server.endpoint()).await);
     for (coordinator, _) in ended {
         coordinator.shutdown(Duration::from_secs(10)).await.unwrap();
     }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::fixture::*;
 
-fn of_all(endpoints: Vec<String>) -> EtcdBackend {
+fn backend_for_all_members(endpoints: Vec<String>) -> EtcdBackend {
     EtcdBackend::new(EtcdConfig::new(endpoints)).unwrap()
 }
 
@@ -33,7 +33,7 @@ async fn until_queued(coordinator: &Coordinator, name: &str, count: usize) {
 async fn sessions_outlive(frozen: impl AsyncFn(&EtcdCluster) -> usize) {
     const TTL: Duration = Duration::from_secs(9);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
-    let backend = of_all(cluster.endpoints());
+    let backend = backend_for_all_members(cluster.endpoints());
     let (mut sessions, begun) = (Vec::new(), Instant::now());
     for _ in 0..8 {
         sessions.push(backend.open_session(options(TTL)).await.unwrap());
@@ -66,7 +66,7 @@ async fn a_frozen_leader_ends_no_session() {
 #[tokio::test]
 async fn requests_go_on_at_another_member_when_one_is_killed() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
-    let backend = of_all(cluster.endpoints());
+    let backend = backend_for_all_members(cluster.endpoints());
     let mut sessions = Vec::new();
     // One of three endpoints is chosen at random for each.
     for _ in 0..16 {
@@ -82,7 +82,7 @@ async fn requests_go_on_at_another_member_when_one_is_killed() {
 #[tokio::test]
 async fn sessions_open_beside_a_frozen_member() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
-    let backend = of_all(cluster.endpoints());
+    let backend = backend_for_all_members(cluster.endpoints());
     let frozen = cluster.node((cluster.leader().await + 1) % 3);
     frozen.pause();
     let mut refused = Vec::new();
@@ -104,7 +104,11 @@ async fn a_lock_changes_hands_beside_a_frozen_member() {
     // One of two endpoints is chosen at random for each.
     let mut waits = Vec::new();
     for number in 0..8 {
-        let waiter = Coordinator::builder(of_all(endpoints.clone())).ttl(TTL).connect().await.unwrap();
+        let waiter = Coordinator::builder(backend_for_all_members(endpoints.clone()))
+            .ttl(TTL)
+            .connect()
+            .await
+            .unwrap();
         let name = format!("lock-{number}");
         let guard = holder.mutex(&name).lock().await.unwrap();
         waits.push((guard, tokio::spawn(async move { waiter.mutex(&name).lock().await.map(drop) })));
@@ -138,7 +142,7 @@ async fn a_learner_is_passed_over() {
         .arg(format!("--initial-cluster={voter},learner={peer}"))
         .arg("--initial-cluster-state=existing");
     let learner = EtcdServer::start(learner).await;
-    let backend = of_all(vec![server.endpoint(), learner.endpoint()]);
+    let backend = backend_for_all_members(vec![server.endpoint(), learner.endpoint()]);
     let mut refused = Vec::new();
     for _ in 0..20 {
         refused.extend(backend.open_session(options(TTL)).await.err());
@@ -215,7 +219,7 @@ async fn a_lock_outlives_the_end_of_authentication() {
 
 /// The data of an earlier time come back, as from a snapshot, while the sessions go on.
 #[tokio::test]
-async fn a_restored_backup_ends_what_it_does_not_know() {
+async fn restored_backup_ends_holds_granted_after_it() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (holder, waiter) = (coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await);
     let (data, backup) = (server.dir().join("data"), server.dir().join("backup"));
@@ -284,7 +288,7 @@ async fn a_member_of_another_cluster_is_left_alone() {
         EtcdServer::start(ServerOptions::default()),
         EtcdServer::start(ServerOptions::default())
     );
-    let backend = of_all(vec![ours.endpoint(), other.endpoint()]);
+    let backend = backend_for_all_members(vec![ours.endpoint(), other.endpoint()]);
     let error = backend.open_session(options(TTL)).await.err().expect("two clusters");
     assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{error}");
     other.kill().await;
@@ -295,5 +299,5 @@ async fn a_member_of_another_cluster_is_left_alone() {
     let lost = timeout(Duration::from_secs(8), session.liveness().lost()).await;
     ours.resume();
     assert!(lost.is_err(), "{lost:?}");
-    place(&*session.queue(&path(Kind::Lock, "a")), &AttemptIds::new().unwrap()).await;
+    enqueue(&*session.queue(&path(Kind::Lock, "a")), &AttemptIds::new().unwrap()).await;
 }

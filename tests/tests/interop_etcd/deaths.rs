@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_testkit::interop::meets;
+use leasehold_testkit::interop::record_interop;
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::EtcdServer;
 use tokio::time::{sleep, timeout};
@@ -23,37 +23,37 @@ async fn holder(server: &EtcdServer, recipe: &str) -> Worker {
 }
 
 #[tokio::test]
-async fn what_a_killed_go_held_is_ours_and_we_wait_for_it() {
-    let mut met = meets("Go concurrency", go_version(), "mutex");
+async fn lock_passes_from_killed_go_client_to_leasehold() {
+    let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
     let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
-    go.ask(&format!("lock {PATH}"), "locked ").await;
-    let mutex = at(&coordinator).mutex().unwrap();
+    go.request(&format!("lock {PATH}"), "locked ").await;
+    let mutex = foreign_path(&coordinator).mutex().unwrap();
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
     go.kill().await;
     let guard = timeout(SOON, waiting).await.unwrap().unwrap();
     guard.release().await.unwrap();
-    met.acquired(2);
+    met.add_acquisitions(2);
 }
 
 #[tokio::test]
-async fn what_a_killed_process_of_ours_held_is_gos_and_go_waits_for_it() {
-    let mut met = meets("Go concurrency", go_version(), "mutex");
+async fn lock_passes_from_killed_leasehold_to_go_client() {
+    let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
     let mut go = go(&server).await;
     let mut ours = holder(&server, "mutex").await;
-    assert_eq!(told(&mut go, &format!("try {PATH}")).await, "busy");
+    assert_eq!(request(&mut go, &format!("try {PATH}")).await, "busy");
     go.send(&format!("lock {PATH}")).await;
     ours.kill().await;
     let answer = timeout(SOON, go.line()).await.unwrap().unwrap();
     assert!(answer.starts_with("locked "), "{answer}");
-    met.acquired(2);
+    met.add_acquisitions(2);
 }
 
 /// Stopped and not killed: what it sends when it runs again is a dead session's.
 #[tokio::test]
-async fn a_program_that_is_stopped_loses_what_it_held() {
-    let mut met = meets("Go concurrency", go_version(), "mutex");
+async fn paused_peer_loses_its_lock() {
+    let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
     let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
     let mut stopped = holder(&server, "mutex").await;
@@ -65,9 +65,9 @@ async fn a_program_that_is_stopped_loses_what_it_held() {
     stopped.resume();
     stopped.close_input();
     assert!(!stopped.wait().await.success(), "its release fails");
-    let mutex = at(&coordinator).mutex().unwrap();
+    let mutex = foreign_path(&coordinator).mutex().unwrap();
     assert!(mutex.try_lock().await.unwrap().is_none());
-    assert_eq!(told(&mut go, &format!("owner {PATH}")).await, "true");
+    assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
 
     // The other way round: Go is stopped, and ours follows.
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
@@ -75,19 +75,19 @@ async fn a_program_that_is_stopped_loses_what_it_held() {
     go.pause();
     let guard = timeout(SOON, waiting).await.unwrap().unwrap();
     go.resume();
-    assert_eq!(told(&mut go, &format!("owner {PATH}")).await, "false");
+    assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "false");
     assert!(guard.is_held());
     guard.release().await.unwrap();
-    met.acquired(3);
+    met.add_acquisitions(3);
 }
 
 #[tokio::test]
-async fn a_killed_go_that_led_is_followed_by_ours() {
-    let mut met = meets("Go concurrency", go_version(), "election");
+async fn leadership_passes_from_killed_go_client_to_leasehold() {
+    let mut met = record_interop("Go concurrency", go_version(), "election");
     let server = server().await;
     let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
-    let election = at(&coordinator).election().unwrap();
-    let revision: u64 = go.ask(&format!("campaign {PATH} theirs"), "leading ").await.parse().unwrap();
+    let election = foreign_path(&coordinator).election().unwrap();
+    let revision: u64 = go.request(&format!("campaign {PATH} theirs"), "leading ").await.parse().unwrap();
     let standing = tokio::spawn({
         let election = election.clone();
         async move { election.campaign("ours").await.unwrap() }
@@ -97,43 +97,43 @@ async fn a_killed_go_that_led_is_followed_by_ours() {
     assert!(leadership.fencing_token().order() > revision);
     assert_eq!(election.leader().await.unwrap().expect("it leads").value(), b"ours");
     leadership.resign().await.unwrap();
-    met.acquired(2);
+    met.add_acquisitions(2);
 }
 
 #[tokio::test]
-async fn a_killed_process_of_ours_that_led_is_followed_by_go() {
-    let mut met = meets("Go concurrency", go_version(), "election");
+async fn leadership_passes_from_killed_leasehold_to_go_client() {
+    let mut met = record_interop("Go concurrency", go_version(), "election");
     let server = server().await;
     let mut go = go(&server).await;
     let mut ours = holder(&server, "election").await;
-    let leader = told(&mut go, &format!("leader {PATH}")).await;
+    let leader = request(&mut go, &format!("leader {PATH}")).await;
     assert!(leader.starts_with("leader ours "), "{leader}");
     go.send(&format!("campaign {PATH} theirs")).await;
     ours.kill().await;
     go.expect("leading ").await;
-    met.acquired(2);
+    met.add_acquisitions(2);
 }
 
 #[tokio::test]
-async fn what_a_killed_etcdctl_locked_is_ours() {
-    let mut met = meets("etcdctl", &etcdctl_version().await, "mutex");
+async fn lock_passes_from_killed_etcdctl_to_leasehold() {
+    let mut met = record_interop("etcdctl", &etcdctl_version().await, "mutex");
     let server = server().await;
     let coordinator = coordinator(&server).await;
-    let mutex = at(&coordinator).mutex().unwrap();
+    let mutex = foreign_path(&coordinator).mutex().unwrap();
     let ttl = TTL.as_secs().to_string();
     let mut holds = Worker::spawn(etcdctl(&server, &["lock", "--ttl", &ttl, PATH]));
     holds.expect(&format!("{PATH}/")).await;
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
     holds.kill().await;
     timeout(SOON, waiting).await.unwrap().unwrap().release().await.unwrap();
-    met.acquired(2);
+    met.add_acquisitions(2);
 }
 
 #[tokio::test]
-async fn what_a_killed_process_of_ours_held_is_etcdctls() {
+async fn lock_passes_from_killed_leasehold_to_etcdctl() {
     let version = etcdctl_version().await;
     let (mut met, mut met_leading) =
-        (meets("etcdctl", &version, "mutex"), meets("etcdctl", &version, "election"));
+        (record_interop("etcdctl", &version, "mutex"), record_interop("etcdctl", &version, "election"));
     let (locked, led) = (server().await, server().await);
     let (mut holds, mut leads) = (holder(&locked, "mutex").await, holder(&led, "election").await);
     let mut locks = Worker::spawn(etcdctl(&locked, &["lock", PATH]));
@@ -144,17 +144,17 @@ async fn what_a_killed_process_of_ours_held_is_etcdctls() {
     leads.kill().await;
     locks.expect(&format!("{PATH}/")).await;
     stands.expect("theirs").await;
-    met.acquired(2);
-    met_leading.acquired(2);
+    met.add_acquisitions(2);
+    met_leading.add_acquisitions(2);
 }
 
 /// It takes as long as the lease of `etcdctl elect` lasts.
 #[tokio::test]
-async fn a_killed_etcdctl_that_led_is_followed_by_ours() {
-    let mut met = meets("etcdctl", &etcdctl_version().await, "election");
+async fn leadership_passes_from_killed_etcdctl_to_leasehold() {
+    let mut met = record_interop("etcdctl", &etcdctl_version().await, "election");
     let server = server().await;
     let coordinator = coordinator(&server).await;
-    let election = at(&coordinator).election().unwrap();
+    let election = foreign_path(&coordinator).election().unwrap();
     let mut leads = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
     leads.expect("theirs").await;
     let theirs = election.leader().await.unwrap().expect("it leads").fencing_token();
@@ -162,5 +162,5 @@ async fn a_killed_etcdctl_that_led_is_followed_by_ours() {
     let leadership = timeout(TTL_OF_ETCDCTL * 2, election.campaign("ours")).await.unwrap().unwrap();
     assert!(leadership.fencing_token() > theirs);
     leadership.resign().await.unwrap();
-    met.acquired(2);
+    met.add_acquisitions(2);
 }

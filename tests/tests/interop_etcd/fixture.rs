@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, WirePath, WireProfile};
+use leasehold_core::{ClientLayout, Coordinator, ForeignPath};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions};
@@ -23,8 +23,8 @@ pub(crate) async fn coordinator(server: &EtcdServer) -> Coordinator {
     Coordinator::builder(backend).ttl(TTL).connect().await.unwrap()
 }
 
-pub(crate) fn at(coordinator: &Coordinator) -> WirePath {
-    coordinator.at(WireProfile::EtcdV3, PATH)
+pub(crate) fn foreign_path(coordinator: &Coordinator) -> ForeignPath {
+    coordinator.at(ClientLayout::EtcdV3, PATH)
 }
 
 /// A program in Go, that is connected.
@@ -61,7 +61,7 @@ pub(crate) async fn etcdctl_version() -> String {
 }
 
 /// What the other program answers.
-pub(crate) async fn told(worker: &mut Worker, line: &str) -> String {
+pub(crate) async fn request(worker: &mut Worker, line: &str) -> String {
     worker.send(line).await;
     worker.line().await.expect("it has ended")
 }

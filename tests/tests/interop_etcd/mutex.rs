@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::LossReason;
-use leasehold_testkit::interop::{meets, turns};
+use leasehold_testkit::interop::{handover_rounds, record_interop};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -12,34 +12,34 @@ use crate::fixture::*;
 const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test]
-async fn either_side_keeps_the_other_out_and_its_token_is_the_revision_that_go_sees() {
-    let mut met = meets("Go concurrency", go_version(), "mutex");
+async fn clients_exclude_each_other_and_token_is_the_revision() {
+    let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
     let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
-    let mutex = at(&coordinator).mutex().unwrap();
+    let mutex = foreign_path(&coordinator).mutex().unwrap();
     let mut last = 0;
     for _ in 0..20 {
         let guard = mutex.try_lock().await.unwrap().expect("Go has released it");
         assert!(guard.fencing_token().order() > last);
         last = guard.fencing_token().order();
-        assert_eq!(told(&mut go, &format!("try {PATH}")).await, "busy");
+        assert_eq!(request(&mut go, &format!("try {PATH}")).await, "busy");
         guard.release().await.unwrap();
-        let revision: u64 = go.ask(&format!("try {PATH}"), "locked ").await.parse().unwrap();
+        let revision: u64 = go.request(&format!("try {PATH}"), "locked ").await.parse().unwrap();
         assert!(revision > last);
         last = revision;
         assert!(mutex.try_lock().await.unwrap().is_none());
         let [holder] = &mutex.contenders().await.unwrap()[..] else { panic!("one holds") };
         assert!(holder.holds() && holder.details.is_none());
         assert_eq!(holder.token.order(), revision);
-        assert_eq!(told(&mut go, &format!("unlock {PATH}")).await, "unlocked");
-        met.acquired(2);
+        assert_eq!(request(&mut go, &format!("unlock {PATH}")).await, "unlocked");
+        met.add_acquisitions(2);
     }
 }
 
 #[tokio::test]
 async fn no_increment_is_lost_between_both() {
-    let times = turns() / 2;
-    let mut met = meets("Go concurrency", go_version(), "mutex");
+    let times = handover_rounds() / 2;
+    let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("number");
@@ -54,7 +54,7 @@ async fn no_increment_is_lost_between_both() {
     let mut tasks = JoinSet::new();
     // Two of one session: they exclude each other too.
     for _ in 0..2 {
-        let (mutex, file) = (at(&coordinator).mutex().unwrap(), file.clone());
+        let (mutex, file) = (foreign_path(&coordinator).mutex().unwrap(), file.clone());
         tasks.spawn(async move {
             for _ in 0..times {
                 let guard = mutex.lock().await.unwrap();
@@ -72,23 +72,23 @@ async fn no_increment_is_lost_between_both() {
         assert_eq!(peer.line().await.as_deref(), Some("done"));
     }
     assert_eq!(std::fs::read_to_string(&file).unwrap(), (4 * times).to_string());
-    met.acquired(4 * times);
+    met.add_acquisitions(4 * times);
 }
 
 #[tokio::test]
-async fn a_stranger_is_removed_by_force_and_go_removes_us() {
-    let mut met = meets("Go concurrency", go_version(), "mutex");
+async fn holds_of_both_clients_can_be_removed_by_force() {
+    let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
     let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
-    let mutex = at(&coordinator).mutex().unwrap();
-    go.ask(&format!("lock {PATH}"), "locked ").await;
-    assert_eq!(told(&mut go, &format!("owner {PATH}")).await, "true");
+    let mutex = foreign_path(&coordinator).mutex().unwrap();
+    go.request(&format!("lock {PATH}"), "locked ").await;
+    assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
     mutex.force_release("ops").await.unwrap();
-    assert_eq!(told(&mut go, &format!("owner {PATH}")).await, "false");
+    assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "false");
     let guard = mutex.try_lock().await.unwrap().expect("it was removed");
     let deleted = etcdctl(&server, &["del", "--prefix", PATH]).output().await.unwrap();
     assert!(deleted.status.success());
     let reason = timeout(SOON, guard.lost()).await.unwrap();
     assert_eq!(reason, LossReason::EntryRemoved);
-    met.acquired(2);
+    met.add_acquisitions(2);
 }

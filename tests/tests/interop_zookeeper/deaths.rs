@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::WireProfile;
+use leasehold::ClientLayout;
 use leasehold_testkit::process::Worker;
 use tokio::time::sleep;
 
@@ -10,96 +10,96 @@ use crate::fixture::*;
 use crate::peer::Peer;
 
 with_both!(
-    what_a_killed_program_held_is_ours,
-    what_a_killed_process_of_ours_held_is_theirs,
-    a_killed_program_that_led_is_followed_by_ours,
-    a_killed_process_of_ours_that_led_is_followed_by_theirs,
-    a_program_that_is_stopped_loses_what_it_held,
+    lock_passes_from_killed_peer_to_leasehold,
+    lock_passes_from_killed_leasehold_to_peer,
+    leadership_passes_from_killed_peer_to_leasehold,
+    leadership_passes_from_killed_leasehold_to_peer,
+    paused_peer_loses_its_lock,
 );
 
 /// How long the other programs wait, in milliseconds.
-const PATIENCE: u32 = 30_000;
+const PEER_TIMEOUT_MS: u32 = 30_000;
 
 /// A process of ours that holds.
-async fn holder(endpoint: &str, profile: WireProfile, path: &str, recipe: &str) -> Worker {
+async fn holder(endpoint: &str, layout: ClientLayout, path: &str, recipe: &str) -> Worker {
     let program = env!("CARGO_BIN_EXE_leasehold-test-wire-worker");
     let url = format!("zookeeper://{endpoint}/leasehold?ttl={}ms", TTL.as_millis());
-    let mut ours = Worker::start(program, [url.as_str(), &profile.to_string(), path, recipe]);
+    let mut ours = Worker::start(program, [url.as_str(), &layout.to_string(), path, recipe]);
     ours.expect("held").await;
     ours
 }
 
-async fn what_a_killed_program_held_is_ours(profile: WireProfile) {
+async fn lock_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("mutex");
-    let ours = ours(&endpoint).await;
-    let mutex = ours.at(profile, &path).mutex().unwrap();
-    assert_eq!(peer.told(&format!("acquire mutex {path} 0")).await, "got");
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("mutex");
+    let ours = coordinator(&endpoint).await;
+    let mutex = ours.at(layout, &path).mutex().unwrap();
+    assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got");
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
     peer.kill().await;
     let guard = soon(waiting).await.unwrap();
-    meets.acquired(2);
+    interop.add_acquisitions(2);
     guard.release().await.unwrap();
 }
 
-async fn what_a_killed_process_of_ours_held_is_theirs(profile: WireProfile) {
+async fn lock_passes_from_killed_leasehold_to_peer(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("mutex");
-    let mut ours = holder(&endpoint, profile, &path, "mutex").await;
-    assert_eq!(peer.told(&format!("acquire mutex {path} 200")).await, "busy");
-    peer.send(&format!("acquire mutex {path} {}", PATIENCE)).await;
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("mutex");
+    let mut ours = holder(&endpoint, layout, &path, "mutex").await;
+    assert_eq!(peer.request(&format!("acquire mutex {path} 200")).await, "busy");
+    peer.send(&format!("acquire mutex {path} {}", PEER_TIMEOUT_MS)).await;
     ours.kill().await;
     assert_eq!(peer.line().await, "got");
-    meets.acquired(2);
+    interop.add_acquisitions(2);
 }
 
-async fn a_killed_program_that_led_is_followed_by_ours(profile: WireProfile) {
+async fn leadership_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("election");
-    let ours = ours(&endpoint).await;
-    let election = ours.at(profile, &path).election().unwrap();
-    assert_eq!(peer.told(&format!("stand {path} theirs")).await, "standing");
-    assert_eq!(peer.told("lead 10000").await, "leading");
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("election");
+    let ours = coordinator(&endpoint).await;
+    let election = ours.at(layout, &path).election().unwrap();
+    assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
+    assert_eq!(peer.request("lead 10000").await, "leading");
     let theirs = election.leader().await.unwrap().expect("it leads").fencing_token();
     let standing = tokio::spawn(async move { election.campaign("ours").await.unwrap() });
     peer.kill().await;
     let leadership = soon(standing).await.unwrap();
     assert!(leadership.fencing_token() > theirs);
     leadership.resign().await.unwrap();
-    meets.acquired(2);
+    interop.add_acquisitions(2);
 }
 
-async fn a_killed_process_of_ours_that_led_is_followed_by_theirs(profile: WireProfile) {
+async fn leadership_passes_from_killed_leasehold_to_peer(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("election");
-    let mut ours = holder(&endpoint, profile, &path, "election").await;
-    assert_eq!(peer.told(&format!("stand {path} theirs")).await, "standing");
-    assert_eq!(peer.told("lead 200").await, "waiting");
-    peer.send(&format!("lead {}", PATIENCE)).await;
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("election");
+    let mut ours = holder(&endpoint, layout, &path, "election").await;
+    assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
+    assert_eq!(peer.request("lead 200").await, "waiting");
+    peer.send(&format!("lead {}", PEER_TIMEOUT_MS)).await;
     ours.kill().await;
     assert_eq!(peer.line().await, "leading");
-    meets.acquired(2);
+    interop.add_acquisitions(2);
 }
 
 /// Stopped and not killed: what it sends when it runs again is a dead session's.
-async fn a_program_that_is_stopped_loses_what_it_held(profile: WireProfile) {
+async fn paused_peer_loses_its_lock(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("mutex");
-    let mut stopped = holder(&endpoint, profile, &path, "mutex").await;
-    peer.send(&format!("acquire mutex {path} {}", PATIENCE)).await;
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("mutex");
+    let mut stopped = holder(&endpoint, layout, &path, "mutex").await;
+    peer.send(&format!("acquire mutex {path} {}", PEER_TIMEOUT_MS)).await;
     stopped.pause();
     assert_eq!(peer.line().await, "got");
     // It is told that it has lost it, and takes it from nobody.
     stopped.resume();
     stopped.close_input();
     assert!(!stopped.wait().await.success(), "its release fails");
-    let ours = ours(&endpoint).await;
-    let mutex = ours.at(profile, &path).mutex().unwrap();
+    let ours = coordinator(&endpoint).await;
+    let mutex = ours.at(layout, &path).mutex().unwrap();
     assert!(mutex.try_lock().await.unwrap().is_none());
 
     // The other way round: theirs is stopped, and ours follows.
@@ -114,26 +114,26 @@ async fn a_program_that_is_stopped_loses_what_it_held(profile: WireProfile) {
     sleep(Duration::from_millis(300)).await;
     assert!(guard.is_held());
     guard.release().await.unwrap();
-    meets.acquired(3);
+    interop.add_acquisitions(3);
 }
 
 mod semaphore {
     use super::*;
 
-    const CURATOR: WireProfile = WireProfile::Curator;
+    const CURATOR: ClientLayout = ClientLayout::Curator;
 
     #[tokio::test]
-    async fn what_a_killed_program_held_or_waited_for_is_ours() {
+    async fn permit_passes_from_killed_peers_to_leasehold() {
         let endpoint = server().await.endpoint();
         let (mut holds, mut waits) =
             (Peer::start(CURATOR, &endpoint).await, Peer::start(CURATOR, &endpoint).await);
-        let (mut meets, path) = (holds.meets("semaphore"), path());
-        let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
+        let (mut interop, path) = (holds.record_interop("semaphore"), path());
+        let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
         let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
-        assert_eq!(holds.told(&format!("acquire semaphore-1 {path} 0")).await, "got");
+        assert_eq!(holds.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
         // Between the two steps: it is first in line, and has its node among the permits.
         waits.send(&format!("acquire semaphore-1 {path} 20000")).await;
-        settled(&outside, &path, 1, 2).await;
+        wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
         let waiting = tokio::spawn({
             let semaphore = semaphore.clone();
             async move { semaphore.acquire().await.unwrap() }
@@ -142,26 +142,26 @@ mod semaphore {
         holds.kill().await;
         let permit = soon(waiting).await.unwrap();
         permit.release().await.unwrap();
-        meets.acquired(2);
+        interop.add_acquisitions(2);
     }
 
     #[tokio::test]
-    async fn what_a_killed_process_of_ours_held_or_waited_for_is_theirs() {
+    async fn permit_passes_from_killed_leasehold_to_peer() {
         let endpoint = server().await.endpoint();
         let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-        let mut meets = peer.meets("semaphore");
-        let outside = outside(&endpoint).await;
+        let mut interop = peer.record_interop("semaphore");
+        let outside = raw_client(&endpoint).await;
         let mut holds = holder(&endpoint, CURATOR, &path, "semaphore").await;
         let program = env!("CARGO_BIN_EXE_leasehold-test-wire-worker");
         let url = format!("zookeeper://{endpoint}/leasehold?ttl={}ms", TTL.as_millis());
         let mut waits = Worker::start(program, [url.as_str(), "curator", &path, "semaphore"]);
         // First in line, with nothing among the permits.
-        settled(&outside, &path, 1, 1).await;
-        assert_eq!(peer.told(&format!("acquire semaphore-1 {path} 200")).await, "busy");
-        peer.send(&format!("acquire semaphore-1 {path} {}", PATIENCE)).await;
+        wait_for_semaphore_nodes(&outside, &path, 1, 1).await;
+        assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 200")).await, "busy");
+        peer.send(&format!("acquire semaphore-1 {path} {}", PEER_TIMEOUT_MS)).await;
         waits.kill().await;
         holds.kill().await;
         assert_eq!(peer.line().await, "got");
-        meets.acquired(2);
+        interop.add_acquisitions(2);
     }
 }

@@ -1,24 +1,24 @@
 //! Both languages, one election.
 
-use leasehold::{ErrorKind, WireProfile};
-use leasehold_testkit::interop::turns;
+use leasehold::{ClientLayout, ErrorKind};
+use leasehold_testkit::interop::handover_rounds;
 
 use crate::fixture::*;
 use crate::peer::Peer;
 
-with_both!(each_sees_the_other_lead, terms_in_turn);
+with_both!(each_sees_the_other_lead, leadership_alternates_between_clients);
 
-async fn each_sees_the_other_lead(profile: WireProfile) {
+async fn each_sees_the_other_lead(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("election");
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
-    let election = ours.at(profile, &path).election().unwrap();
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("election");
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let election = ours.at(layout, &path).election().unwrap();
     let mut leaders = election.observe().unwrap();
     assert!(soon(leaders.next()).await.unwrap().is_none());
 
-    assert_eq!(peer.told(&format!("stand {path} theirs")).await, "standing");
-    assert_eq!(peer.told("lead 10000").await, "leading");
+    assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
+    assert_eq!(peer.request("lead 10000").await, "leading");
     let theirs = soon(leaders.next()).await.unwrap().expect("it leads");
     assert_eq!((theirs.value(), theirs.holder().pid), (&b"theirs"[..], 0));
     assert!(election.try_campaign("ours").await.unwrap().is_none());
@@ -27,38 +27,38 @@ async fn each_sees_the_other_lead(profile: WireProfile) {
         let election = election.clone();
         async move { election.campaign("ours").await.unwrap() }
     });
-    there_are(&outside, &path, 2).await;
+    wait_for_children(&outside, &path, 2).await;
     assert!(!standing.is_finished());
     let nodes = children(&outside, &path).await;
-    let word = if profile == WireProfile::Curator { "-latch-" } else { "__lock__" };
-    assert!(nodes.len() == 2 && nodes.iter().all(|node| is_named(profile, node, word)), "{nodes:?}");
-    assert_eq!(peer.told("participants").await, "theirs ours");
+    let word = if layout == ClientLayout::Curator { "-latch-" } else { "__lock__" };
+    assert!(nodes.len() == 2 && nodes.iter().all(|node| matches_layout(layout, node, word)), "{nodes:?}");
+    assert_eq!(peer.request("participants").await, "theirs ours");
     let candidates = election.candidates().await.unwrap();
     assert_eq!(
         candidates.iter().map(|candidate| candidate.value()).collect::<Vec<_>>(),
         [&b"theirs"[..], b"ours"]
     );
 
-    assert_eq!(peer.told("resign").await, "resigned");
+    assert_eq!(peer.request("resign").await, "resigned");
     let leadership = soon(standing).await.unwrap();
     assert!(leadership.fencing_token() > theirs.fencing_token());
     assert_eq!(soon(leaders.next()).await.unwrap().unwrap().value(), b"ours");
-    assert_eq!(peer.told(&format!("stand {path} again")).await, "standing");
-    assert_eq!(peer.told("lead 300").await, "waiting");
+    assert_eq!(peer.request(&format!("stand {path} again")).await, "standing");
+    assert_eq!(peer.request("lead 300").await, "waiting");
     let proclaimed = leadership.proclaim("ours-too").await;
-    if profile == WireProfile::Curator {
+    if layout == ClientLayout::Curator {
         // Its latch would wait for ever.
         assert_eq!(proclaimed.unwrap_err().kind(), ErrorKind::Unsupported);
-        assert_eq!(peer.told("leader").await, "ours");
-        assert_eq!(peer.told("participants").await, "ours again");
+        assert_eq!(peer.request("leader").await, "ours");
+        assert_eq!(peer.request("participants").await, "ours again");
     } else {
         proclaimed.unwrap();
         assert_eq!(soon(leaders.next()).await.unwrap().unwrap().value(), b"ours-too");
-        assert_eq!(peer.told("participants").await, "ours-too again");
+        assert_eq!(peer.request("participants").await, "ours-too again");
     }
     assert!(leadership.is_held());
     leadership.resign().await.unwrap();
-    assert_eq!(peer.told("lead 10000").await, "leading");
+    assert_eq!(peer.request("lead 10000").await, "leading");
     let again = async {
         loop {
             if leaders.next().await.unwrap().is_some_and(|leader| leader.value() == b"again") {
@@ -67,31 +67,31 @@ async fn each_sees_the_other_lead(profile: WireProfile) {
         }
     };
     soon(again).await;
-    meets.acquired(3);
+    interop.add_acquisitions(3);
 }
 
-async fn terms_in_turn(profile: WireProfile) {
+async fn leadership_alternates_between_clients(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("election");
-    let election = ours(&endpoint).await.at(profile, &path).election().unwrap();
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("election");
+    let election = coordinator(&endpoint).await.at(layout, &path).election().unwrap();
     let stand = format!("stand {path} theirs");
     let mut leadership = election.campaign("ours").await.unwrap();
-    for _ in 0..turns() {
+    for _ in 0..handover_rounds() {
         let last = leadership.fencing_token();
-        assert_eq!(peer.told(&stand).await, "standing");
-        assert_eq!(peer.told("lead 0").await, "waiting");
+        assert_eq!(peer.request(&stand).await, "standing");
+        assert_eq!(peer.request("lead 0").await, "waiting");
         assert!(leadership.is_held());
         leadership.resign().await.unwrap();
-        assert_eq!(peer.told("lead 10000").await, "leading");
+        assert_eq!(peer.request("lead 10000").await, "leading");
         assert!(election.try_campaign("ours").await.unwrap().is_none());
         let standing = tokio::spawn({
             let election = election.clone();
             async move { election.campaign("ours").await.unwrap() }
         });
-        assert_eq!(peer.told("resign").await, "resigned");
+        assert_eq!(peer.request("resign").await, "resigned");
         leadership = soon(standing).await.unwrap();
         assert!(last < leadership.fencing_token());
-        meets.acquired(2);
+        interop.add_acquisitions(2);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::zookeeper::ZooKeeperConfig;
-use leasehold::{Coordinator, WireProfile};
+use leasehold::{ClientLayout, Coordinator};
 use leasehold_core::AttemptIds;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_testkit::soon;
@@ -22,7 +22,7 @@ pub(crate) async fn server() -> &'static ZooKeeperServer {
 }
 
 /// Ours, with a session of its own.
-pub(crate) async fn ours(endpoint: &str) -> Coordinator {
+pub(crate) async fn coordinator(endpoint: &str) -> Coordinator {
     let backend = ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap();
     Coordinator::builder(backend).ttl(TTL).request_timeout(Duration::from_secs(5)).connect().await.unwrap()
 }
@@ -33,7 +33,7 @@ pub(crate) fn path() -> String {
 }
 
 /// A client that looks at the server from outside.
-pub(crate) async fn outside(endpoint: &str) -> Client {
+pub(crate) async fn raw_client(endpoint: &str) -> Client {
     Client::connect(endpoint).await.unwrap()
 }
 
@@ -43,7 +43,7 @@ pub(crate) async fn directory(outside: &Client, path: &str) {
 }
 
 /// Creates a node as somebody may who is not of the layout.
-pub(crate) async fn plant(outside: &Client, path: &str, name: &str) {
+pub(crate) async fn create_foreign_node(outside: &Client, path: &str, name: &str) {
     let options = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
     outside.create(&format!("{path}/{name}"), &[], &options).await.unwrap();
 }
@@ -57,7 +57,7 @@ pub(crate) async fn children(outside: &Client, path: &str) -> Vec<String> {
 }
 
 /// Waits until a semaphore of Curator's has so many nodes at its entrance, and among its permits.
-pub(crate) async fn settled(outside: &Client, path: &str, locks: usize, leases: usize) {
+pub(crate) async fn wait_for_semaphore_nodes(outside: &Client, path: &str, locks: usize, leases: usize) {
     let is_so = async {
         loop {
             let at = async |directory| children(outside, &format!("{path}/{directory}")).await.len();
@@ -73,7 +73,7 @@ pub(crate) async fn settled(outside: &Client, path: &str, locks: usize, leases: 
 }
 
 /// Waits until a directory has so many nodes.
-pub(crate) async fn there_are(outside: &Client, path: &str, count: usize) {
+pub(crate) async fn wait_for_children(outside: &Client, path: &str, count: usize) {
     let is_so = async {
         while children(outside, path).await.len() != count {
             sleep(Duration::from_millis(10)).await;
@@ -83,10 +83,10 @@ pub(crate) async fn there_are(outside: &Client, path: &str, count: usize) {
 }
 
 /// Whether a node's name is of the layout.
-pub(crate) fn is_named(profile: WireProfile, name: &str, word: &str) -> bool {
+pub(crate) fn matches_layout(layout: ClientLayout, name: &str, word: &str) -> bool {
     let hex = |text: &str| text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    let parts = match profile {
-        WireProfile::Curator => name.strip_prefix("_c_").and_then(|rest| rest.split_at_checked(36)),
+    let parts = match layout {
+        ClientLayout::Curator => name.strip_prefix("_c_").and_then(|rest| rest.split_at_checked(36)),
         _ => name.split_at_checked(32),
     };
     let Some((uuid, rest)) = parts else { return false };
@@ -101,7 +101,7 @@ macro_rules! with_both {
             $(
                 #[tokio::test]
                 async fn $case() {
-                    super::$case(leasehold::WireProfile::Curator).await;
+                    super::$case(leasehold::ClientLayout::Curator).await;
                 }
             )+
         }
@@ -110,7 +110,7 @@ macro_rules! with_both {
             $(
                 #[tokio::test]
                 async fn $case() {
-                    super::$case(leasehold::WireProfile::Kazoo).await;
+                    super::$case(leasehold::ClientLayout::Kazoo).await;
                 }
             )+
         }

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use leasehold::WireProfile;
-use leasehold_testkit::interop::{self, Meets};
+use leasehold::ClientLayout;
+use leasehold_testkit::interop::{self, InteropRecorder};
 use leasehold_testkit::process::Worker;
 use tokio::process::Command;
 
@@ -18,11 +18,11 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) async fn start(profile: WireProfile, endpoint: &str) -> Self {
+    pub(crate) async fn start(layout: ClientLayout, endpoint: &str) -> Self {
         let timeout = TTL.as_millis().to_string();
-        let (library, mut worker) = match profile {
-            WireProfile::Curator => {
-                let class_path = made_by("curator-peer.sh").await;
+        let (library, mut worker) = match layout {
+            ClientLayout::Curator => {
+                let class_path = run_build_script("curator-peer.sh").await;
                 // It lives for seconds: compiling it well costs more processor than it saves.
                 let options = ["-Xmx64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"];
                 let quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";
@@ -31,8 +31,8 @@ impl Peer {
                 command.args(options).args([quiet, "-cp", &class_path, "CuratorPeer", endpoint, &timeout]);
                 ("Curator (Java)", Worker::spawn(command))
             }
-            WireProfile::Kazoo => {
-                let interpreter = made_by("python-venv.sh").await;
+            ClientLayout::Kazoo => {
+                let interpreter = run_build_script("python-venv.sh").await;
                 let program = here().join("tests/interop_zookeeper/kazoo_peer.py");
                 (
                     "kazoo (Python)",
@@ -46,8 +46,8 @@ impl Peer {
     }
 
     /// At the head of a test that shares `recipe` with it.
-    pub(crate) fn meets(&self, recipe: &str) -> Meets {
-        interop::meets(self.library, &self.version, recipe)
+    pub(crate) fn record_interop(&self, recipe: &str) -> InteropRecorder {
+        interop::record_interop(self.library, &self.version, recipe)
     }
 
     pub(crate) async fn send(&mut self, line: &str) {
@@ -59,7 +59,7 @@ impl Peer {
     }
 
     /// What it answers.
-    pub(crate) async fn told(&mut self, line: &str) -> String {
+    pub(crate) async fn request(&mut self, line: &str) -> String {
         self.send(line).await;
         self.line().await
     }
@@ -82,7 +82,7 @@ fn here() -> &'static Path {
 }
 
 /// What one of the scripts in `ci` makes, or finds.
-async fn made_by(script: &str) -> String {
+async fn run_build_script(script: &str) -> String {
     let script = here().join("../ci").join(script);
     let made = Command::new(&script).stderr(Stdio::inherit()).output().await;
     let made = made.unwrap_or_else(|error| panic!("{}: {error}", script.display()));

@@ -2,34 +2,34 @@
 
 use std::time::Duration;
 
-use leasehold::{ErrorKind, WireProfile};
+use leasehold::{ClientLayout, ErrorKind};
 use tokio::time::sleep;
 
 use crate::fixture::*;
 use crate::peer::Peer;
 
-const OF_CURATOR: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000";
-const OF_KAZOO: &str = "0f8fad5bd9cb469fa16570867728950e__lock__0000000000";
-const OF_OURS: &str = "00000000000000070000000000000001-x-0000000000";
+const CURATOR_NODE: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000";
+const KAZOO_NODE: &str = "0f8fad5bd9cb469fa16570867728950e__lock__0000000000";
+const NATIVE_NODE: &str = "00000000000000070000000000000001-x-0000000000";
 
 #[tokio::test]
-async fn a_stranger_in_the_directory_is_named_and_nothing_is_left_there() {
+async fn foreign_node_is_named_in_the_error_and_no_entry_stays() {
     let endpoint = server().await.endpoint();
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
-    for (profile, stranger) in [
-        (WireProfile::Curator, OF_KAZOO),
-        (WireProfile::Curator, OF_OURS),
-        (WireProfile::Curator, "settings"),
-        (WireProfile::Curator, "_c_0f8fad5b-d9cb-469f-a165-70867728950e-__READ__0000000000"),
-        (WireProfile::Kazoo, OF_CURATOR),
-        (WireProfile::Kazoo, OF_OURS),
-        (WireProfile::Kazoo, "0f8fad5bd9cb469fa16570867728950e__rlock__0000000000"),
-        (WireProfile::Kazoo, "somebody__lock__0000000000"),
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    for (layout, stranger) in [
+        (ClientLayout::Curator, KAZOO_NODE),
+        (ClientLayout::Curator, NATIVE_NODE),
+        (ClientLayout::Curator, "settings"),
+        (ClientLayout::Curator, "_c_0f8fad5b-d9cb-469f-a165-70867728950e-__READ__0000000000"),
+        (ClientLayout::Kazoo, CURATOR_NODE),
+        (ClientLayout::Kazoo, NATIVE_NODE),
+        (ClientLayout::Kazoo, "0f8fad5bd9cb469fa16570867728950e__rlock__0000000000"),
+        (ClientLayout::Kazoo, "somebody__lock__0000000000"),
     ] {
         let path = path();
         directory(&outside, &path).await;
-        plant(&outside, &path, stranger).await;
-        let mutex = ours.at(profile, &path).mutex().unwrap();
+        create_foreign_node(&outside, &path, stranger).await;
+        let mutex = ours.at(layout, &path).mutex().unwrap();
         for error in
             [mutex.lock().await.map(drop).unwrap_err(), mutex.try_lock().await.map(drop).unwrap_err()]
         {
@@ -44,36 +44,36 @@ async fn a_stranger_in_the_directory_is_named_and_nothing_is_left_there() {
 }
 
 #[tokio::test]
-async fn what_kazoo_does_not_look_at_does_not_matter() {
+async fn nodes_that_kazoo_ignores_are_ignored() {
     let endpoint = server().await.endpoint();
-    let (ours, outside, path) = (ours(&endpoint).await, outside(&endpoint).await, path());
+    let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
     directory(&outside, &path).await;
-    plant(&outside, &path, "settings").await;
-    let mutex = ours.at(WireProfile::Kazoo, &path).mutex().unwrap();
-    let mut kazoo = Peer::start(WireProfile::Kazoo, &endpoint).await;
+    create_foreign_node(&outside, &path, "settings").await;
+    let mutex = ours.at(ClientLayout::Kazoo, &path).mutex().unwrap();
+    let mut kazoo = Peer::start(ClientLayout::Kazoo, &endpoint).await;
     let guard = mutex.lock().await.unwrap();
-    assert_eq!(kazoo.told(&format!("acquire mutex {path} 0")).await, "busy");
+    assert_eq!(kazoo.request(&format!("acquire mutex {path} 0")).await, "busy");
     guard.release().await.unwrap();
-    assert_eq!(kazoo.told(&format!("acquire mutex {path} 0")).await, "got");
+    assert_eq!(kazoo.request(&format!("acquire mutex {path} 0")).await, "got");
 }
 
 #[tokio::test]
 async fn real_programs_of_both_libraries_are_not_mixed() {
     let endpoint = server().await.endpoint();
-    let ours = ours(&endpoint).await;
-    for (profile, other) in
-        [(WireProfile::Curator, WireProfile::Kazoo), (WireProfile::Kazoo, WireProfile::Curator)]
+    let ours = coordinator(&endpoint).await;
+    for (layout, other) in
+        [(ClientLayout::Curator, ClientLayout::Kazoo), (ClientLayout::Kazoo, ClientLayout::Curator)]
     {
         let path = path();
         let mut peer = Peer::start(other, &endpoint).await;
-        assert_eq!(peer.told(&format!("acquire mutex {path} 0")).await, "got");
-        let error = ours.at(profile, &path).mutex().unwrap().lock().await.map(drop).unwrap_err();
+        assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got");
+        let error = ours.at(layout, &path).mutex().unwrap().lock().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
         // Nor do a mutex, a read/write lock and an election of one library go together where it tells them apart.
         let election = ours.at(other, &path).election().unwrap();
         let stood = election.try_campaign("ours").await.map(|leadership| leadership.is_some());
         match other {
-            WireProfile::Curator => assert_eq!(stood.unwrap_err().kind(), ErrorKind::Corrupt),
+            ClientLayout::Curator => assert_eq!(stood.unwrap_err().kind(), ErrorKind::Corrupt),
             _ => assert!(!stood.unwrap(), "an election of kazoo is a lock"),
         }
     }
@@ -83,48 +83,48 @@ async fn real_programs_of_both_libraries_are_not_mixed() {
 #[tokio::test]
 async fn real_programs_of_another_library_that_come_later_end_the_wait() {
     let endpoint = server().await.endpoint();
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
-    for (profile, other) in
-        [(WireProfile::Curator, WireProfile::Kazoo), (WireProfile::Kazoo, WireProfile::Curator)]
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    for (layout, other) in
+        [(ClientLayout::Curator, ClientLayout::Kazoo), (ClientLayout::Kazoo, ClientLayout::Curator)]
     {
         let path = path();
-        let mutex = ours.at(profile, &path).mutex().unwrap();
+        let mutex = ours.at(layout, &path).mutex().unwrap();
         let guard = mutex.lock().await.unwrap();
         let waiting = tokio::spawn({
             let mutex = mutex.clone();
             async move { mutex.lock().await.map(drop).unwrap_err() }
         });
-        there_are(&outside, &path, 2).await;
+        wait_for_children(&outside, &path, 2).await;
         let mut peer = Peer::start(other, &endpoint).await;
-        assert_eq!(peer.told(&format!("acquire mutex {path} 0")).await, "got", "it does not see ours");
+        assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got", "it does not see ours");
         let error = mutex.try_lock().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
         guard.release().await.unwrap();
         let error = soon(waiting).await.unwrap();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
-        assert_eq!(peer.told(&format!("release mutex {path}")).await, "released");
+        assert_eq!(peer.request(&format!("release mutex {path}")).await, "released");
         soon(mutex.lock()).await.unwrap().release().await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_stranger_that_comes_while_ours_waits_ends_the_wait() {
+async fn foreign_node_created_during_a_wait_ends_the_wait() {
     let endpoint = server().await.endpoint();
-    let (ours, outside, path) = (ours(&endpoint).await, outside(&endpoint).await, path());
-    let mut curator = Peer::start(WireProfile::Curator, &endpoint).await;
-    assert_eq!(curator.told(&format!("acquire mutex {path} 0")).await, "got");
-    let mutex = ours.at(WireProfile::Curator, &path).mutex().unwrap();
+    let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
+    let mut curator = Peer::start(ClientLayout::Curator, &endpoint).await;
+    assert_eq!(curator.request(&format!("acquire mutex {path} 0")).await, "got");
+    let mutex = ours.at(ClientLayout::Curator, &path).mutex().unwrap();
     let waiting = tokio::spawn({
         let mutex = mutex.clone();
         async move { mutex.lock().await.map(drop).unwrap_err() }
     });
     sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
-    plant(&outside, &path, OF_KAZOO).await;
-    assert_eq!(curator.told(&format!("release mutex {path}")).await, "released");
+    create_foreign_node(&outside, &path, KAZOO_NODE).await;
+    assert_eq!(curator.request(&format!("release mutex {path}")).await, "released");
     assert_eq!(soon(waiting).await.unwrap().kind(), ErrorKind::Corrupt);
     let nothing_of_ours = async {
-        while children(&outside, &path).await != [OF_KAZOO] {
+        while children(&outside, &path).await != [KAZOO_NODE] {
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -132,11 +132,11 @@ async fn a_stranger_that_comes_while_ours_waits_ends_the_wait() {
 }
 
 #[tokio::test]
-async fn what_no_client_of_zookeeper_has_is_refused() {
+async fn unsupported_layout_or_recipe_is_refused() {
     let endpoint = server().await.endpoint();
-    let (ours, path) = (ours(&endpoint).await, path());
-    let mutex = ours.at(WireProfile::EtcdV3, &path).mutex().map(drop);
-    let semaphore = ours.at(WireProfile::Kazoo, &path).semaphore(3).map(drop);
+    let (ours, path) = (coordinator(&endpoint).await, path());
+    let mutex = ours.at(ClientLayout::EtcdV3, &path).mutex().map(drop);
+    let semaphore = ours.at(ClientLayout::Kazoo, &path).semaphore(3).map(drop);
     for refused in [mutex, semaphore] {
         let error = refused.unwrap_err();
         assert_eq!((error.kind(), error.name()), (ErrorKind::Unsupported, Some(path.as_str())), "{error:?}");

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold::{ErrorKind, WireProfile};
-use leasehold_testkit::interop::turns;
+use leasehold::{ClientLayout, ErrorKind};
+use leasehold_testkit::interop::handover_rounds;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -13,63 +13,63 @@ use crate::peer::Peer;
 with_both!(
     readers_share_and_writers_do_not,
     readers_stand_behind_a_writer_that_waits,
-    acquisitions_in_turn,
-    no_reader_sees_half_of_what_a_writer_writes,
-    what_the_layout_cannot_say_is_refused
+    lock_alternates_between_clients,
+    no_reader_sees_a_partial_write,
+    downgrade_is_unsupported
 );
 
-async fn readers_share_and_writers_do_not(profile: WireProfile) {
+async fn readers_share_and_writers_do_not(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("read/write lock");
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
-    let lock = ours.at(profile, &path).rw_lock().unwrap();
-    let (read, write) = match profile {
-        WireProfile::Curator => ("-__READ__", "-__WRIT__"),
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("read/write lock");
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let lock = ours.at(layout, &path).rw_lock().unwrap();
+    let (read, write) = match layout {
+        ClientLayout::Curator => ("-__READ__", "-__WRIT__"),
         _ => ("__rlock__", "__lock__"),
     };
 
     let reader = lock.read().await.unwrap();
     let nodes = children(&outside, &path).await;
-    assert!(nodes.len() == 1 && is_named(profile, &nodes[0], read), "{nodes:?}");
-    assert_eq!(peer.told(&format!("acquire read {path} 0")).await, "got");
-    assert_eq!(peer.told(&format!("release read {path}")).await, "released");
-    assert_eq!(peer.told(&format!("acquire write {path} 200")).await, "busy");
+    assert!(nodes.len() == 1 && matches_layout(layout, &nodes[0], read), "{nodes:?}");
+    assert_eq!(peer.request(&format!("acquire read {path} 0")).await, "got");
+    assert_eq!(peer.request(&format!("release read {path}")).await, "released");
+    assert_eq!(peer.request(&format!("acquire write {path} 200")).await, "busy");
     reader.release().await.unwrap();
 
     let writer = lock.write().await.unwrap();
     let nodes = children(&outside, &path).await;
-    assert!(nodes.len() == 1 && is_named(profile, &nodes[0], write), "{nodes:?}");
-    assert_eq!(peer.told(&format!("acquire read {path} 200")).await, "busy");
-    assert_eq!(peer.told(&format!("acquire write {path} 200")).await, "busy");
+    assert!(nodes.len() == 1 && matches_layout(layout, &nodes[0], write), "{nodes:?}");
+    assert_eq!(peer.request(&format!("acquire read {path} 200")).await, "busy");
+    assert_eq!(peer.request(&format!("acquire write {path} 200")).await, "busy");
     writer.release().await.unwrap();
 
-    assert_eq!(peer.told(&format!("acquire read {path} 0")).await, "got");
+    assert_eq!(peer.request(&format!("acquire read {path} 0")).await, "got");
     lock.read().await.unwrap().release().await.unwrap();
     assert!(lock.try_write().await.unwrap().is_none());
-    assert_eq!(peer.told(&format!("release read {path}")).await, "released");
+    assert_eq!(peer.request(&format!("release read {path}")).await, "released");
 
-    assert_eq!(peer.told(&format!("acquire write {path} 0")).await, "got");
+    assert_eq!(peer.request(&format!("acquire write {path} 0")).await, "got");
     assert!(lock.try_read().await.unwrap().is_none());
     assert!(lock.try_write().await.unwrap().is_none());
-    assert_eq!(peer.told(&format!("release write {path}")).await, "released");
+    assert_eq!(peer.request(&format!("release write {path}")).await, "released");
     lock.try_write().await.unwrap().expect("nobody is there").release().await.unwrap();
-    meets.acquired(7);
+    interop.add_acquisitions(7);
 }
 
-async fn readers_stand_behind_a_writer_that_waits(profile: WireProfile) {
+async fn readers_stand_behind_a_writer_that_waits(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
     let (mut reads, mut writes) =
-        (Peer::start(profile, &endpoint).await, Peer::start(profile, &endpoint).await);
-    let mut meets = writes.meets("read/write lock");
+        (Peer::start(layout, &endpoint).await, Peer::start(layout, &endpoint).await);
+    let mut interop = writes.record_interop("read/write lock");
     let path = path();
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
-    let lock = ours.at(profile, &path).rw_lock().unwrap();
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let lock = ours.at(layout, &path).rw_lock().unwrap();
 
     // Theirs waits for our reader; ours does not pass it.
     let reader = lock.read().await.unwrap();
     writes.send(&format!("acquire write {path} 10000")).await;
-    there_are(&outside, &path, 2).await;
+    wait_for_children(&outside, &path, 2).await;
     let waiting = tokio::spawn({
         let lock = lock.clone();
         async move { lock.read().await.unwrap() }
@@ -80,7 +80,7 @@ async fn readers_stand_behind_a_writer_that_waits(profile: WireProfile) {
     assert_eq!(writes.line().await, "got");
     sleep(Duration::from_millis(200)).await;
     assert!(!waiting.is_finished());
-    assert_eq!(writes.told(&format!("release write {path}")).await, "released");
+    assert_eq!(writes.request(&format!("release write {path}")).await, "released");
     let reader = soon(waiting).await.unwrap();
 
     // Ours waits; theirs does not pass it.
@@ -88,8 +88,8 @@ async fn readers_stand_behind_a_writer_that_waits(profile: WireProfile) {
         let lock = lock.clone();
         async move { lock.write().await.unwrap() }
     });
-    there_are(&outside, &path, 2).await;
-    assert_eq!(reads.told(&format!("acquire read {path} 200")).await, "busy");
+    wait_for_children(&outside, &path, 2).await;
+    assert_eq!(reads.request(&format!("acquire read {path} 200")).await, "busy");
     reads.send(&format!("acquire read {path} 10000")).await;
     reader.release().await.unwrap();
     let writer = soon(waiting).await.unwrap();
@@ -97,46 +97,46 @@ async fn readers_stand_behind_a_writer_that_waits(profile: WireProfile) {
     assert!(writer.is_held());
     writer.release().await.unwrap();
     assert_eq!(reads.line().await, "got");
-    meets.acquired(5);
+    interop.add_acquisitions(5);
 }
 
-async fn acquisitions_in_turn(profile: WireProfile) {
+async fn lock_alternates_between_clients(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("read/write lock");
-    let lock = ours(&endpoint).await.at(profile, &path).rw_lock().unwrap();
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("read/write lock");
+    let lock = coordinator(&endpoint).await.at(layout, &path).rw_lock().unwrap();
     let [read, write] = ["read", "write"].map(|kind| format!("acquire {kind} {path} 0"));
     let [read_no_more, write_no_more] = ["read", "write"].map(|kind| format!("release {kind} {path}"));
     let mut last = None;
-    for _ in 0..turns() / 2 {
+    for _ in 0..handover_rounds() / 2 {
         let writer = lock.try_write().await.unwrap().expect("the other has released it");
         assert!(last < Some(writer.fencing_token()));
-        assert_eq!(peer.told(&read).await, "busy");
+        assert_eq!(peer.request(&read).await, "busy");
         writer.release().await.unwrap();
-        assert_eq!(peer.told(&read).await, "got");
+        assert_eq!(peer.request(&read).await, "got");
         assert!(lock.try_write().await.unwrap().is_none());
         let reader = lock.try_read().await.unwrap().expect("readers share it");
         last = Some(reader.fencing_token());
-        assert_eq!(peer.told(&read_no_more).await, "released");
+        assert_eq!(peer.request(&read_no_more).await, "released");
         reader.release().await.unwrap();
-        assert_eq!(peer.told(&write).await, "got");
+        assert_eq!(peer.request(&write).await, "got");
         assert!(lock.try_read().await.unwrap().is_none());
-        assert_eq!(peer.told(&write_no_more).await, "released");
-        meets.acquired(4);
+        assert_eq!(peer.request(&write_no_more).await, "released");
+        interop.add_acquisitions(4);
     }
 }
 
 /// Theirs write by the write lock; so do ours, and ours read, too.
-async fn no_reader_sees_half_of_what_a_writer_writes(profile: WireProfile) {
+async fn no_reader_sees_a_partial_write(layout: ClientLayout) {
     const TIMES: usize = 60;
     let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(profile, &endpoint).await, path());
-    let mut meets = peer.meets("read/write lock");
+    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
+    let mut interop = peer.record_interop("read/write lock");
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("number");
     std::fs::write(&file, "0").unwrap();
     peer.send(&format!("increment write {path} {} {TIMES}", file.display())).await;
-    let lock = ours(&endpoint).await.at(profile, &path).rw_lock().unwrap();
+    let lock = coordinator(&endpoint).await.at(layout, &path).rw_lock().unwrap();
     let mut tasks = JoinSet::new();
     for writes in [true, false, false] {
         let (lock, file) = (lock.clone(), file.clone());
@@ -164,13 +164,13 @@ async fn no_reader_sees_half_of_what_a_writer_writes(profile: WireProfile) {
     tasks.join_all().await;
     assert_eq!(peer.line().await, "incremented");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), (2 * TIMES).to_string());
-    meets.acquired(4 * TIMES as u64);
+    interop.add_acquisitions(4 * TIMES as u64);
 }
 
-async fn what_the_layout_cannot_say_is_refused(profile: WireProfile) {
+async fn downgrade_is_unsupported(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (ours, path) = (ours(&endpoint).await, path());
-    let writer = ours.at(profile, &path).rw_lock().unwrap().write().await.unwrap();
+    let (ours, path) = (coordinator(&endpoint).await, path());
+    let writer = ours.at(layout, &path).rw_lock().unwrap().write().await.unwrap();
     let error = writer.downgrade().await.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error:?}");
     assert!(error.to_string().contains(&path), "{error}");
@@ -183,13 +183,13 @@ async fn a_writer_that_becomes_a_reader_is_waited_for() {
     const WRITER: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-__WRIT__0000000000";
     const READER: &str = "_c_7c9e6679-7425-40de-944b-e07fc1f90ae7-__READ__0000000000";
     let endpoint = server().await.endpoint();
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     // What was seen of the queue is believed for a moment, which this is shorter and longer than.
     for pause in [0, 5, 10, 20, 30, 40, 80] {
         let path = path();
         directory(&outside, &path).await;
-        plant(&outside, &path, WRITER).await;
-        let lock = ours.at(WireProfile::Curator, &path).rw_lock().unwrap();
+        create_foreign_node(&outside, &path, WRITER).await;
+        let lock = ours.at(ClientLayout::Curator, &path).rw_lock().unwrap();
         let waiting = tokio::spawn(async move { lock.write().await.unwrap() });
         let ours_is_there = async {
             while children(&outside, &path).await.len() < 2 {
@@ -198,7 +198,7 @@ async fn a_writer_that_becomes_a_reader_is_waited_for() {
         };
         soon(ours_is_there).await;
         sleep(Duration::from_millis(pause)).await;
-        plant(&outside, &path, READER).await;
+        create_foreign_node(&outside, &path, READER).await;
         outside.delete(&format!("{path}/{WRITER}"), None).await.unwrap();
         sleep(Duration::from_millis(150)).await;
         assert!(!waiting.is_finished(), "after {pause} ms: a writer beside a reader");

@@ -3,33 +3,33 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold::{ErrorKind, Semaphore, WireProfile};
-use leasehold_testkit::interop::turns;
+use leasehold::{ClientLayout, ErrorKind, Semaphore};
+use leasehold_testkit::interop::handover_rounds;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::fixture::*;
 use crate::peer::Peer;
 
-const CURATOR: WireProfile = WireProfile::Curator;
+const CURATOR: ClientLayout = ClientLayout::Curator;
 const RECIPE: &str = "semaphore";
 
 #[tokio::test]
-async fn whoever_has_the_permit_keeps_the_other_out() {
+async fn permit_holder_excludes_the_other_client() {
     let endpoint = server().await.endpoint();
     let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-    let mut meets = peer.meets(RECIPE);
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
+    let mut interop = peer.record_interop(RECIPE);
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
 
     let permit = semaphore.acquire().await.unwrap();
     let nodes = children(&outside, &format!("{path}/leases")).await;
-    assert!(nodes.len() == 1 && is_named(CURATOR, &nodes[0], "-lease-"), "{nodes:?}");
+    assert!(nodes.len() == 1 && matches_layout(CURATOR, &nodes[0], "-lease-"), "{nodes:?}");
     let stat = outside.check_stat(&format!("{path}/leases/{}", nodes[0])).await.unwrap().unwrap();
     assert_eq!(permit.fencing_token().order(), stat.czxid.cast_unsigned());
     assert_eq!(children(&outside, &format!("{path}/locks")).await, [""; 0], "the entrance is free");
-    assert_eq!(peer.told(&format!("acquire semaphore-1 {path} 0")).await, "busy");
-    assert_eq!(peer.told(&format!("acquire semaphore-1 {path} 300")).await, "busy");
+    assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 0")).await, "busy");
+    assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 300")).await, "busy");
     // It waits, and is woken by the release.
     peer.send(&format!("acquire semaphore-1 {path} 10000")).await;
     sleep(Duration::from_millis(300)).await;
@@ -47,11 +47,11 @@ async fn whoever_has_the_permit_keeps_the_other_out() {
     sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
     assert_eq!(children(&outside, &format!("{path}/leases")).await.len(), 1, "ours waits outside");
-    assert_eq!(peer.told(&format!("release semaphore-1 {path}")).await, "released");
+    assert_eq!(peer.request(&format!("release semaphore-1 {path}")).await, "released");
     let permit = soon(waiting).await.unwrap();
     assert!(permit.fencing_token() > token);
     permit.release().await.unwrap();
-    meets.acquired(3);
+    interop.add_acquisitions(3);
     for directory in ["locks", "leases"] {
         assert_eq!(children(&outside, &format!("{path}/{directory}")).await, [""; 0]);
     }
@@ -61,28 +61,28 @@ async fn whoever_has_the_permit_keeps_the_other_out() {
 }
 
 #[tokio::test]
-async fn acquisitions_in_turn() {
+async fn permit_alternates_between_clients() {
     let endpoint = server().await.endpoint();
     let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-    let mut meets = peer.meets(RECIPE);
-    let semaphore = ours(&endpoint).await.at(CURATOR, &path).semaphore(1).unwrap();
+    let mut interop = peer.record_interop(RECIPE);
+    let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(1).unwrap();
     let (acquire, release) = (format!("acquire semaphore-1 {path} 0"), format!("release semaphore-1 {path}"));
     let mut last = None;
-    for _ in 0..turns() {
+    for _ in 0..handover_rounds() {
         let permit = semaphore.try_acquire().await.unwrap().expect("the other has released it");
         assert!(last < Some(permit.fencing_token()));
         last = Some(permit.fencing_token());
-        assert_eq!(peer.told(&acquire).await, "busy");
+        assert_eq!(peer.request(&acquire).await, "busy");
         permit.release().await.unwrap();
-        assert_eq!(peer.told(&acquire).await, "got");
+        assert_eq!(peer.request(&acquire).await, "got");
         assert!(semaphore.try_acquire().await.unwrap().is_none());
-        assert_eq!(peer.told(&release).await, "released");
-        meets.acquired(2);
+        assert_eq!(peer.request(&release).await, "released");
+        interop.add_acquisitions(2);
     }
 }
 
 #[tokio::test]
-async fn three_permits_are_in_use_at_most_and_at_times() {
+async fn limit_of_three_is_reached_and_never_exceeded() {
     const TIMES: usize = 60;
     let endpoint = server().await.endpoint();
     let (path, dir) = (path(), tempfile::tempdir().unwrap());
@@ -92,7 +92,7 @@ async fn three_permits_are_in_use_at_most_and_at_times() {
         peer.send(&format!("crowd semaphore-3 {path} {} {TIMES}", dir.path().display())).await;
         peers.push(peer);
     }
-    let mut meets = peers[0].meets(RECIPE);
+    let mut interop = peers[0].record_interop(RECIPE);
     // Each of the two keeps its first permit until it has seen three in use.
     let two = soon(async {
         loop {
@@ -104,7 +104,7 @@ async fn three_permits_are_in_use_at_most_and_at_times() {
         }
     })
     .await;
-    let semaphore = ours(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
+    let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
     let (third, file) = (semaphore.acquire().await.unwrap(), dir.path().join("third"));
     std::fs::write(&file, "").unwrap();
     soon(async {
@@ -118,10 +118,10 @@ async fn three_permits_are_in_use_at_most_and_at_times() {
     let mut tasks = JoinSet::new();
     for session in 0..2 {
         // Of each session's two tasks one stands behind the other as it does behind strangers.
-        let semaphore = ours(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
+        let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
         for task in 0..2 {
             let file = dir.path().join(format!("ours-{session}-{task}"));
-            tasks.spawn(crowd(semaphore.clone(), dir.path().to_owned(), file, TIMES));
+            tasks.spawn(max_concurrent_holders(semaphore.clone(), dir.path().to_owned(), file, TIMES));
         }
     }
     let mut most = tasks.join_all().await.into_iter().max().unwrap();
@@ -131,7 +131,7 @@ async fn three_permits_are_in_use_at_most_and_at_times() {
         most = most.max(seen.parse().unwrap());
     }
     assert_eq!(most, 3, "of those who held at once");
-    meets.acquired(6 * TIMES as u64 + 1);
+    interop.add_acquisitions(6 * TIMES as u64 + 1);
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {
@@ -139,7 +139,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Puts a file into a directory each time it holds, and answers how many it has seen there at most.
-async fn crowd(semaphore: Semaphore, dir: PathBuf, file: PathBuf, times: usize) -> usize {
+async fn max_concurrent_holders(semaphore: Semaphore, dir: PathBuf, file: PathBuf, times: usize) -> usize {
     let mut most = 0;
     for _ in 0..times {
         let permit = soon(semaphore.acquire()).await.unwrap();
@@ -153,56 +153,56 @@ async fn crowd(semaphore: Semaphore, dir: PathBuf, file: PathBuf, times: usize) 
 }
 
 #[tokio::test]
-async fn who_came_first_is_served_first_whoever_it_is() {
+async fn first_come_first_served_across_clients() {
     let endpoint = server().await.endpoint();
     let (mut first, mut last) =
         (Peer::start(CURATOR, &endpoint).await, Peer::start(CURATOR, &endpoint).await);
-    let (mut meets, path) = (first.meets(RECIPE), path());
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
+    let (mut interop, path) = (first.record_interop(RECIPE), path());
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
     let held = semaphore.acquire().await.unwrap();
     first.send(&format!("acquire semaphore-1 {path} 30000")).await;
-    settled(&outside, &path, 1, 2).await;
+    wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
     let second = tokio::spawn({
         let semaphore = semaphore.clone();
         async move { semaphore.acquire().await.unwrap() }
     });
-    settled(&outside, &path, 2, 2).await;
+    wait_for_semaphore_nodes(&outside, &path, 2, 2).await;
     last.send(&format!("acquire semaphore-1 {path} 30000")).await;
-    settled(&outside, &path, 3, 2).await;
+    wait_for_semaphore_nodes(&outside, &path, 3, 2).await;
     assert!(semaphore.try_acquire().await.unwrap().is_none());
     held.release().await.unwrap();
     assert_eq!(first.line().await, "got");
     sleep(Duration::from_millis(200)).await;
     assert!(!second.is_finished());
-    assert_eq!(first.told(&format!("release semaphore-1 {path}")).await, "released");
+    assert_eq!(first.request(&format!("release semaphore-1 {path}")).await, "released");
     let permit = soon(second).await.unwrap();
     sleep(Duration::from_millis(200)).await;
     assert!(permit.is_held());
     permit.release().await.unwrap();
     assert_eq!(last.line().await, "got");
-    meets.acquired(4);
+    interop.add_acquisitions(4);
 }
 
 #[tokio::test]
 async fn permits_that_are_free_are_had_one_by_one() {
     let endpoint = server().await.endpoint();
     let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-    let mut meets = peer.meets(RECIPE);
-    let semaphore = ours(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
+    let mut interop = peer.record_interop(RECIPE);
+    let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
     let acquire = format!("acquire semaphore-3 {path} 0");
-    assert_eq!(peer.told(&acquire).await, "got");
+    assert_eq!(peer.request(&acquire).await, "got");
     let ours = semaphore.try_acquire().await.unwrap().expect("two are free");
-    assert_eq!(peer.told(&acquire).await, "got");
-    assert_eq!(peer.told(&acquire).await, "busy");
+    assert_eq!(peer.request(&acquire).await, "got");
+    assert_eq!(peer.request(&acquire).await, "busy");
     assert!(semaphore.try_acquire().await.unwrap().is_none());
-    assert_eq!(peer.told(&format!("release semaphore-3 {path}")).await, "released");
+    assert_eq!(peer.request(&format!("release semaphore-3 {path}")).await, "released");
     let more = semaphore.try_acquire().await.unwrap().expect("one is free");
-    assert_eq!(peer.told(&acquire).await, "busy");
+    assert_eq!(peer.request(&acquire).await, "busy");
     ours.release().await.unwrap();
-    assert_eq!(peer.told(&acquire).await, "got");
+    assert_eq!(peer.request(&acquire).await, "got");
     more.release().await.unwrap();
-    meets.acquired(5);
+    interop.add_acquisitions(5);
 
     // Theirs take them one by one and can stand there with half of them; ours do not.
     for error in [

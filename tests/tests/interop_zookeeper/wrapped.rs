@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Error, ErrorKind, WireProfile};
+use leasehold::{ClientLayout, Error, ErrorKind};
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_tests::{PLAIN_SNAPSHOTS, set_counter};
 use tokio::time::sleep;
@@ -12,9 +12,9 @@ use crate::fixture::*;
 use crate::peer::Peer;
 
 with_both!(
-    whoever_has_such_a_number_is_waited_for,
-    nothing_of_ours_is_kept_near_the_end_of_the_sequence,
-    at_the_end_theirs_are_left_to_themselves
+    node_with_overflowed_sequence_blocks_the_lock,
+    own_entries_are_refused_near_sequence_overflow,
+    only_peers_acquire_at_sequence_overflow
 );
 
 /// The last number that an entry of ours may have.
@@ -24,7 +24,7 @@ const LAST: i32 = i32::MAX - (1 << 24);
 async fn server_at(path: &str, counter: i32) -> ZooKeeperServer {
     let plain = PLAIN_SNAPSHOTS.iter().fold(ServerOptions::default(), |options, arg| options.arg(arg));
     let server = ZooKeeperServer::start(plain).await;
-    directory(&outside(&server.endpoint()).await, path).await;
+    directory(&raw_client(&server.endpoint()).await, path).await;
     server.restart().await; // it writes a snapshot as it starts
     server.kill().await;
     set_counter(&server.dir().join("data"), path, counter);
@@ -37,18 +37,18 @@ fn assert_refused(error: Error, path: &str) {
     assert!(error.to_string().contains("sequence"), "{error}");
 }
 
-async fn whoever_has_such_a_number_is_waited_for(profile: WireProfile) {
+async fn node_with_overflowed_sequence_blocks_the_lock(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
-    let (ours, outside, path) = (ours(&endpoint).await, outside(&endpoint).await, path());
+    let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
     directory(&outside, &path).await;
-    let mutex = ours.at(profile, &path).mutex().unwrap();
+    let mutex = ours.at(layout, &path).mutex().unwrap();
     // Kazoo itself does not see the last two.
     for number in ["2147483647", "-2147483648", "-1000000000", "-999999999", "-000000001"] {
-        let name = match profile {
-            WireProfile::Curator => format!("_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-{number}"),
+        let name = match layout {
+            ClientLayout::Curator => format!("_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-{number}"),
             _ => format!("0f8fad5bd9cb469fa16570867728950e__lock__{number}"),
         };
-        plant(&outside, &path, &name).await;
+        create_foreign_node(&outside, &path, &name).await;
         assert!(mutex.try_lock().await.unwrap().is_none(), "{name}");
         let waiting = tokio::spawn({
             let mutex = mutex.clone();
@@ -61,26 +61,26 @@ async fn whoever_has_such_a_number_is_waited_for(profile: WireProfile) {
     }
 }
 
-async fn nothing_of_ours_is_kept_near_the_end_of_the_sequence(profile: WireProfile) {
+async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
     let path = path();
     let server = server_at(&path, LAST).await;
     let endpoint = server.endpoint();
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
-    let mut peer = Peer::start(profile, &endpoint).await;
-    let mut meets = peer.meets("mutex");
-    let at = ours.at(profile, &path);
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
+    let mut peer = Peer::start(layout, &endpoint).await;
+    let mut interop = peer.record_interop("mutex");
+    let at = ours.at(layout, &path);
     let mutex = at.mutex().unwrap();
     let guard = mutex.lock().await.unwrap();
     let nodes = children(&outside, &path).await;
     assert!(nodes.len() == 1 && nodes[0].ends_with(&format!("{LAST:010}")), "{nodes:?}");
-    assert_eq!(peer.told(&format!("acquire mutex {path} 0")).await, "busy");
+    assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "busy");
     peer.send(&format!("acquire mutex {path} 10000")).await;
-    there_are(&outside, &path, 2).await;
+    wait_for_children(&outside, &path, 2).await;
     guard.release().await.unwrap();
     assert_eq!(peer.line().await, "got");
     assert!(mutex.try_lock().await.unwrap().is_none());
-    assert_eq!(peer.told(&format!("release mutex {path}")).await, "released");
-    meets.acquired(2);
+    assert_eq!(peer.request(&format!("release mutex {path}")).await, "released");
+    interop.add_acquisitions(2);
 
     let election = at.election().unwrap();
     for error in [
@@ -92,52 +92,52 @@ async fn nothing_of_ours_is_kept_near_the_end_of_the_sequence(profile: WireProfi
     }
     assert_eq!(children(&outside, &path).await, [""; 0]);
     // Another directory is as good as any.
-    let next = ours.at(profile, format!("{path}-2")).mutex().unwrap();
+    let next = ours.at(layout, format!("{path}-2")).mutex().unwrap();
     next.lock().await.unwrap().release().await.unwrap();
 }
 
-async fn at_the_end_theirs_are_left_to_themselves(profile: WireProfile) {
+async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
     let path = path();
     let server = server_at(&path, i32::MAX - 1).await;
     let endpoint = server.endpoint();
-    let (ours, outside) = (ours(&endpoint).await, outside(&endpoint).await);
+    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let (mut first, mut second) =
-        (Peer::start(profile, &endpoint).await, Peer::start(profile, &endpoint).await);
-    let at = ours.at(profile, &path);
+        (Peer::start(layout, &endpoint).await, Peer::start(layout, &endpoint).await);
+    let at = ours.at(layout, &path);
     let mutex = at.mutex().unwrap();
     let (acquire, release) = (format!("acquire mutex {path} 0"), format!("release mutex {path}"));
     // The last number before the end, and the one at which the counter sticks.
-    assert_eq!(first.told(&acquire).await, "got");
-    assert_eq!(second.told(&acquire).await, "busy");
+    assert_eq!(first.request(&acquire).await, "got");
+    assert_eq!(second.request(&acquire).await, "busy");
     for holder in [1, 2] {
         assert!(mutex.try_lock().await.unwrap().is_none(), "{holder}");
         assert_refused(mutex.lock().await.map(drop).unwrap_err(), &path);
         assert_eq!(children(&outside, &path).await.len(), 1, "nothing of ours");
         if holder == 1 {
-            assert_eq!(first.told(&release).await, "released");
-            assert_eq!(second.told(&acquire).await, "got");
+            assert_eq!(first.request(&release).await, "released");
+            assert_eq!(second.request(&acquire).await, "got");
         }
     }
     // From here on every number is the same. Kazoo takes none for smaller, and both hold; Curator goes by the order of the listing.
-    let both = first.told(&acquire).await == "got";
-    assert!(both || profile == WireProfile::Curator);
+    let both = first.request(&acquire).await == "got";
+    assert!(both || layout == ClientLayout::Curator);
     assert_refused(mutex.lock().await.map(drop).unwrap_err(), &path);
     assert!(mutex.try_lock().await.unwrap().is_none());
-    assert_eq!(second.told(&release).await, "released");
+    assert_eq!(second.request(&release).await, "released");
     if both {
-        assert_eq!(first.told(&release).await, "released");
+        assert_eq!(first.request(&release).await, "released");
     }
-    if profile == WireProfile::Kazoo {
+    if layout == ClientLayout::Kazoo {
         for peer in [&mut first, &mut second] {
-            assert_eq!(peer.told(&format!("stand {path} theirs")).await, "standing");
-            assert_eq!(peer.told("lead 10000").await, "leading", "with another one that leads");
+            assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
+            assert_eq!(peer.request("lead 10000").await, "leading", "with another one that leads");
         }
         let election = at.election().unwrap();
         assert!(election.try_campaign("ours").await.unwrap().is_none());
         for peer in [&mut first, &mut second] {
-            assert_eq!(peer.told("resign").await, "resigned");
+            assert_eq!(peer.request("resign").await, "resigned");
         }
     }
-    there_are(&outside, &path, 0).await;
+    wait_for_children(&outside, &path, 0).await;
     assert_refused(at.election().unwrap().campaign("ours").await.map(drop).unwrap_err(), &path);
 }

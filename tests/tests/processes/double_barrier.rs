@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::process::{LASTING, MORTAL, Process, QUIET, Service, on_every_service};
+use crate::process::{LONG_TTL, Process, QUIET, SHORT_TTL, Service, on_every_service};
 
 on_every_service!(
     parties_enter_and_leave_together,
-    a_party_that_is_killed_inside_is_missed,
-    a_party_that_is_killed_at_the_door_is_missed,
+    party_killed_after_entering_is_detected,
+    party_killed_while_entering_is_detected,
 );
 
 const ENTER: &str = "d double_barrier enter step 3";
@@ -20,11 +20,11 @@ fn entered(outcome: &str) -> u64 {
 /// All enter, and are in the same round.
 async fn enter(processes: &mut [Process]) -> u64 {
     for process in &mut *processes {
-        process.tell(ENTER).await;
+        process.send(ENTER).await;
     }
     let mut rounds = BTreeSet::new();
     for process in processes {
-        rounds.insert(entered(&process.hear("d").await));
+        rounds.insert(entered(&process.receive("d").await));
     }
     assert_eq!(rounds.len(), 1, "{rounds:?}");
     rounds.pop_first().expect("there is one")
@@ -32,30 +32,30 @@ async fn enter(processes: &mut [Process]) -> u64 {
 
 async fn leave(processes: &mut [Process]) {
     for process in &mut *processes {
-        process.tell("d leave").await;
+        process.send("d leave").await;
     }
     for process in processes {
-        assert_eq!(process.hear("d").await, "left");
+        assert_eq!(process.receive("d").await, "left");
     }
 }
 
 async fn parties_enter_and_leave_together(service: Service) {
-    let [mut a, mut b, mut c] = service.processes(LASTING).await;
-    a.tell(ENTER).await;
-    c.sees("double_barrier", "step", &[a.holds()]).await;
-    b.tell(ENTER).await;
-    c.sees("double_barrier", "step", &[a.holds(), b.holds()]).await;
-    c.fails("other double_barrier enter step 4", "Mismatch").await;
-    a.is_silent("d", QUIET).await;
-    b.is_silent("d", QUIET).await;
-    let round = entered(&c.ask(ENTER).await);
-    assert_eq!([entered(&a.hear("d").await), entered(&b.hear("d").await)], [round, round]);
-    a.tell("d leave").await;
-    b.tell("d leave").await;
-    a.is_silent("d", QUIET).await;
-    b.is_silent("d", QUIET).await;
-    c.does("d leave", "left").await;
-    assert_eq!([a.hear("d").await, b.hear("d").await], ["left", "left"]);
+    let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
+    a.send(ENTER).await;
+    c.wait_for_queue("double_barrier", "step", &[a.holder_label()]).await;
+    b.send(ENTER).await;
+    c.wait_for_queue("double_barrier", "step", &[a.holder_label(), b.holder_label()]).await;
+    c.request_expecting_error("other double_barrier enter step 4", "Mismatch").await;
+    a.expect_silence("d", QUIET).await;
+    b.expect_silence("d", QUIET).await;
+    let round = entered(&c.request(ENTER).await);
+    assert_eq!([entered(&a.receive("d").await), entered(&b.receive("d").await)], [round, round]);
+    a.send("d leave").await;
+    b.send("d leave").await;
+    a.expect_silence("d", QUIET).await;
+    b.expect_silence("d", QUIET).await;
+    c.request_expecting("d leave", "left").await;
+    assert_eq!([a.receive("d").await, b.receive("d").await], ["left", "left"]);
     let (mut three, mut last) = ([a, b, c], round);
     for _ in 0..3 {
         let next = enter(&mut three).await;
@@ -65,15 +65,15 @@ async fn parties_enter_and_leave_together(service: Service) {
     }
 }
 
-async fn a_party_that_is_killed_inside_is_missed(service: Service) {
-    let mut four: [_; 4] = service.processes(MORTAL).await;
+async fn party_killed_after_entering_is_detected(service: Service) {
+    let mut four: [_; 4] = service.processes(SHORT_TTL).await;
     let first = enter(&mut four[..3]).await;
     let [a, mut b, mut c, d] = four;
-    b.tell("d leave").await;
+    b.send("d leave").await;
     a.kill().await;
-    c.tell("d leave").await;
+    c.send("d leave").await;
     for process in [&mut b, &mut c] {
-        let outcome = process.hear("d").await;
+        let outcome = process.receive("d").await;
         assert!(outcome.starts_with("error PeerLost "), "{outcome}");
     }
     let mut others = [b, c, d];
@@ -81,14 +81,14 @@ async fn a_party_that_is_killed_inside_is_missed(service: Service) {
     leave(&mut others).await;
 }
 
-async fn a_party_that_is_killed_at_the_door_is_missed(service: Service) {
-    let [mut a, mut b, c, d] = service.processes(MORTAL).await;
-    a.tell(ENTER).await;
-    a.sees("double_barrier", "step", &[a.holds()]).await;
-    b.tell(ENTER).await;
-    b.sees("double_barrier", "step", &[a.holds(), b.holds()]).await;
+async fn party_killed_while_entering_is_detected(service: Service) {
+    let [mut a, mut b, c, d] = service.processes(SHORT_TTL).await;
+    a.send(ENTER).await;
+    a.wait_for_queue("double_barrier", "step", &[a.holder_label()]).await;
+    b.send(ENTER).await;
+    b.wait_for_queue("double_barrier", "step", &[a.holder_label(), b.holder_label()]).await;
     a.kill().await;
-    let outcome = b.hear("d").await;
+    let outcome = b.receive("d").await;
     assert!(outcome.starts_with("error PeerLost "), "{outcome}");
     let mut others = [b, c, d];
     enter(&mut others).await;

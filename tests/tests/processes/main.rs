@@ -22,7 +22,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use process::{Service, on_every_service};
 
-on_every_service!(a_worker_says_what_it_does_not_understand);
+on_every_service!(worker_reports_invalid_input);
 
 fn worker(arguments: &[&str]) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold-test-recipe-worker"));
@@ -30,18 +30,18 @@ fn worker(arguments: &[&str]) -> Child {
     command.spawn().expect("it starts")
 }
 
-fn refuses(output: Output, what: &str) {
+fn assert_usage_error(output: Output, what: &str) {
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(message.starts_with("recipe worker: ") && message.contains(what), "{what}: {message}");
 }
 
-async fn a_worker_says_what_it_does_not_understand(service: Service) {
+async fn worker_reports_invalid_input(service: Service) {
     let url = service.url(15);
     for (arguments, what) in
         [(vec![], "usage"), (vec!["nothing://"], "UnknownScheme"), (vec![url.as_str(), "more"], "usage")]
     {
-        refuses(worker(&arguments).wait_with_output().expect("it ends"), what);
+        assert_usage_error(worker(&arguments).wait_with_output().expect("it ends"), what);
     }
     for (line, what) in [
         ("one", "\"one\""),
@@ -55,7 +55,7 @@ async fn a_worker_says_what_it_does_not_understand(service: Service) {
         // Kept open: its end would be the worker's.
         let mut input = worker.stdin.take().expect("it is a pipe");
         writeln!(input, "{line}").expect("it reads");
-        refuses(worker.wait_with_output().expect("it ends"), what);
+        assert_usage_error(worker.wait_with_output().expect("it ends"), what);
     }
     let output = worker(&[&url]).wait_with_output().expect("it ends with its input");
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");

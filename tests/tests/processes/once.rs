@@ -2,11 +2,11 @@
 
 use leasehold::FencingToken;
 
-use crate::process::{LASTING, MORTAL, Service, is_expiry, on_every_service};
+use crate::process::{LONG_TTL, SHORT_TTL, Service, is_expiry, on_every_service};
 
 on_every_service!(
-    what_is_done_is_done_for_all,
-    who_waits_runs_when_the_runner_is_killed,
+    completion_is_visible_to_all_processes,
+    waiter_runs_when_the_runner_is_killed,
     a_runner_that_was_stopped_too_long_records_nothing,
 );
 
@@ -15,55 +15,55 @@ fn running(outcome: &str) -> FencingToken {
     token.unwrap_or_else(|| panic!("it does not run: {outcome}"))
 }
 
-async fn what_is_done_is_done_for_all(service: Service) {
-    let [mut a, mut b, mut c] = service.processes(LASTING).await;
-    running(&a.ask("o once run billing monday by-a").await);
-    b.tell("o once run billing monday by-b").await;
+async fn completion_is_visible_to_all_processes(service: Service) {
+    let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
+    running(&a.request("o once run billing monday by-a").await);
+    b.send("o once run billing monday by-b").await;
     // Another occurrence does not wait for this one.
-    running(&c.ask("o once run billing tuesday by-c").await);
-    c.does("x once completion billing monday", "open").await;
-    a.does("o finish", "done by-a here").await;
-    assert_eq!(b.hear("o").await, "done by-a elsewhere");
-    c.does("o finish", "done by-c here").await;
+    running(&c.request("o once run billing tuesday by-c").await);
+    c.request_expecting("x once completion billing monday", "open").await;
+    a.request_expecting("o finish", "done by-a here").await;
+    assert_eq!(b.receive("o").await, "done by-a elsewhere");
+    c.request_expecting("o finish", "done by-c here").await;
     for process in [&mut a, &mut b, &mut c] {
-        process.does("o once run billing monday again", "done by-a elsewhere").await;
-        process.does("o once run billing tuesday again", "done by-c elsewhere").await;
-        process.does("x once completion billing tuesday", "done by-c elsewhere").await;
+        process.request_expecting("o once run billing monday again", "done by-a elsewhere").await;
+        process.request_expecting("o once run billing tuesday again", "done by-c elsewhere").await;
+        process.request_expecting("x once completion billing tuesday", "done by-c elsewhere").await;
     }
     // Work that fails is left to the next.
-    running(&a.ask("o once run billing friday by-a").await);
-    b.tell("o once run billing friday by-b").await;
-    a.does("o fail", "failed").await;
-    running(&b.hear("o").await);
-    b.does("o finish", "done by-b here").await;
+    running(&a.request("o once run billing friday by-a").await);
+    b.send("o once run billing friday by-b").await;
+    a.request_expecting("o fail", "failed").await;
+    running(&b.receive("o").await);
+    b.request_expecting("o finish", "done by-b here").await;
 }
 
-async fn who_waits_runs_when_the_runner_is_killed(service: Service) {
-    let [mut a, mut b, mut c] = service.processes(MORTAL).await;
-    let first = running(&a.ask("o once run billing monday by-a").await);
-    b.tell("o once run billing monday by-b").await;
+async fn waiter_runs_when_the_runner_is_killed(service: Service) {
+    let [mut a, mut b, mut c] = service.processes(SHORT_TTL).await;
+    let first = running(&a.request("o once run billing monday by-a").await);
+    b.send("o once run billing monday by-b").await;
     a.kill().await;
-    let second = running(&b.hear("o").await);
+    let second = running(&b.receive("o").await);
     assert!(second > first);
-    c.tell("o once run billing monday by-c").await;
-    b.does("o finish", "done by-b here").await;
-    assert_eq!(c.hear("o").await, "done by-b elsewhere");
+    c.send("o once run billing monday by-c").await;
+    b.request_expecting("o finish", "done by-b here").await;
+    assert_eq!(c.receive("o").await, "done by-b elsewhere");
     // What is recorded outlives who recorded it.
     b.kill().await;
-    c.does("o once run billing monday again", "done by-b elsewhere").await;
+    c.request_expecting("o once run billing monday again", "done by-b elsewhere").await;
 }
 
 async fn a_runner_that_was_stopped_too_long_records_nothing(service: Service) {
-    let [mut a, mut b] = service.processes(MORTAL).await;
-    running(&a.ask("o once run billing monday by-a").await);
+    let [mut a, mut b] = service.processes(SHORT_TTL).await;
+    running(&a.request("o once run billing monday by-a").await);
     a.pause();
-    running(&b.ask("o once run billing monday by-b").await);
-    a.tell("o finish").await;
+    running(&b.request("o once run billing monday by-b").await);
+    a.send("o finish").await;
     a.resume();
-    let late = a.hear("o").await;
+    let late = a.receive("o").await;
     let reason = late.strip_prefix("error Lost ").and_then(|rest| rest.split(':').next());
     assert!(reason.is_some_and(|reason| is_expiry(&format!("lost {reason}"))), "{late}");
-    b.does("x once completion billing monday", "open").await;
-    b.does("o finish", "done by-b here").await;
-    b.does("x once completion billing monday", "done by-b elsewhere").await;
+    b.request_expecting("x once completion billing monday", "open").await;
+    b.request_expecting("o finish", "done by-b here").await;
+    b.request_expecting("x once completion billing monday", "done by-b elsewhere").await;
 }

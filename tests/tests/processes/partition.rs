@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use futures::future::{FutureExt, select_all};
 
-use crate::process::{MORTAL, Process, Service, on_every_service};
+use crate::process::{Process, SHORT_TTL, Service, on_every_service};
 
 on_every_service!(every_item_has_one_owner);
 
 /// A process that has a share of the items.
-struct Sharing {
+struct Participant {
     process: Process,
     owns: BTreeSet<String>,
 }
 
-impl Sharing {
-    async fn hears(&mut self) {
-        let outcome = self.process.hear("p").await;
+impl Participant {
+    async fn read_events(&mut self) {
+        let outcome = self.process.receive("p").await;
         self.note(&outcome);
     }
 
@@ -31,9 +31,9 @@ impl Sharing {
 
     /// Takes no part any more: it has given up everything when it says that it is over.
     async fn stops(&mut self) {
-        self.process.tell("p stop").await;
+        self.process.send("p stop").await;
         loop {
-            match self.process.hear("p").await.as_str() {
+            match self.process.receive("p").await.as_str() {
                 "over" => break,
                 outcome => self.note(outcome),
             }
@@ -43,13 +43,13 @@ impl Sharing {
 }
 
 /// Listens until every item has an owner and every process an item.
-async fn settled(sharing: &mut [Sharing], items: usize) {
-    let all = |sharing: &[Sharing]| {
+async fn wait_until_assigned(sharing: &mut [Participant], items: usize) {
+    let all = |sharing: &[Participant]| {
         let owned: BTreeSet<_> = sharing.iter().flat_map(|sharing| &sharing.owns).collect();
         owned.len() == items && sharing.iter().all(|sharing| !sharing.owns.is_empty())
     };
     while !all(sharing) {
-        select_all(sharing.iter_mut().map(|sharing| sharing.hears().boxed())).await;
+        select_all(sharing.iter_mut().map(|sharing| sharing.read_events().boxed())).await;
     }
 }
 
@@ -62,18 +62,18 @@ async fn every_item_has_one_owner(service: Service) {
     let run = format!("p partition run shards {} {}", dir.path().display(), items.join(" "));
     let mut sharing = Vec::new();
     for _ in 0..3 {
-        let mut process = service.process(MORTAL).await;
-        process.tell(&run).await;
-        sharing.push(Sharing { process, owns: BTreeSet::new() });
-        settled(&mut sharing, ITEMS).await;
+        let mut process = service.process(SHORT_TTL).await;
+        process.send(&run).await;
+        sharing.push(Participant { process, owns: BTreeSet::new() });
+        wait_until_assigned(&mut sharing, ITEMS).await;
     }
     // The items of one that is killed go to the others.
     let killed = sharing.remove(0);
     assert!(!killed.owns.is_empty());
     killed.process.kill().await;
-    settled(&mut sharing, ITEMS).await;
+    wait_until_assigned(&mut sharing, ITEMS).await;
     // And those of one that stops.
     sharing.remove(0).stops().await;
-    settled(&mut sharing, ITEMS).await;
+    wait_until_assigned(&mut sharing, ITEMS).await;
     sharing[0].stops().await;
 }

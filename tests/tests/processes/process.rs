@@ -9,25 +9,25 @@ use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeep
 use tokio::time::{Instant, timeout};
 
 /// The TTL, in seconds, of processes that are killed or stopped.
-pub(crate) const MORTAL: u64 = 3;
+pub(crate) const SHORT_TTL: u64 = 3;
 
 /// The TTL, in seconds, of those that have no need of a short one.
-pub(crate) const LASTING: u64 = 15;
+pub(crate) const LONG_TTL: u64 = 15;
 
 /// How long something is watched that must not happen.
 pub(crate) const QUIET: Duration = Duration::from_millis(300);
 
 /// How long a queue may take to become what it is to become.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A service, for as long as this lives.
 pub(crate) struct Service {
     /// Without the TTL.
     url: String,
-    _server: Running,
+    _server: RunningServer,
 }
 
-enum Running {
+enum RunningServer {
     Etcd { _server: EtcdServer },
     ZooKeeper { _server: ZooKeeperServer },
     Redis { _server: RedisServer },
@@ -37,19 +37,19 @@ impl Service {
     pub(crate) async fn etcd() -> Self {
         let server = EtcdServer::start(ServerOptions::default()).await;
         let url = format!("etcd://{}?", server.endpoint());
-        Self { url, _server: Running::Etcd { _server: server } }
+        Self { url, _server: RunningServer::Etcd { _server: server } }
     }
 
     pub(crate) async fn zookeeper() -> Self {
         let server = ZooKeeperServer::start(ServerOptions::default()).await;
         let url = format!("zookeeper://{}?tick=500ms&", server.endpoint());
-        Self { url, _server: Running::ZooKeeper { _server: server } }
+        Self { url, _server: RunningServer::ZooKeeper { _server: server } }
     }
 
     pub(crate) async fn redis() -> Self {
         let server = RedisServer::start(ServerOptions::default()).await;
         let url = format!("redis://{}?", server.endpoint());
-        Self { url, _server: Running::Redis { _server: server } }
+        Self { url, _server: RunningServer::Redis { _server: server } }
     }
 
     /// The URL with a TTL of so many seconds.
@@ -63,7 +63,7 @@ impl Service {
         let mut worker = Worker::start(worker, [self.url(ttl)]);
         worker.expect("ready").await;
         let pid = worker.pid().expect("it runs");
-        Process { worker, pid, said: VecDeque::new() }
+        Process { worker, pid, unread: VecDeque::new() }
     }
 
     /// Several of them.
@@ -80,81 +80,81 @@ impl Service {
 pub(crate) struct Process {
     worker: Worker,
     pid: u32,
-    said: VecDeque<String>,
+    unread: VecDeque<String>,
 }
 
 impl Process {
     /// Sends a line, `ID COMMAND`.
-    pub(crate) async fn tell(&mut self, line: &str) {
+    pub(crate) async fn send(&mut self, line: &str) {
         self.worker.send(line).await;
     }
 
     /// The next outcome of an ID; those of others are kept.
-    pub(crate) async fn hear(&mut self, id: &str) -> String {
+    pub(crate) async fn receive(&mut self, id: &str) -> String {
         let mut from = 0;
         loop {
-            for at in from..self.said.len() {
-                if let Some(outcome) = of(&self.said[at], id) {
+            for at in from..self.unread.len() {
+                if let Some(outcome) = outcome_for_id(&self.unread[at], id) {
                     let outcome = outcome.to_owned();
-                    self.said.remove(at);
+                    self.unread.remove(at);
                     return outcome;
                 }
             }
-            from = self.said.len();
+            from = self.unread.len();
             let line = self.worker.line().await;
             let line = line.unwrap_or_else(|| panic!("it ended while {id} was listened to"));
-            self.said.push_back(line);
+            self.unread.push_back(line);
         }
     }
 
     /// Sends a line, and answers the next outcome of its ID.
-    pub(crate) async fn ask(&mut self, line: &str) -> String {
-        self.tell(line).await;
+    pub(crate) async fn request(&mut self, line: &str) -> String {
+        self.send(line).await;
         let id = line.split_whitespace().next().expect("a line has an ID");
-        self.hear(id).await
+        self.receive(id).await
     }
 
     /// Sends a line whose outcome is this.
-    pub(crate) async fn does(&mut self, line: &str, outcome: &str) {
-        assert_eq!(self.ask(line).await, outcome, "{line}");
+    pub(crate) async fn request_expecting(&mut self, line: &str, outcome: &str) {
+        assert_eq!(self.request(line).await, outcome, "{line}");
     }
 
     /// Sends a line whose outcome is an error of that kind.
-    pub(crate) async fn fails(&mut self, line: &str, kind: &str) {
-        let outcome = self.ask(line).await;
+    pub(crate) async fn request_expecting_error(&mut self, line: &str, kind: &str) {
+        let outcome = self.request(line).await;
         assert!(outcome.starts_with(&format!("error {kind} ")), "{line}: {outcome}");
     }
 
     /// Sends a line whose outcome is a grant.
-    pub(crate) async fn is_granted(&mut self, line: &str) -> FencingToken {
-        granted(&self.ask(line).await)
+    pub(crate) async fn acquire(&mut self, line: &str) -> FencingToken {
+        granted(&self.request(line).await)
     }
 
     /// The next outcome of that ID is a grant.
-    pub(crate) async fn gets(&mut self, id: &str) -> FencingToken {
-        granted(&self.hear(id).await)
+    pub(crate) async fn expect_grant(&mut self, id: &str) -> FencingToken {
+        granted(&self.receive(id).await)
     }
 
     /// The next two outcomes of that ID: that the hold is lost, and what came of the last command. Either may come first.
-    pub(crate) async fn hears_of_its_loss(&mut self, id: &str) -> (String, String) {
-        let (one, other) = (self.hear(id).await, self.hear(id).await);
+    pub(crate) async fn expect_loss(&mut self, id: &str) -> (String, String) {
+        let (one, other) = (self.receive(id).await, self.receive(id).await);
         if one.starts_with("lost ") { (one, other) } else { (other, one) }
     }
 
     /// Nothing is said of that ID, neither until now nor for so long.
-    pub(crate) async fn is_silent(&mut self, id: &str, time: Duration) {
-        if let Ok(outcome) = timeout(time, self.hear(id)).await {
+    pub(crate) async fn expect_silence(&mut self, id: &str, time: Duration) {
+        if let Ok(outcome) = timeout(time, self.receive(id)).await {
             panic!("{id} was to be silent: {outcome}");
         }
     }
 
     /// Looks until the queue is this, as `holds:` and `waits:` with the processes.
-    pub(crate) async fn sees(&mut self, recipe: &str, name: &str, queue: &[String]) {
+    pub(crate) async fn wait_for_queue(&mut self, recipe: &str, name: &str, queue: &[String]) {
         let expected = format!("contenders {}", queue.join(" "));
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             // Each look is a round trip of two processes and the service: that paces it.
-            let seen = self.ask(&format!("look admin contenders {recipe} {name}")).await;
+            let seen = self.request(&format!("look admin contenders {recipe} {name}")).await;
             if seen == expected {
                 return;
             }
@@ -163,12 +163,12 @@ impl Process {
     }
 
     /// How it is shown in a queue where it holds.
-    pub(crate) fn holds(&self) -> String {
+    pub(crate) fn holder_label(&self) -> String {
         format!("holds:{}", self.pid)
     }
 
     /// How it is shown in a queue where it waits.
-    pub(crate) fn waits(&self) -> String {
+    pub(crate) fn waiter_label(&self) -> String {
         format!("waits:{}", self.pid)
     }
 
@@ -189,7 +189,7 @@ impl Process {
 }
 
 /// The outcome, if the line is that ID's.
-fn of<'a>(line: &'a str, id: &str) -> Option<&'a str> {
+fn outcome_for_id<'a>(line: &'a str, id: &str) -> Option<&'a str> {
     line.strip_prefix(id)?.strip_prefix(' ')
 }
 

@@ -1,6 +1,6 @@
 //! The read/write lock.
 
-use crate::process::{LASTING, MORTAL, Service, on_every_service};
+use crate::process::{LONG_TTL, SHORT_TTL, Service, on_every_service};
 
 on_every_service!(
     readers_share_and_writers_are_alone,
@@ -10,68 +10,68 @@ on_every_service!(
 );
 
 async fn readers_share_and_writers_are_alone(service: Service) {
-    let [mut a, mut b, mut c] = service.processes(LASTING).await;
-    let one = a.is_granted("r rw_lock read routes").await;
-    let other = b.is_granted("r rw_lock read routes").await;
-    c.does("w rw_lock try_write routes", "busy").await;
-    c.tell("w rw_lock write routes").await;
-    a.sees("rw_lock", "routes", &[a.holds(), b.holds(), c.waits()]).await;
-    a.does("late rw_lock try_read routes", "busy").await;
-    a.does("r release", "released").await;
-    b.does("r release", "released").await;
-    let writer = c.gets("w").await;
+    let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
+    let one = a.acquire("r rw_lock read routes").await;
+    let other = b.acquire("r rw_lock read routes").await;
+    c.request_expecting("w rw_lock try_write routes", "busy").await;
+    c.send("w rw_lock write routes").await;
+    a.wait_for_queue("rw_lock", "routes", &[a.holder_label(), b.holder_label(), c.waiter_label()]).await;
+    a.request_expecting("late rw_lock try_read routes", "busy").await;
+    a.request_expecting("r release", "released").await;
+    b.request_expecting("r release", "released").await;
+    let writer = c.expect_grant("w").await;
     assert!(writer > one && writer > other);
-    a.does("r rw_lock try_read routes", "busy").await;
-    a.does("w rw_lock try_write routes", "busy").await;
-    c.does("w release", "released").await;
-    assert!(a.is_granted("r rw_lock try_read routes").await > writer);
+    a.request_expecting("r rw_lock try_read routes", "busy").await;
+    a.request_expecting("w rw_lock try_write routes", "busy").await;
+    c.request_expecting("w release", "released").await;
+    assert!(a.acquire("r rw_lock try_read routes").await > writer);
 }
 
 async fn a_downgrade_lets_readers_of_other_processes_in(service: Service) {
-    let [mut a, mut b, mut c] = service.processes(LASTING).await;
-    let writer = a.is_granted("w rw_lock write routes").await;
-    b.tell("r rw_lock read routes").await;
-    a.sees("rw_lock", "routes", &[a.holds(), b.waits()]).await;
-    c.tell("w rw_lock write routes").await;
-    a.sees("rw_lock", "routes", &[a.holds(), b.waits(), c.waits()]).await;
-    a.does("w downgrade", "downgraded").await;
-    let reader = b.gets("r").await;
+    let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
+    let writer = a.acquire("w rw_lock write routes").await;
+    b.send("r rw_lock read routes").await;
+    a.wait_for_queue("rw_lock", "routes", &[a.holder_label(), b.waiter_label()]).await;
+    c.send("w rw_lock write routes").await;
+    a.wait_for_queue("rw_lock", "routes", &[a.holder_label(), b.waiter_label(), c.waiter_label()]).await;
+    a.request_expecting("w downgrade", "downgraded").await;
+    let reader = b.expect_grant("r").await;
     assert!(reader > writer);
-    b.sees("rw_lock", "routes", &[a.holds(), b.holds(), c.waits()]).await;
-    a.does("w release", "released").await;
-    b.sees("rw_lock", "routes", &[b.holds(), c.waits()]).await;
-    b.does("r release", "released").await;
-    assert!(c.gets("w").await > reader);
+    b.wait_for_queue("rw_lock", "routes", &[a.holder_label(), b.holder_label(), c.waiter_label()]).await;
+    a.request_expecting("w release", "released").await;
+    b.wait_for_queue("rw_lock", "routes", &[b.holder_label(), c.waiter_label()]).await;
+    b.request_expecting("r release", "released").await;
+    assert!(c.expect_grant("w").await > reader);
 }
 
 async fn a_writer_that_is_killed_makes_way(service: Service) {
-    let [mut a, mut b, mut c] = service.processes(MORTAL).await;
-    let writer = a.is_granted("w rw_lock write routes").await;
-    b.tell("r rw_lock read routes").await;
-    b.sees("rw_lock", "routes", &[a.holds(), b.waits()]).await;
-    c.tell("r rw_lock read routes").await;
-    b.sees("rw_lock", "routes", &[a.holds(), b.waits(), c.waits()]).await;
+    let [mut a, mut b, mut c] = service.processes(SHORT_TTL).await;
+    let writer = a.acquire("w rw_lock write routes").await;
+    b.send("r rw_lock read routes").await;
+    b.wait_for_queue("rw_lock", "routes", &[a.holder_label(), b.waiter_label()]).await;
+    c.send("r rw_lock read routes").await;
+    b.wait_for_queue("rw_lock", "routes", &[a.holder_label(), b.waiter_label(), c.waiter_label()]).await;
     a.kill().await;
-    assert!(b.gets("r").await > writer);
-    assert!(c.gets("r").await > writer);
-    b.sees("rw_lock", "routes", &[b.holds(), c.holds()]).await;
+    assert!(b.expect_grant("r").await > writer);
+    assert!(c.expect_grant("r").await > writer);
+    b.wait_for_queue("rw_lock", "routes", &[b.holder_label(), c.holder_label()]).await;
     // And readers that are killed make way for a writer.
-    let mut d = service.process(MORTAL).await;
-    d.tell("w rw_lock write routes").await;
-    d.sees("rw_lock", "routes", &[b.holds(), c.holds(), d.waits()]).await;
+    let mut d = service.process(SHORT_TTL).await;
+    d.send("w rw_lock write routes").await;
+    d.wait_for_queue("rw_lock", "routes", &[b.holder_label(), c.holder_label(), d.waiter_label()]).await;
     b.kill().await;
     c.kill().await;
-    assert!(d.gets("w").await > writer);
+    assert!(d.expect_grant("w").await > writer);
 }
 
 async fn it_excludes_under_load(service: Service) {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut processes: [_; 4] = service.processes(LASTING).await;
+    let mut processes: [_; 4] = service.processes(LONG_TTL).await;
     let stress = format!("s rw_lock stress routes {} 60", dir.path().display());
     for process in &mut processes {
-        process.tell(&stress).await;
+        process.send(&stress).await;
     }
     for process in &mut processes {
-        assert_eq!(process.hear("s").await, "done");
+        assert_eq!(process.receive("s").await, "done");
     }
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, OpenSession};
+use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
 use leasehold_redis::{RedisBackend, RedisConfig};
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::servers::RedisServer;
 use tokio::time::timeout;
 
@@ -35,7 +35,7 @@ fn without(right: &str) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn nobody_listens() {
+async fn refused_connection_is_reported() {
     let opened = timeout(options(TTL).connect_timeout / 2, try_open(RedisConfig::new("127.0.0.1:1")));
     let error = opened.await.expect("at once, not at the time-out").map(drop).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error:?}");
@@ -47,7 +47,7 @@ async fn a_server_that_never_answers() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     for config in [RedisConfig::new(&endpoint), RedisConfig::new(&endpoint).password("secret")] {
-        let options = OpenSession { connect_timeout: Duration::from_millis(500), ..options(TTL) };
+        let options = SessionOptions { connect_timeout: Duration::from_millis(500), ..options(TTL) };
         let opened = soon(RedisBackend::new(config).unwrap().open_session(options)).await;
         assert_eq!(kind(opened), BackendErrorKind::Unavailable);
     }
@@ -55,7 +55,7 @@ async fn a_server_that_never_answers() {
 
 #[tokio::test]
 async fn passwords() {
-    let _cited = cites("redis", &[29]);
+    let _cited = record_behaviours("redis", &[29]);
     let server = server_with(&["--requirepass", "pass word"]).await;
     let config = RedisConfig::new(server.endpoint());
     assert_eq!(kind(try_open(config.clone()).await), BackendErrorKind::Unauthenticated);
@@ -68,7 +68,7 @@ async fn passwords() {
     for right in [config.clone().password("pass word"), config.user("default", "pass word")] {
         let session = try_open(right).await.unwrap();
         let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
-        let attempt = place(&*queue, &ids).await;
+        let attempt = enqueue(&*queue, &ids).await;
         assert_eq!(contenders(&*queue).await, [attempt], "the subscription's connection says who it is too");
         session.close().await;
     }
@@ -78,7 +78,7 @@ async fn passwords() {
 }
 
 #[tokio::test]
-async fn a_password_that_nobody_asked_for() {
+async fn unexpected_password_is_rejected() {
     let server = server().await;
     // Redis takes any password of a default user that has none, but only beside a name.
     let error = try_open(RedisConfig::new(server.endpoint()).password("x")).await.map(drop).unwrap_err();
@@ -93,12 +93,12 @@ async fn the_documented_rights_are_enough() {
     let other = try_open(config).await.unwrap();
     let ids = AttemptIds::new().unwrap();
     let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
-    let (first, second) = (place(&*queue, &ids).await, place(&*theirs, &ids).await);
+    let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
     assert_eq!(contenders(&*theirs).await, [first, second]);
     let withdraw = async {
-        queue.withdraw(first, leasehold_core::Certainty::Ambiguous).await.unwrap();
+        queue.withdraw(first, leasehold_core::EnqueueStatus::Unknown).await.unwrap();
     };
-    let (changed, ()) = soon(async { tokio::join!(theirs.changed(gone(first)), withdraw) }).await;
+    let (changed, ()) = soon(async { tokio::join!(theirs.changed(entry_interest(first)), withdraw) }).await;
     changed.unwrap();
     session.write(&register("r"), write("v")).await.unwrap();
     assert_eq!(other.read(&register("r")).await.unwrap().unwrap().value, "v");
@@ -108,8 +108,8 @@ async fn the_documented_rights_are_enough() {
 }
 
 #[tokio::test]
-async fn what_is_not_allowed_is_said_and_leaves_nothing() {
-    let _cited = cites("redis", &[29]);
+async fn missing_permission_is_reported_and_leaves_nothing() {
+    let _cited = record_behaviours("redis", &[29]);
     let server = server().await;
     for missing in ["~{leasehold}:*", "+@scripting", "+@write", "+info", "+time"] {
         let config = user(&server, "app", &without(missing)).await;
@@ -120,14 +120,14 @@ async fn what_is_not_allowed_is_said_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn whoever_may_not_subscribe_is_told_when_it_waits() {
+async fn missing_subscribe_permission_fails_the_wait() {
     let server = server().await;
     let rights = RIGHTS.map(|right| if right == "+@pubsub" { "+publish" } else { right });
     let session = try_open(user(&server, "app", &rights).await).await.unwrap();
     let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
-    let attempt = place(&*queue, &ids).await;
+    let attempt = enqueue(&*queue, &ids).await;
     assert_eq!(kind(soon(queue.contenders(&mut |_| {})).await), BackendErrorKind::PermissionDenied);
-    assert_eq!(kind(soon(queue.changed(gone(attempt))).await), BackendErrorKind::PermissionDenied);
+    assert_eq!(kind(soon(queue.changed(entry_interest(attempt))).await), BackendErrorKind::PermissionDenied);
     let wait = soon(session.register_changed(&register("r"), 0)).await;
     assert_eq!(kind(wait), BackendErrorKind::PermissionDenied);
     // And once it may, it is served.
@@ -172,7 +172,7 @@ async fn a_server_that_may_evict_is_refused_unless_it_is_accepted() {
 }
 
 #[tokio::test]
-async fn what_a_server_says_of_itself() {
+async fn server_settings_are_reported() {
     let server = server().await;
     let backend = RedisBackend::new(RedisConfig::new(server.endpoint())).unwrap();
     let report = backend.inspect(Duration::from_secs(2)).await.unwrap().remove(0);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::fencing::Fence;
 use leasehold_core::LossReason;
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::servers::{RedisServer, ServerOptions, Set, WallClock};
+use leasehold_testkit::servers::{ClockOffset, RedisServer, ServerOptions, WallClock};
 use tokio::time::{Instant, timeout};
 
 use crate::fixture::*;
@@ -24,10 +24,10 @@ async fn server_by_a_clock() -> (WallClock, RedisServer) {
     let server = RedisServer::start(ServerOptions::default().wall_clock(&clock)).await;
     // The check checked: the server goes by this clock.
     let before = time_of(&server).await;
-    clock.set(Set::Forward(Duration::from_secs(1_000)));
+    clock.set(ClockOffset::Forward(Duration::from_secs(1_000)));
     // Valkey reads its clock once in a millisecond.
     soon(async { while time_of(&server).await < before + Duration::from_secs(1_000) {} }).await;
-    clock.set(Set::Right);
+    clock.set(ClockOffset::Zero);
     (clock, server)
 }
 
@@ -41,7 +41,7 @@ async fn time_of(server: &RedisServer) -> Duration {
 /// The worst case: two believe in the lock, for no longer than the local deadline of the one that has lost it. What saves
 /// the data is the fence alone.
 #[tokio::test]
-async fn set_forward_past_the_ttl_two_believe_until_the_deadline_and_the_fence_rejects_the_first() {
+async fn clock_set_forward_overlaps_holders_and_fence_rejects_first() {
     let (clock, server) = server_by_a_clock().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let mut fence = Fence::new();
@@ -50,7 +50,7 @@ async fn set_forward_past_the_ttl_two_believe_until_the_deadline_and_the_fence_r
     let second_node = coordinator(&server.endpoint(), SHORT_TTL).await;
     // Else it would be told by the end of its entry or at its next renewal.
     proxy.black_hole();
-    clock.set(Set::Forward(JUMP));
+    clock.set(ClockOffset::Forward(JUMP));
     let second = soon(second_node.mutex("a").lock()).await.unwrap();
     assert!(first.held().is_held() && second.held().is_held(), "nobody can have told the first one");
     assert!(second.fencing_token() > first.fencing_token());
@@ -60,7 +60,7 @@ async fn set_forward_past_the_ttl_two_believe_until_the_deadline_and_the_fence_r
     assert_eq!(soon(first.lost()).await, LossReason::DeadlinePassed);
     assert!(!first.held().is_held() && second.held().is_held());
     // The numbers do not follow the clock back.
-    clock.set(Set::Right);
+    clock.set(ClockOffset::Zero);
     let token = second.fencing_token();
     second.release().await.unwrap();
     let third = soon(second_node.mutex("a").lock()).await.unwrap();
@@ -70,11 +70,11 @@ async fn set_forward_past_the_ttl_two_believe_until_the_deadline_and_the_fence_r
 
 /// A holder that can be reached is told as soon as anybody takes its place.
 #[tokio::test]
-async fn set_forward_past_the_ttl_a_holder_is_told_by_whoever_takes_its_place() {
+async fn clock_set_forward_notifies_holder_on_takeover() {
     let (clock, server) = server_by_a_clock().await;
     let first = coordinator(&server.endpoint(), SLOW_TTL).await.mutex("a").lock().await.unwrap();
     let began = Instant::now();
-    clock.set(Set::Forward(JUMP));
+    clock.set(ClockOffset::Forward(JUMP));
     let second = coordinator(&server.endpoint(), SLOW_TTL).await.mutex("a").lock().await.unwrap();
     let lost = soon(first.lost()).await;
     // Its entry is gone, and the service says why.
@@ -86,7 +86,7 @@ async fn set_forward_past_the_ttl_a_holder_is_told_by_whoever_takes_its_place() 
 /// All sessions are over at once, those of the waiters too: the holder is told by its next renewal, and who waits goes on
 /// in a session of its own that follows.
 #[tokio::test]
-async fn set_forward_past_the_ttl_the_holder_is_told_and_the_waiter_goes_on() {
+async fn clock_set_forward_ends_hold_and_waiter_continues() {
     let (clock, server) = server_by_a_clock().await;
     let first_node = coordinator(&server.endpoint(), SHORT_TTL).await;
     let first = first_node.mutex("a").lock().await.unwrap();
@@ -105,7 +105,7 @@ async fn set_forward_past_the_ttl_the_holder_is_told_and_the_waiter_goes_on() {
     })
     .await;
     let began = Instant::now();
-    clock.set(Set::Forward(JUMP));
+    clock.set(ClockOffset::Forward(JUMP));
     let lost = soon(first.lost()).await;
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     let next = soon(waiting).await.unwrap().unwrap();
@@ -118,7 +118,7 @@ async fn set_forward_past_the_ttl_the_holder_is_told_and_the_waiter_goes_on() {
 /// Nobody gets in early, and a live session is as before from its next renewal on; but a dead one's lock is free later, by
 /// as much as the clock was set back.
 #[tokio::test]
-async fn set_back_nothing_is_free_early_and_what_a_dead_holder_left_late() {
+async fn clock_set_back_delays_expiry_of_dead_holder() {
     // Well beyond the TTL, after which the lock would be free otherwise.
     const BACK: Duration = Duration::from_secs(20);
     let (clock, server) = server_by_a_clock().await;
@@ -132,7 +132,7 @@ async fn set_back_nothing_is_free_early_and_what_a_dead_holder_left_late() {
     let waiting_for_the_dead = tokio::spawn(async move { a.lock().await });
     proxy.black_hole();
     let died_at = Instant::now();
-    clock.set(Set::Back(BACK));
+    clock.set(ClockOffset::Back(BACK));
     assert_eq!(soon(dead.lost()).await, LossReason::DeadlinePassed);
     let next = soon(waiting_for_the_dead).await.unwrap().unwrap();
     assert!(died_at.elapsed() > BACK, "{:?}", died_at.elapsed());

@@ -31,7 +31,7 @@ async fn session(cluster: &RedisCluster) -> Arc<dyn Session> {
 }
 
 #[tokio::test]
-async fn any_node_leads_to_the_one_that_has_the_keys() {
+async fn any_node_leads_to_the_slot_owner() {
     let cluster = RedisCluster::start(ServerOptions::default(), 0).await;
     let owner = cluster.primary_of(NAMESPACE).await.endpoint();
     for seed in cluster.endpoints() {
@@ -90,7 +90,7 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
             // only where that is while it is on its way can it not be told what came of it.
             soon(async {
                 loop {
-                    let error = try_enter(&*queue, ids.next()).await.unwrap_err();
+                    let error = try_enqueue(&*queue, ids.next()).await.unwrap_err();
                     match error.kind() {
                         BackendErrorKind::Unavailable => break,
                         kind => assert_eq!(kind, BackendErrorKind::Indeterminate, "{error:?}"),
@@ -105,7 +105,7 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
     assert!(tries >= 2, "with half of the keys there, and with all");
     assert_eq!(cluster.primary_of(NAMESPACE).await.endpoint(), to.endpoint());
     // The session finds the new place by itself, and so does its subscription.
-    let own = soon(place(&*queue, &ids)).await;
+    let own = soon(enqueue(&*queue, &ids)).await;
     assert_eq!(contenders(&*queue).await, [before.clone(), vec![own]].concat());
     assert!(guard.held().is_held());
     let token = guard.fencing_token();
@@ -122,12 +122,12 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
 }
 
 #[tokio::test]
-async fn a_primary_that_is_killed_is_replaced_and_nobody_loses_his_place() {
+async fn failover_keeps_the_queue_order() {
     const WAITERS: usize = 3;
     let cluster = RedisCluster::start(ServerOptions::default(), 3).await;
     let guard = node(&cluster).await.mutex("a").lock().await.unwrap();
     let observer = session(&cluster).await;
-    let line = Line::behind_a_holder(WAITERS, &*observer, async || node(&cluster).await).await;
+    let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || node(&cluster).await).await;
     let primary = cluster.primary_of(NAMESPACE).await;
     let mut client = RedisClient::connect(&primary.endpoint()).await.unwrap();
     client.command(&["SET", "{leasehold}", "?"]).await.unwrap();
@@ -144,7 +144,7 @@ async fn a_primary_that_is_killed_is_replaced_and_nobody_loses_his_place() {
     })
     .await;
     assert!(guard.held().is_held(), "a failover within the TTL is survived");
-    let last = line.served_after(guard).await;
+    let last = line.release_and_assert_order(guard).await;
     // The old one comes back as a replica; whoever goes there is sent on.
     primary.restart().await;
     let late = coordinator_over(RedisConfig::cluster([primary.endpoint()]), OUTLIVES_FAILOVERS).await;
@@ -164,7 +164,7 @@ async fn a_cluster_that_is_down_is_unavailable() {
     }
     let error = soon(async {
         loop {
-            if let Err(error) = try_enter(&*queue, ids.next()).await {
+            if let Err(error) = try_enqueue(&*queue, ids.next()).await {
                 return error;
             }
             sleep(Duration::from_millis(50)).await;

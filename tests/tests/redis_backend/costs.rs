@@ -3,9 +3,9 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, Certainty, Coordinator};
+use leasehold_core::{AttemptIds, Coordinator, EnqueueStatus};
 use leasehold_redis::{RedisBackend, RedisConfig};
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ use crate::fixture::*;
 
 /// Time stands still as long as the result is kept. A hold that lasts for some 50 ms is watched, which costs a script
 /// and a connection, and on a busy machine any may.
-fn stand_still() -> mpsc::Sender<()> {
+fn freeze_time() -> mpsc::Sender<()> {
     let (standing, over) = mpsc::channel();
     // Tokio's time does not go on by itself as long as something blocks.
     tokio::task::spawn_blocking(move || over.recv());
@@ -31,24 +31,24 @@ async fn an_uncontended_lock_is_two_scripts() {
     let backend = RedisBackend::new(RedisConfig::new(proxy.endpoint())).unwrap();
     let builder = Coordinator::builder(backend).ttl(LONG_TTL).runtime(Handle::current());
     let coordinator = builder.connect().await.unwrap();
-    let _still = stand_still();
+    let _still = freeze_time();
     let cycle = async || coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
     // The scripts are not known to a fresh server.
     cycle().await;
-    let before = server.calls("evalsha").await;
+    let before = server.command_calls("evalsha").await;
     for _ in 0..ROUNDS {
         cycle().await;
     }
-    assert_eq!(server.calls("evalsha").await - before, 2 * ROUNDS);
+    assert_eq!(server.command_calls("evalsha").await - before, 2 * ROUNDS);
     for none in ["eval", "subscribe", "multi", "watch"] {
-        assert_eq!(server.calls(none).await, 0, "{none}");
+        assert_eq!(server.command_calls(none).await, 0, "{none}");
     }
     assert_eq!(proxy.connections(), 1, "nobody waits, so nobody listens");
 }
 
 #[tokio::test]
 async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
-    let _cited = cites("redis", &[71]);
+    let _cited = record_behaviours("redis", &[71]);
     const WAITERS: usize = 1_000;
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
@@ -57,30 +57,30 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
     let queue = session.queue(&lock("a"));
     let mut attempts = Vec::new();
     for _ in 0..WAITERS {
-        attempts.push(place(&*queue, &ids).await);
+        attempts.push(enqueue(&*queue, &ids).await);
     }
-    let before = server.calls("evalsha").await;
+    let before = server.command_calls("evalsha").await;
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for pair in attempts.windows(2) {
         let (ahead, own, granted) = (pair[0], pair[1], granted.clone());
         let queue = session.queue(&lock("a"));
         tokio::spawn(async move {
-            queue.changed(gone(ahead)).await.unwrap();
+            queue.changed(entry_interest(ahead)).await.unwrap();
             granted.send(own).unwrap();
         });
     }
     assert_eq!(contenders(&*queue).await, attempts);
     let channels = server.command(&["PUBSUB", "CHANNELS"]).await.texts();
     assert!(matches!(channels.as_slice(), [one] if one.ends_with(":queue:locks/a")), "{channels:?}");
-    assert_eq!(server.calls("subscribe").await, 1);
+    assert_eq!(server.command_calls("subscribe").await, 1);
     assert_eq!(proxy.connections(), 2);
     for pair in attempts.windows(2) {
-        queue.withdraw(pair[0], Certainty::Placed).await.unwrap();
+        queue.withdraw(pair[0], EnqueueStatus::Confirmed).await.unwrap();
         assert_eq!(soon(grants.recv()).await, Some(pair[1]));
     }
     assert!(grants.try_recv().is_err(), "nobody was woken twice");
     // The listing, the releases, and the sweeps.
-    let scripts = server.calls("evalsha").await - before;
+    let scripts = server.command_calls("evalsha").await - before;
     assert!((1_000..1_010).contains(&scripts), "{scripts} scripts");
 }
 
@@ -94,7 +94,7 @@ async fn handoffs_between_sessions_list_nothing() {
     for _ in 0..SESSIONS {
         coordinators.push(coordinator(&server.endpoint(), LONG_TTL).await);
     }
-    let (scripts, messages) = (server.calls("evalsha").await, server.calls("publish").await);
+    let (scripts, messages) = (server.command_calls("evalsha").await, server.command_calls("publish").await);
     for coordinator in coordinators.clone() {
         tasks.spawn(async move {
             for _ in 0..ROUNDS {
@@ -103,8 +103,8 @@ async fn handoffs_between_sessions_list_nothing() {
         });
     }
     soon(tasks.join_all()).await;
-    let scripts = server.calls("evalsha").await - scripts;
-    let messages = server.calls("publish").await - messages;
+    let scripts = server.command_calls("evalsha").await - scripts;
+    let messages = server.command_calls("publish").await - messages;
     // An entry and its end: to who follows the whole queue, which is nobody here, to its owner, and to the owner of the next.
     let acquisitions = SESSIONS * ROUNDS;
     assert!((4 * acquisitions..=5 * acquisitions).contains(&(messages as usize)), "{messages} messages");
@@ -114,11 +114,11 @@ async fn handoffs_between_sessions_list_nothing() {
 }
 
 #[tokio::test]
-async fn a_subscription_that_nobody_needs_is_given_up() {
+async fn unused_subscription_is_cancelled() {
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
     let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
-    place(&*queue, &ids).await;
+    enqueue(&*queue, &ids).await;
     contenders(&*queue).await;
     let channels = async || server.command(&["PUBSUB", "CHANNELS"]).await.texts().len();
     assert_eq!(channels().await, 1);
@@ -129,7 +129,7 @@ async fn a_subscription_that_nobody_needs_is_given_up() {
     // The session's, and the one that asks. The server may take a moment to close the one that asked before.
     soon(async { while server.command(&["CLIENT", "LIST"]).await.text().lines().count() != 2 {} }).await;
     // The next look opens it again, and misses nothing.
-    place(&*queue, &ids).await;
+    enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await.len(), 2);
     assert_eq!(channels().await, 1);
 }
@@ -144,7 +144,7 @@ async fn a_long_queue_is_listed_whole() {
     let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
     let mut attempts = Vec::new();
     for _ in 0..ENTRIES {
-        attempts.push(place(&*queue, &ids).await);
+        attempts.push(enqueue(&*queue, &ids).await);
     }
     assert_eq!(contenders(&*observer.queue(&lock("a"))).await, attempts);
     let entries = observer.queue(&lock("a")).entries().await.unwrap();

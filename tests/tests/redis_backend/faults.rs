@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, Certainty, Liveness, LossReason, Session};
-use leasehold_testkit::conformance::cites;
+use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LossReason, Session};
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_tests::FencedFile;
@@ -24,13 +24,15 @@ async fn a_server_that_is_killed_in_mid_wait_loses_no_waiter_and_no_order() {
     let holder = coordinator(&server.endpoint(), TTL).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let observer = open(&server.endpoint(), TTL).await;
-    let line =
-        Line::behind_a_holder(WAITERS, &*observer, async || coordinator(&server.endpoint(), TTL).await).await;
+    let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || {
+        coordinator(&server.endpoint(), TTL).await
+    })
+    .await;
     server.kill().await;
     sleep(Duration::from_millis(300)).await;
     server.restart().await;
     assert!(guard.held().is_held());
-    line.served_after(guard).await;
+    line.release_and_assert_order(guard).await;
 }
 
 #[tokio::test]
@@ -57,17 +59,17 @@ async fn a_holder_that_is_killed_frees_its_lock() {
 }
 
 #[tokio::test]
-async fn a_primary_that_became_a_replica_applies_nothing_and_is_left_until_it_is_promoted() {
-    let _cited = cites("redis", &[69]);
+async fn demoted_primary_is_not_used_until_promoted() {
+    let _cited = record_behaviours("redis", &[69]);
     let server = server().await;
     let (session, ids) =
         (open(&server.endpoint(), Duration::from_secs(10)).await, AttemptIds::new().unwrap());
     let queue = session.queue(&lock("a"));
-    let (there, refused) = (place(&*queue, &ids).await, ids.next());
+    let (there, refused) = (enqueue(&*queue, &ids).await, ids.next());
     let before = server.command(&["INFO", "stats"]).await.text();
     server.command(&["REPLICAOF", "127.0.0.1", "1"]).await;
     for _ in 0..3 {
-        let error = try_enter(&*queue, refused).await.unwrap_err();
+        let error = try_enqueue(&*queue, refused).await.unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Unavailable, "certainly not applied: {error:?}");
         assert!(error.to_string().contains("READONLY"), "{error}");
     }
@@ -81,36 +83,36 @@ async fn a_primary_that_became_a_replica_applies_nothing_and_is_left_until_it_is
     server.command(&["REPLICAOF", "NO", "ONE"]).await;
     until_live(&*session).await;
     assert_eq!(contenders(&*queue).await, [there]);
-    try_enter(&*queue, refused).await.unwrap();
+    try_enqueue(&*queue, refused).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_server_that_forgot_the_scripts_is_told_them_again() {
+async fn flushed_scripts_are_loaded_again() {
     let server = server().await;
     let (session, ids) = (open(&server.endpoint(), LONG_TTL).await, AttemptIds::new().unwrap());
     let queue = session.queue(&lock("a"));
     for _ in 0..3 {
         server.command(&["SCRIPT", "FLUSH"]).await;
-        let attempt = place(&*queue, &ids).await;
+        let attempt = enqueue(&*queue, &ids).await;
         server.command(&["SCRIPT", "FLUSH"]).await;
         assert_eq!(contenders(&*queue).await, [attempt]);
-        queue.withdraw(attempt, Certainty::Placed).await.unwrap();
+        queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn a_silent_connection_is_left_for_a_new_one() {
-    let _cited = cites("redis", &[67]);
+    let _cited = record_behaviours("redis", &[67]);
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let session = open(&proxy.endpoint(), Duration::from_secs(6)).await;
     let (rival, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
-    let ahead = place(&*rival.queue(&lock("a")), &ids).await;
+    let ahead = enqueue(&*rival.queue(&lock("a")), &ids).await;
     let queue = session.queue(&lock("a"));
-    let own = place(&*queue, &ids).await;
+    let own = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [ahead, own]);
     let seen = session.write(&register("r"), write("first")).await.unwrap();
-    let leasehold_core::RegisterWritten::Written { version } = seen else { panic!("{seen:?}") };
+    let leasehold_core::RegisterWriteOutcome::Written { version } = seen else { panic!("{seen:?}") };
     let waiting = tokio::spawn({
         let session = session.clone();
         async move { session.register_changed(&register("r"), version).await }
@@ -120,23 +122,23 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     until_suspect(&*session).await;
     until_live(&*session).await;
     // The subscription moved too, or moves as soon as its ping is not answered.
-    rival.queue(&lock("a")).withdraw(ahead, Certainty::Placed).await.unwrap();
+    rival.queue(&lock("a")).withdraw(ahead, EnqueueStatus::Confirmed).await.unwrap();
     rival.write(&register("r"), write("second")).await.unwrap();
-    soon(queue.changed(gone(ahead))).await.unwrap();
+    soon(queue.changed(entry_interest(ahead))).await.unwrap();
     soon(waiting).await.unwrap().unwrap();
     assert_eq!(contenders(&*queue).await, [own]);
 }
 
 #[tokio::test]
 async fn a_subscription_that_breaks_misses_nothing() {
-    let _cited = cites("redis", &[68]);
+    let _cited = record_behaviours("redis", &[68]);
     let server = server().await;
     let (session, other) =
         (open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), LONG_TTL).await);
     let ids = AttemptIds::new().unwrap();
     let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
     for round in 0..40_u64 {
-        let attempt = place(&*theirs, &ids).await;
+        let attempt = enqueue(&*theirs, &ids).await;
         assert!(
             soon(async {
                 // A look may end early while the connection is broken.
@@ -153,10 +155,10 @@ async fn a_subscription_that_breaks_misses_nothing() {
         };
         let leave = async {
             sleep(Duration::from_micros(round % 5 * 500)).await;
-            theirs.withdraw(attempt, Certainty::Placed).await.unwrap();
+            theirs.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
         };
         let (changed, (), ()) =
-            soon(async { tokio::join!(queue.changed(gone(attempt)), break_it, leave) }).await;
+            soon(async { tokio::join!(queue.changed(entry_interest(attempt)), break_it, leave) }).await;
         changed.unwrap();
         assert!(!contenders(&*queue).await.contains(&attempt));
     }
@@ -169,7 +171,7 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let session = open(&proxy.endpoint(), Duration::from_secs(2)).await;
     let (observer, ids) = (open(&server.endpoint(), LONG_TTL).await, AttemptIds::new().unwrap());
-    let attempt = place(&*session.queue(&lock("a")), &ids).await;
+    let attempt = enqueue(&*session.queue(&lock("a")), &ids).await;
     let seen = observer.queue(&lock("a"));
     assert_eq!(contenders(&*seen).await, [attempt]);
     proxy.black_hole();
@@ -180,7 +182,7 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
                 Instant::now()
             },
             async {
-                seen.changed(gone(attempt)).await.unwrap();
+                seen.changed(entry_interest(attempt)).await.unwrap();
                 Instant::now()
             }
         )
@@ -190,26 +192,26 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
 }
 
 #[tokio::test]
-async fn an_unanswered_write_is_indeterminate_and_the_next_request_goes_over_a_new_connection() {
+async fn unanswered_write_is_indeterminate_and_forces_reconnect() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let (session, ids) = (open(&proxy.endpoint(), Duration::from_secs(60)).await, AttemptIds::new().unwrap());
     let queue = session.queue(&lock("a"));
-    place(&*queue, &ids).await;
+    enqueue(&*queue, &ids).await;
     let unsure = ids.next();
     proxy.drop_replies();
-    assert_eq!(kind(try_enter(&*queue, unsure).await), BackendErrorKind::Indeterminate);
-    let order = try_enter(&*queue, unsure).await.unwrap();
+    assert_eq!(kind(try_enqueue(&*queue, unsure).await), BackendErrorKind::Indeterminate);
+    let order = try_enqueue(&*queue, unsure).await.unwrap();
     assert_eq!(queue.entries().await.unwrap().len(), 2, "it had arrived");
     assert_eq!(queue.entry(unsure).await.unwrap().unwrap().order, order);
     // Nobody is there at all.
     proxy.cut();
     sleep(Duration::from_millis(50)).await;
-    let outcome = try_enter(&*queue, ids.next()).await.unwrap_err();
+    let outcome = try_enqueue(&*queue, ids.next()).await.unwrap_err();
     assert!(outcome.is_transient(), "{outcome:?}");
-    assert_eq!(kind(try_enter(&*queue, ids.next()).await), BackendErrorKind::Unavailable, "not sent");
+    assert_eq!(kind(try_enqueue(&*queue, ids.next()).await), BackendErrorKind::Unavailable, "not sent");
     proxy.heal();
-    assert!(timeout(TTL, try_enter(&*queue, ids.next())).await.unwrap().is_ok());
+    assert!(timeout(TTL, try_enqueue(&*queue, ids.next())).await.unwrap().is_ok());
 }
 
 /// Whichever of the two arrives first.
@@ -219,13 +221,13 @@ async fn an_enqueue_that_is_still_on_its_way_is_withdrawn_for_good() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let (session, ids) = (open(&proxy.endpoint(), Duration::from_secs(60)).await, AttemptIds::new().unwrap());
     let queue = session.queue(&lock("a"));
-    let before = place(&*queue, &ids).await;
+    let before = enqueue(&*queue, &ids).await;
     let attempt = ids.next();
     proxy.hold_requests();
-    assert_eq!(kind(try_enter(&*queue, attempt).await), BackendErrorKind::Indeterminate);
+    assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Indeterminate);
     let withdrawing = tokio::spawn({
         let queue = session.queue(&lock("a"));
-        async move { queue.withdraw(attempt, Certainty::Ambiguous).await }
+        async move { queue.withdraw(attempt, EnqueueStatus::Unknown).await }
     });
     sleep(Duration::from_millis(200)).await;
     proxy.release();
@@ -233,7 +235,7 @@ async fn an_enqueue_that_is_still_on_its_way_is_withdrawn_for_good() {
     sleep(Duration::from_millis(300)).await;
     let observer = open(&server.endpoint(), LONG_TTL).await;
     assert_eq!(contenders(&*observer.queue(&lock("a"))).await, [before]);
-    assert_eq!(kind(try_enter(&*queue, attempt).await), BackendErrorKind::Withdrawn);
+    assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Withdrawn);
 }
 
 #[tokio::test]
@@ -251,9 +253,9 @@ async fn a_connection_that_the_server_closed_for_being_idle_is_replaced() {
         .await;
         let attempt = ids.next();
         // Whether the news came before the request was written is a matter of luck.
-        if let Err(error) = try_enter(&*queue, attempt).await {
+        if let Err(error) = try_enqueue(&*queue, attempt).await {
             assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
-            try_enter(&*queue, attempt).await.unwrap();
+            try_enqueue(&*queue, attempt).await.unwrap();
         }
     }
     assert_eq!(contenders(&*queue).await.len(), 3);
@@ -266,14 +268,14 @@ async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
     let (session, ids) = (open(&server.endpoint(), Duration::from_secs(6)).await, AttemptIds::new().unwrap());
     let rival = open(&server.endpoint(), TTL).await;
     let queue = session.queue(&lock("a"));
-    let attempt = place(&*queue, &ids).await;
-    let waits = place(&*rival.queue(&lock("a")), &ids).await;
+    let attempt = enqueue(&*queue, &ids).await;
+    let waits = enqueue(&*rival.queue(&lock("a")), &ids).await;
     let mut kept = Vec::new();
     for name in ["index", "entries"] {
         let key = key(name);
         kept.push((server.command(&["DUMP", &key]).await, server.command(&["PTTL", &key]).await.text(), key));
     }
-    queue.withdraw(attempt, Certainty::Placed).await.unwrap();
+    queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
     for (dump, ttl, key) in kept {
         let leasehold_testkit::servers::RedisReply::Value(dump) = dump else { panic!("{dump:?}") };
         let restore = [b"RESTORE", key.as_bytes(), ttl.as_bytes(), &dump, b"REPLACE"];
@@ -281,7 +283,7 @@ async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
     }
     assert_eq!(contenders(&*rival.queue(&lock("a"))).await, [attempt, waits], "it is back");
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
-    soon(rival.queue(&lock("a")).changed(gone(attempt))).await.unwrap();
+    soon(rival.queue(&lock("a")).changed(entry_interest(attempt))).await.unwrap();
     assert!(session.liveness().is_alive());
     assert_eq!(contenders(&*rival.queue(&lock("a"))).await, [waits]);
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptId, AttemptIds, BackendError, BackendErrorKind, Clock, Coordinator, Enqueued, FencingToken,
-    Interest, KeyPath, Kind, Liveness, LockBackend, Mode, MutexGuard, Namespace, NewEntry, OpenSession,
-    Queue, RegisterWrite, Session,
+    AttemptId, AttemptIds, BackendError, BackendErrorKind, Clock, Coordinator, EnqueueOutcome, FencingToken,
+    KeyPath, Kind, Liveness, LockBackend, Mode, MutexGuard, Namespace, NewEntry, Queue, RegisterWrite,
+    Session, SessionOptions, WatchTarget,
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
@@ -29,8 +29,8 @@ pub(crate) async fn server_with(args: &[&str]) -> RedisServer {
     RedisServer::start(options).await
 }
 
-pub(crate) fn options(ttl: Duration) -> OpenSession {
-    OpenSession {
+pub(crate) fn options(ttl: Duration) -> SessionOptions {
+    SessionOptions {
         namespace: Namespace::default(),
         ttl,
         connect_timeout: Duration::from_secs(30),
@@ -72,21 +72,21 @@ pub(crate) fn entry(attempt: AttemptId) -> NewEntry {
     NewEntry { attempt, mode: Mode::Exclusive, value: Bytes::from_static(b"value"), only_if_free: false }
 }
 
-pub(crate) async fn try_enter(queue: &dyn Queue, attempt: AttemptId) -> Result<u64, BackendError> {
+pub(crate) async fn try_enqueue(queue: &dyn Queue, attempt: AttemptId) -> Result<u64, BackendError> {
     match queue.enqueue(entry(attempt)).await? {
-        Enqueued::Placed { order, .. } => Ok(order),
-        Enqueued::Busy { .. } => panic!("busy without being asked"),
+        EnqueueOutcome::Placed { order, .. } => Ok(order),
+        EnqueueOutcome::Busy { .. } => panic!("busy without being asked"),
     }
 }
 
-pub(crate) async fn place(queue: &dyn Queue, ids: &AttemptIds) -> AttemptId {
+pub(crate) async fn enqueue(queue: &dyn Queue, ids: &AttemptIds) -> AttemptId {
     let attempt = ids.next();
-    try_enter(queue, attempt).await.unwrap();
+    try_enqueue(queue, attempt).await.unwrap();
     attempt
 }
 
-pub(crate) fn gone(attempt: AttemptId) -> Interest {
-    Interest::Entry { attempt, mode: Mode::Exclusive, version: None }
+pub(crate) fn entry_interest(attempt: AttemptId) -> WatchTarget {
+    WatchTarget::Entry { attempt, mode: Mode::Exclusive, version: None }
 }
 
 pub(crate) async fn contenders(queue: &dyn Queue) -> Vec<AttemptId> {
@@ -96,12 +96,12 @@ pub(crate) async fn contenders(queue: &dyn Queue) -> Vec<AttemptId> {
 }
 
 /// Coordinators that wait for the mutex `a`, one behind the other. Each releases it as soon as it is granted.
-pub(crate) struct Line {
+pub(crate) struct QueuedWaiters {
     length: usize,
     grants: UnboundedReceiver<(usize, FencingToken)>,
 }
 
-impl Line {
+impl QueuedWaiters {
     /// Starts the waiters one after the other, behind the holder of the mutex.
     pub(crate) async fn behind_a_holder(
         length: usize,
@@ -128,7 +128,7 @@ impl Line {
     }
 
     /// Releases the holder's guard. Panics unless the waiters are granted in order, with rising tokens. Returns the last token.
-    pub(crate) async fn served_after(mut self, guard: MutexGuard) -> FencingToken {
+    pub(crate) async fn release_and_assert_order(mut self, guard: MutexGuard) -> FencingToken {
         let mut last = guard.fencing_token();
         soon(guard.release()).await.unwrap();
         for expected in 0..self.length {
@@ -151,7 +151,7 @@ pub(crate) async fn until_suspect(session: &dyn Session) {
 }
 
 /// The keys of the default namespace that do not belong to it for ever.
-pub(crate) async fn passing_keys(server: &RedisServer) -> Vec<String> {
+pub(crate) async fn transient_keys(server: &RedisServer) -> Vec<String> {
     let mut keys = server.keys("*").await;
     keys.retain(|key| !key.ends_with(":seq"));
     keys

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, Certainty};
+use leasehold_core::{AttemptIds, EnqueueStatus};
 use tokio::time::sleep;
 
 use crate::fixture::*;
@@ -13,27 +13,27 @@ async fn a_closed_session_leaves_a_counter_and_nothing_else() {
     let (session, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
     for name in 0..40 {
         let queue = session.queue(&lock(&format!("order-{name}")));
-        let attempt = place(&*queue, &ids).await;
+        let attempt = enqueue(&*queue, &ids).await;
         if name % 2 == 0 {
-            queue.withdraw(attempt, Certainty::Ambiguous).await.unwrap();
+            queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap();
         }
     }
     session.close().await;
-    assert_eq!(passing_keys(&server).await, [""; 0]);
+    assert_eq!(transient_keys(&server).await, [""; 0]);
     assert_eq!(server.keys("*").await, ["{leasehold}:seq"], "whatever locks there were");
 }
 
 /// Nobody comes after it and cleans up.
 #[tokio::test]
-async fn the_last_session_dies_and_everything_of_it_goes_by_itself() {
+async fn keys_of_the_last_dead_session_expire() {
     let server = server().await;
     let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), Duration::from_secs(1)).await;
-    place(&*session.queue(&lock("a")), &ids).await;
-    session.queue(&lock("b")).withdraw(ids.next(), Certainty::Ambiguous).await.unwrap();
+    enqueue(&*session.queue(&lock("a")), &ids).await;
+    session.queue(&lock("b")).withdraw(ids.next(), EnqueueStatus::Unknown).await.unwrap();
     drop(session);
     soon(async {
-        while !passing_keys(&server).await.is_empty() {
+        while !transient_keys(&server).await.is_empty() {
             sleep(Duration::from_millis(50)).await;
         }
     })
@@ -41,13 +41,13 @@ async fn the_last_session_dies_and_everything_of_it_goes_by_itself() {
 }
 
 #[tokio::test]
-async fn whoever_is_left_removes_what_a_dead_session_had() {
+async fn live_session_cleans_up_after_a_dead_session() {
     let server = server().await;
     let ids = AttemptIds::new().unwrap();
     let survivor = open(&server.endpoint(), TTL).await;
     let session = open(&server.endpoint(), Duration::from_millis(300)).await;
-    let attempts = [place(&*session.queue(&lock("a")), &ids).await, ids.next()];
-    session.queue(&lock("b")).withdraw(attempts[1], Certainty::Ambiguous).await.unwrap();
+    let attempts = [enqueue(&*session.queue(&lock("a")), &ids).await, ids.next()];
+    session.queue(&lock("b")).withdraw(attempts[1], EnqueueStatus::Unknown).await.unwrap();
     let id = session.id();
     drop(session);
     // The survivor uses neither of the locks; it renews itself.
@@ -74,19 +74,19 @@ async fn whoever_is_left_removes_what_a_dead_session_had() {
 }
 
 #[tokio::test]
-async fn a_dead_session_wakes_who_waits_behind_it_when_it_runs_out() {
+async fn session_expiry_wakes_the_next_waiter() {
     let server = server().await;
     let ids = AttemptIds::new().unwrap();
     // The waiter's own renewals, which would find it too, are rare.
     let (waiter, session) = (open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), TTL).await);
-    let attempt = place(&*session.queue(&lock("a")), &ids).await;
+    let attempt = enqueue(&*session.queue(&lock("a")), &ids).await;
     let queue = waiter.queue(&lock("a"));
-    place(&*queue, &ids).await;
+    enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await.len(), 2);
     // It is renewed a few times, so that what the waiter knows of its end is out of date.
     sleep(TTL * 2).await;
     assert!(session.liveness().is_alive());
     drop(session);
-    soon(queue.changed(gone(attempt))).await.unwrap();
+    soon(queue.changed(entry_interest(attempt))).await.unwrap();
     assert_eq!(contenders(&*queue).await.len(), 1);
 }

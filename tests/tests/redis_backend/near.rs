@@ -2,98 +2,98 @@
 
 use std::time::Duration;
 
-use leasehold_core::{AttemptId, AttemptIds, Certainty, Mode, Publish, Queue};
+use leasehold_core::{AttemptId, AttemptIds, EnqueueStatus, Mode, Queue, UpdateEntry};
 use tokio::task::JoinSet;
 
 use crate::fixture::{
-    LONG_TTL, TTL, contenders, coordinator, entry, gone, key, lock, open, place, server, soon,
+    LONG_TTL, TTL, contenders, coordinator, enqueue, entry, entry_interest, key, lock, open, server, soon,
 };
 
-async fn near(queue: &dyn Queue) -> Vec<AttemptId> {
+async fn predecessor_view(queue: &dyn Queue) -> Vec<AttemptId> {
     let mut seen = Vec::new();
-    queue.near(&mut |contenders| seen = contenders.iter().map(|c| c.attempt).collect()).await.unwrap();
+    queue.predecessor(&mut |contenders| seen = contenders.iter().map(|c| c.attempt).collect()).await.unwrap();
     seen
 }
 
 #[tokio::test]
-async fn it_is_shown_who_is_next_ahead_whoever_leaves() {
+async fn predecessor_is_correct_after_any_withdrawal() {
     let (server, ids) = (server().await, AttemptIds::new().unwrap());
     let [others, own] = [open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), LONG_TTL).await];
     let (theirs, ours) = (others.queue(&lock("a")), own.queue(&lock("a")));
-    let [a, b] = [place(&*theirs, &ids).await, place(&*theirs, &ids).await];
-    let c = place(&*ours, &ids).await;
-    assert_eq!(near(&*ours).await, [b, c], "listed");
-    let d = place(&*theirs, &ids).await;
-    let e = place(&*ours, &ids).await;
-    assert_eq!(near(&*ours).await, [b, c, d, e], "told");
-    assert_eq!(near(&*theirs).await, [a, b, c, d]);
+    let [a, b] = [enqueue(&*theirs, &ids).await, enqueue(&*theirs, &ids).await];
+    let c = enqueue(&*ours, &ids).await;
+    assert_eq!(predecessor_view(&*ours).await, [b, c], "listed");
+    let d = enqueue(&*theirs, &ids).await;
+    let e = enqueue(&*ours, &ids).await;
+    assert_eq!(predecessor_view(&*ours).await, [b, c, d, e], "told");
+    assert_eq!(predecessor_view(&*theirs).await, [a, b, c, d]);
     // One that leaves from the middle, of another session and of this one.
-    theirs.withdraw(b, Certainty::Placed).await.unwrap();
-    soon(ours.near_changed(gone(b))).await.unwrap();
-    assert_eq!(near(&*ours).await, [a, c, d, e]);
-    ours.withdraw(c, Certainty::Placed).await.unwrap();
-    theirs.withdraw(d, Certainty::Placed).await.unwrap();
-    soon(ours.near_changed(gone(d))).await.unwrap();
-    assert_eq!(near(&*ours).await, [a, e]);
+    theirs.withdraw(b, EnqueueStatus::Confirmed).await.unwrap();
+    soon(ours.predecessor_changed(entry_interest(b))).await.unwrap();
+    assert_eq!(predecessor_view(&*ours).await, [a, c, d, e]);
+    ours.withdraw(c, EnqueueStatus::Confirmed).await.unwrap();
+    theirs.withdraw(d, EnqueueStatus::Confirmed).await.unwrap();
+    soon(ours.predecessor_changed(entry_interest(d))).await.unwrap();
+    assert_eq!(predecessor_view(&*ours).await, [a, e]);
     // Whoever is told that nobody is ahead is first.
-    theirs.withdraw(a, Certainty::Placed).await.unwrap();
-    soon(ours.near_changed(gone(a))).await.unwrap();
-    assert_eq!((near(&*ours).await, contenders(&*ours).await), (vec![e], vec![e]));
+    theirs.withdraw(a, EnqueueStatus::Confirmed).await.unwrap();
+    soon(ours.predecessor_changed(entry_interest(a))).await.unwrap();
+    assert_eq!((predecessor_view(&*ours).await, contenders(&*ours).await), (vec![e], vec![e]));
     // What somebody else does to an own entry.
-    let change = Publish { attempt: e, mode: Mode::Exclusive, value: "asked".into(), if_version: None };
+    let change = UpdateEntry { attempt: e, mode: Mode::Exclusive, value: "asked".into(), if_version: None };
     let version = ours.entry(e).await.unwrap().unwrap().version;
-    theirs.publish(change).await.unwrap();
+    theirs.update_entry(change).await.unwrap();
     let interest =
-        leasehold_core::Interest::Entry { attempt: e, mode: Mode::Exclusive, version: Some(version) };
-    soon(ours.near_changed(interest)).await.unwrap();
-    theirs.withdraw(e, Certainty::Placed).await.unwrap();
-    soon(ours.near_changed(gone(e))).await.unwrap();
-    assert!(near(&*ours).await.is_empty());
+        leasehold_core::WatchTarget::Entry { attempt: e, mode: Mode::Exclusive, version: Some(version) };
+    soon(ours.predecessor_changed(interest)).await.unwrap();
+    theirs.withdraw(e, EnqueueStatus::Confirmed).await.unwrap();
+    soon(ours.predecessor_changed(entry_interest(e))).await.unwrap();
+    assert!(predecessor_view(&*ours).await.is_empty());
 }
 
 /// What stays of an entry that left while somebody was ahead of it does not stand in the way of the next one.
 #[tokio::test]
-async fn what_is_out_of_date_is_nobodys_predecessor() {
+async fn stale_entry_is_never_a_predecessor() {
     let (server, ids) = (server().await, AttemptIds::new().unwrap());
     let [others, own] = [open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), LONG_TTL).await];
     let (theirs, ours) = (others.queue(&lock("a")), own.queue(&lock("a")));
-    let a = place(&*theirs, &ids).await;
-    let b = place(&*ours, &ids).await;
-    assert_eq!(near(&*ours).await, [a, b]);
-    ours.withdraw(b, Certainty::Placed).await.unwrap();
+    let a = enqueue(&*theirs, &ids).await;
+    let b = enqueue(&*ours, &ids).await;
+    assert_eq!(predecessor_view(&*ours).await, [a, b]);
+    ours.withdraw(b, EnqueueStatus::Confirmed).await.unwrap();
     // Nobody of this session is behind, so it is not told.
-    theirs.withdraw(a, Certainty::Placed).await.unwrap();
-    let c = place(&*ours, &ids).await;
-    assert_eq!(near(&*ours).await, [c]);
+    theirs.withdraw(a, EnqueueStatus::Confirmed).await.unwrap();
+    let c = enqueue(&*ours, &ids).await;
+    assert_eq!(predecessor_view(&*ours).await, [c]);
 }
 
 #[tokio::test]
-async fn a_predecessor_that_was_deleted_by_hand_or_died_leaves_the_one_before_it() {
+async fn deleted_or_dead_predecessor_is_skipped() {
     let (server, ids) = (server().await, AttemptIds::new().unwrap());
     let first = open(&server.endpoint(), LONG_TTL).await;
     let mortal = open(&server.endpoint(), TTL).await;
     let own = open(&server.endpoint(), TTL * 3).await;
     let (firsts, ours) = (first.queue(&lock("a")), own.queue(&lock("a")));
-    let a = place(&*firsts, &ids).await;
-    let b = place(&*mortal.queue(&lock("a")), &ids).await;
-    let c = place(&*firsts, &ids).await;
-    let d = place(&*ours, &ids).await;
-    assert_eq!(near(&*ours).await, [c, d]);
+    let a = enqueue(&*firsts, &ids).await;
+    let b = enqueue(&*mortal.queue(&lock("a")), &ids).await;
+    let c = enqueue(&*firsts, &ids).await;
+    let d = enqueue(&*ours, &ids).await;
+    assert_eq!(predecessor_view(&*ours).await, [c, d]);
     let entries = key("entries");
     server.command(&["HDEL", &entries, &c.to_string()]).await;
-    soon(ours.near_changed(gone(c))).await.unwrap();
-    assert_eq!(near(&*ours).await, [b, d], "not first for want of a predecessor");
+    soon(ours.predecessor_changed(entry_interest(c))).await.unwrap();
+    assert_eq!(predecessor_view(&*ours).await, [b, d], "not first for want of a predecessor");
     drop(mortal);
-    soon(ours.near_changed(gone(b))).await.unwrap();
-    assert_eq!(near(&*ours).await, [a, d]);
-    firsts.withdraw(a, Certainty::Placed).await.unwrap();
-    soon(ours.near_changed(gone(a))).await.unwrap();
-    assert_eq!(near(&*ours).await, [d]);
+    soon(ours.predecessor_changed(entry_interest(b))).await.unwrap();
+    assert_eq!(predecessor_view(&*ours).await, [a, d]);
+    firsts.withdraw(a, EnqueueStatus::Confirmed).await.unwrap();
+    soon(ours.predecessor_changed(entry_interest(a))).await.unwrap();
+    assert_eq!(predecessor_view(&*ours).await, [d]);
 }
 
 /// What is shown agrees with the whole queue at every step, whoever comes and goes; and nobody is shown as first who is not.
 #[tokio::test]
-async fn it_agrees_with_the_whole_queue_while_everybody_comes_and_goes() {
+async fn predecessor_matches_the_full_queue_under_churn() {
     const SESSIONS: usize = 4;
     const STEPS: usize = 60;
     let (server, mut tasks) = (server().await, JoinSet::new());
@@ -108,9 +108,9 @@ async fn it_agrees_with_the_whole_queue_while_everybody_comes_and_goes() {
                 own.push(attempt);
                 if (step * 7 + number) % 3 > 0 {
                     let leaving = own.swap_remove((step * 5 + number) % own.len());
-                    queue.withdraw(leaving, Certainty::Placed).await.unwrap();
+                    queue.withdraw(leaving, EnqueueStatus::Confirmed).await.unwrap();
                 }
-                let near = near(&*queue).await;
+                let near = predecessor_view(&*queue).await;
                 assert!(own.iter().all(|attempt| near.contains(attempt)));
                 if let Some(first) = near.first().filter(|first| own.contains(first)) {
                     // Who is first stays so, and the server knows it.
@@ -129,13 +129,16 @@ async fn it_agrees_with_the_whole_queue_while_everybody_comes_and_goes() {
             // What others did last may still be on its way here.
             soon(async {
                 loop {
-                    let near = near(&**queue).await;
+                    let near = predecessor_view(&**queue).await;
                     let shown = near.iter().position(|other| other == attempt).unwrap();
                     let seen = shown.checked_sub(1).map(|at| near[at]);
                     if seen == ahead {
                         return;
                     }
-                    queue.near_changed(gone(seen.expect("somebody is ahead"))).await.unwrap();
+                    queue
+                        .predecessor_changed(entry_interest(seen.expect("somebody is ahead")))
+                        .await
+                        .unwrap();
                 }
             })
             .await;
@@ -145,7 +148,7 @@ async fn it_agrees_with_the_whole_queue_while_everybody_comes_and_goes() {
 
 /// However long they wait and hold, mutexes follow no whole queue, and each channel has one listener.
 #[tokio::test]
-async fn who_waits_for_a_mutex_hears_of_nobody_elses_business() {
+async fn mutex_waiter_receives_only_its_own_notifications() {
     const WAITERS: usize = 12;
     let server = server().await;
     let holder = coordinator(&server.endpoint(), LONG_TTL).await;

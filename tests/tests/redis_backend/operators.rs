@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::redis::SharedKeys;
+use leasehold::redis::SingleKeyClient;
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::Recipe;
 use leasehold_testkit::proxy::Proxy;
@@ -61,7 +61,8 @@ async fn a_full_server_lets_locks_go() {
 async fn a_key_is_taken_over_a_connection_that_was_dropped_while_it_was_idle() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let builder = SharedKeys::from_url(&format!("redis://{}?request_timeout=10s", proxy.endpoint())).unwrap();
+    let builder =
+        SingleKeyClient::from_url(&format!("redis://{}?request_timeout=10s", proxy.endpoint())).unwrap();
     let lock = builder.connect().await.unwrap().lock("k").ttl(LONG_TTL);
     lock.try_lock().await.unwrap().unwrap().release().await.unwrap();
     proxy.hold_requests();

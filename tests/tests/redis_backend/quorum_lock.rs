@@ -2,10 +2,10 @@
 //!
 //! | test | what it shows |
 //! |---|---|
-//! | `a_dead_minority_is_borne` | members killed by `kill -9` before and while it is held; they are taken again when they are back |
-//! | `a_hung_minority_is_given_up_on`, `slow_members_count_against_it` | a time-out a member, and no more |
+//! | `dead_minority_is_tolerated` | members killed by `kill -9` before and while it is held; they are taken again when they are back |
+//! | `a_hung_minority_is_given_up_on`, `slow_members_count_as_unavailable` | a time-out a member, and no more |
 //! | `without_a_majority_nothing_is_left` | failed acquisitions release what they took, at the hung members as soon as those run again |
-//! | `a_cut_off_holder_is_told_before_another_is_granted` | the loss of the majority is told in time |
+//! | `cut_off_holder_is_notified_before_the_next_grant` | the loss of the majority is told in time |
 //! | `a_dead_majority_is_a_loss` | the same for servers that are killed |
 //! | `a_holder_outlives_a_rolling_restart` | servers restarted, or emptied, one after the other |
 //! | `a_member_that_forgets_votes_twice` | what the documentation says that it cannot do |
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold::{Coordinator, ErrorKind, LossReason, QuorumHeld, QuorumLock};
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 use leasehold_testkit::soon;
@@ -26,7 +26,7 @@ const TTL: Duration = Duration::from_secs(9);
 /// What a busy machine may add to a time.
 const SLACK: Duration = Duration::from_secs(3);
 /// The default of the library.
-const ANSWER: Duration = Duration::from_millis(500);
+const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
 async fn servers(count: usize) -> Vec<RedisServer> {
     join_all((0..count).map(|_| RedisServer::start(ServerOptions::default()))).await
@@ -69,7 +69,7 @@ async fn entries(server: &RedisServer) -> usize {
     count
 }
 
-async fn nothing_is_left(servers: impl IntoIterator<Item = &RedisServer>) {
+async fn assert_no_leftovers(servers: impl IntoIterator<Item = &RedisServer>) {
     for server in servers {
         soon(async {
             while entries(server).await > 0 {
@@ -81,7 +81,7 @@ async fn nothing_is_left(servers: impl IntoIterator<Item = &RedisServer>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_minority_is_borne() {
+async fn dead_minority_is_tolerated() {
     for count in [3, 5] {
         let servers = servers(count).await;
         let (dead, alive) = servers.split_at(count / 2);
@@ -99,17 +99,17 @@ async fn a_dead_minority_is_borne() {
         // They are known to be down, and nobody waits for them.
         let start = Instant::now();
         let guard = other.lock().await.unwrap();
-        assert!(start.elapsed() <= ANSWER + SLACK, "{:?}", start.elapsed());
+        assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{:?}", start.elapsed());
         join_all(dead.iter().map(RedisServer::restart)).await;
         until_held(&guard, &vec![true; count]).await;
         guard.release().await.unwrap();
-        nothing_is_left(&servers).await;
+        assert_no_leftovers(&servers).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_minority_is_given_up_on() {
-    let _cited = cites("redis", &[30]);
+    let _cited = record_behaviours("redis", &[30]);
     for count in [3, 5] {
         let servers = servers(count).await;
         let (hung, alive) = servers.split_at(count / 2);
@@ -118,22 +118,22 @@ async fn a_hung_minority_is_given_up_on() {
         let guard = one.lock().await.unwrap();
         assert!(other.try_lock().await.unwrap().is_none());
         let waiting = tokio::spawn(async move { other.lock().await });
-        sleep(ANSWER * 2).await;
+        sleep(MEMBER_TIMEOUT * 2).await;
         let start = Instant::now();
         guard.release().await.unwrap();
         let guard = soon(waiting).await.unwrap().unwrap();
-        assert!(start.elapsed() <= ANSWER + SLACK, "{:?}", start.elapsed());
+        assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{:?}", start.elapsed());
         hung.iter().for_each(RedisServer::resume);
         until_held(&guard, &vec![true; count]).await;
         guard.release().await.unwrap();
-        nothing_is_left(alive).await;
-        nothing_is_left(hung).await;
+        assert_no_leftovers(alive).await;
+        assert_no_leftovers(hung).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_members_count_against_it() {
-    let _cited = cites("redis", &[30]);
+async fn slow_members_count_as_unavailable() {
+    let _cited = record_behaviours("redis", &[30]);
     let servers = servers(3).await;
     let proxies = join_all(servers.iter().map(|server| {
         let endpoint = server.endpoint();
@@ -147,7 +147,7 @@ async fn slow_members_count_against_it() {
     let guard = one.lock().await.unwrap();
     until_held(&guard, &[true; 3]).await;
     guard.release().await.unwrap();
-    nothing_is_left(&servers).await;
+    assert_no_leftovers(&servers).await;
     proxies[1].delay(delay);
     let error = one.try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
@@ -155,16 +155,16 @@ async fn slow_members_count_against_it() {
         assert!(error.to_string().contains(&format!("member {label:?} did not answer in time")), "{error}");
     }
     assert_eq!(entries(&servers[2]).await, 0, "given back before it returned");
-    nothing_is_left(&servers).await;
+    assert_no_leftovers(&servers).await;
     // Whoever says that they may take longer has them.
     let patient = one.clone().member_timeout(delay * 4);
     soon(patient.lock()).await.unwrap().release().await.unwrap();
-    nothing_is_left(&servers).await;
+    assert_no_leftovers(&servers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_nothing_is_left() {
-    let _cited = cites("redis", &[30]);
+    let _cited = record_behaviours("redis", &[30]);
     for count in [3, 5] {
         let servers = servers(count).await;
         let (hung, alive) = servers.split_at(count / 2 + 1);
@@ -173,7 +173,7 @@ async fn without_a_majority_nothing_is_left() {
         let start = Instant::now();
         let error = one.try_lock().await.unwrap_err();
         assert_eq!((error.kind(), error.name()), (ErrorKind::Unavailable, Some("x")), "{error}");
-        assert!(start.elapsed() <= ANSWER * 2 + SLACK, "{:?}", start.elapsed());
+        assert!(start.elapsed() <= MEMBER_TIMEOUT * 2 + SLACK, "{:?}", start.elapsed());
         for server in alive {
             assert_eq!(entries(server).await, 0, "given back before it returned");
         }
@@ -181,10 +181,10 @@ async fn without_a_majority_nothing_is_left() {
         let error = one.try_lock_for(patience).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         assert!(start.elapsed() <= patience + SLACK, "one budget: {:?}", start.elapsed());
-        nothing_is_left(alive).await;
+        assert_no_leftovers(alive).await;
         // One that waits, and is given up; and one that waits until they are back.
         assert!(timeout(Duration::from_millis(700), one.lock()).await.is_err());
-        nothing_is_left(alive).await;
+        assert_no_leftovers(alive).await;
         let waiting = tokio::spawn(async move { one.lock().await });
         hung.iter().for_each(RedisServer::resume);
         let guard = soon(waiting).await.unwrap().unwrap();
@@ -193,12 +193,12 @@ async fn without_a_majority_nothing_is_left() {
             assert_eq!(entries(server).await, 1, "and nothing of those before");
         }
         guard.release().await.unwrap();
-        nothing_is_left(&servers).await;
+        assert_no_leftovers(&servers).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_off_holder_is_told_before_another_is_granted() {
+async fn cut_off_holder_is_notified_before_the_next_grant() {
     let servers = servers(3).await;
     let proxies = join_all(servers.iter().map(|server| {
         let endpoint = server.endpoint();
@@ -215,7 +215,7 @@ async fn a_cut_off_holder_is_told_before_another_is_granted() {
         let next = other.lock().await.unwrap();
         (watched.is_held(), Instant::now(), next)
     });
-    sleep(ANSWER).await;
+    sleep(MEMBER_TIMEOUT).await;
     // Of three, it reaches one.
     proxies[0].black_hole();
     proxies[2].black_hole();
@@ -229,7 +229,7 @@ async fn a_cut_off_holder_is_told_before_another_is_granted() {
     assert!(!did_both_hold && granted > told, "granted {:?} before it was told", told - granted);
     next.release().await.unwrap();
     proxies.iter().for_each(Proxy::heal);
-    nothing_is_left(&servers).await;
+    assert_no_leftovers(&servers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -248,11 +248,11 @@ async fn a_dead_majority_is_a_loss() {
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     let error = guard.release().await.unwrap_err();
     assert!(error.is_lost() && error.failures().len() == 0, "{error}");
-    nothing_is_left(&servers[3..]).await;
+    assert_no_leftovers(&servers[3..]).await;
     join_all(servers[..3].iter().map(RedisServer::restart)).await;
     let next = soon(other.lock()).await.unwrap();
     next.release().await.unwrap();
-    nothing_is_left(&servers).await;
+    assert_no_leftovers(&servers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -286,7 +286,7 @@ async fn a_holder_outlives_a_rolling_restart() {
         assert!(other.try_lock().await.unwrap().is_none());
     }
     guard.release().await.unwrap();
-    nothing_is_left(&servers).await;
+    assert_no_leftovers(&servers).await;
 }
 
 /// A holder of a bare majority, one member of which is emptied: until it hears of that, another one can have the lock too.
@@ -316,7 +316,7 @@ async fn a_member_that_forgets_votes_twice() {
     drop(guard);
     second.release().await.unwrap();
     proxy.heal();
-    nothing_is_left(&servers).await;
+    assert_no_leftovers(&servers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -353,5 +353,5 @@ async fn contenders_while_members_die() {
     for kept in kept {
         assert_eq!(kept.unwrap(), ROUNDS, "a minority was down at any time");
     }
-    nothing_is_left(&servers).await;
+    assert_no_leftovers(&servers).await;
 }

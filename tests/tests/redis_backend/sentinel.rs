@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, Coordinator, LockBackend, LossReason, MutexGuard, OpenSession,
+    AttemptIds, BackendErrorKind, Coordinator, LockBackend, LossReason, MutexGuard, SessionOptions,
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::proxy::Proxy;
@@ -59,13 +59,13 @@ async fn a_failover_that_loses_nothing_keeps_the_holder_the_order_and_the_tokens
     let guard = leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap();
     let observer = RedisBackend::new(config(&sentinels)).unwrap();
     let observer = observer.open_session(options(OUTLIVES_FAILOVERS)).await.unwrap();
-    let line = Line::behind_a_holder(WAITERS, &*observer, async || node(&sentinels).await).await;
+    let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || node(&sentinels).await).await;
     let writer = node(&sentinels).await;
     let primary = sentinels.primary().await;
     replicated(primary).await;
     fail_over(&sentinels, primary).await;
     assert!(guard.held().is_held(), "a failover within the TTL is survived");
-    line.served_after(guard).await;
+    line.release_and_assert_order(guard).await;
     // The old one comes back, takes itself for the primary for a while, and nobody goes there.
     primary.restart().await;
     soon(writer.register("r").write("v")).await.unwrap();
@@ -162,7 +162,7 @@ async fn a_register_can_fall_back_in_a_failover() {
     let backend = RedisBackend::new(config(&sentinels)).unwrap();
     let session = backend.open_session(options(OUTLIVES_FAILOVERS)).await.unwrap();
     let version_of = |written| match written {
-        leasehold_core::RegisterWritten::Written { version } => version,
+        leasehold_core::RegisterWriteOutcome::Written { version } => version,
         other => panic!("{other:?}"),
     };
     version_of(session.write(&register("r"), write("old")).await.unwrap());
@@ -209,15 +209,18 @@ async fn a_primary_that_is_cut_off_from_its_replicas_and_refuses_writes_is_left(
     let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
     let primary = sentinels.primary().await;
     primary.command(&["CONFIG", "SET", "min-replicas-to-write", "3"]).await;
-    let connections = primary.calls("info").await;
+    let connections = primary.command_calls("info").await;
     for _ in 0..3 {
-        let error = try_enter(&*queue, ids.next()).await.unwrap_err();
+        let error = try_enqueue(&*queue, ids.next()).await.unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Unavailable, "certainly not applied: {error:?}");
         assert!(error.to_string().contains("NOREPLICAS"), "{error}");
     }
-    assert!(primary.calls("info").await >= connections + 2, "the sentinels are asked again each time");
+    assert!(
+        primary.command_calls("info").await >= connections + 2,
+        "the sentinels are asked again each time"
+    );
     primary.command(&["CONFIG", "SET", "min-replicas-to-write", "0"]).await;
-    soon(place(&*queue, &ids)).await;
+    soon(enqueue(&*queue, &ids)).await;
 }
 
 async fn refusal(config: RedisConfig) -> (BackendErrorKind, String) {
@@ -226,7 +229,7 @@ async fn refusal(config: RedisConfig) -> (BackendErrorKind, String) {
 }
 
 /// Answers whatever it is asked by that address.
-async fn false_sentinel(points_to: &str) -> String {
+async fn fake_sentinel(points_to: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     let (host, port) = points_to.rsplit_once(':').unwrap();
@@ -248,14 +251,14 @@ async fn a_replica_that_a_sentinel_points_to_is_refused() {
     let (host, port) = endpoint.split_once(':').unwrap();
     let replica = server_with(&["--replicaof", host, port]).await;
     let (kind, message) =
-        refusal(RedisConfig::sentinel("m", [false_sentinel(&replica.endpoint()).await])).await;
+        refusal(RedisConfig::sentinel("m", [fake_sentinel(&replica.endpoint()).await])).await;
     assert_eq!(kind, BackendErrorKind::Unavailable, "it may be promoted: {message}");
     assert!(message.contains("a replica") && message.contains(&replica.endpoint()), "{message}");
-    let right = RedisConfig::sentinel("m", [false_sentinel(&endpoint).await]);
+    let right = RedisConfig::sentinel("m", [fake_sentinel(&endpoint).await]);
     try_open(right).await.unwrap().close().await;
     let reached = Proxy::start(&endpoint).await;
-    let behind = RedisConfig::sentinel("m", [false_sentinel("10.9.8.7:6379").await]);
-    try_open(behind.reach("10.9.8.7:6379", reached.endpoint())).await.unwrap().close().await;
+    let behind = RedisConfig::sentinel("m", [fake_sentinel("10.9.8.7:6379").await]);
+    try_open(behind.map_address("10.9.8.7:6379", reached.endpoint())).await.unwrap().close().await;
     assert!(reached.connections() > 0);
 }
 
@@ -264,8 +267,7 @@ async fn sentinels_that_are_silent_or_gone_are_passed_over() {
     let primary = server().await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent_endpoint = silent.local_addr().unwrap().to_string();
-    let sentinels =
-        [silent_endpoint.clone(), "127.0.0.1:1".into(), false_sentinel(&primary.endpoint()).await];
+    let sentinels = [silent_endpoint.clone(), "127.0.0.1:1".into(), fake_sentinel(&primary.endpoint()).await];
     try_open(RedisConfig::sentinel("m", sentinels)).await.unwrap().close().await;
     let (kind, message) = refusal(RedisConfig::sentinel("m", ["127.0.0.1:1", &silent_endpoint])).await;
     assert_eq!(kind, BackendErrorKind::Unavailable);
@@ -273,7 +275,7 @@ async fn sentinels_that_are_silent_or_gone_are_passed_over() {
 }
 
 #[tokio::test]
-async fn what_a_sentinel_refuses_is_said() {
+async fn sentinel_refusal_is_reported() {
     let primary = server().await;
     let endpoint = primary.endpoint();
     let (host, port) = endpoint.split_once(':').unwrap();
@@ -318,8 +320,8 @@ async fn a_session_is_suspect_while_there_is_no_primary_and_lost_if_none_comes()
 async fn a_primary_that_is_not_reached_is_named_and_its_sentinel_is_not_blamed() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let told = silent.local_addr().unwrap().to_string();
-    let config = RedisConfig::sentinel("main", [false_sentinel(&told).await]);
-    let options = OpenSession { connect_timeout: Duration::from_secs(3), ..options(TTL) };
+    let config = RedisConfig::sentinel("main", [fake_sentinel(&told).await]);
+    let options = SessionOptions { connect_timeout: Duration::from_secs(3), ..options(TTL) };
     let error = RedisBackend::new(config).unwrap().open_session(options).await.map(drop).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable);
     assert!(error.to_string().contains(&format!("Redis at {told} did not answer")), "{error}");

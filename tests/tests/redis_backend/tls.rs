@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, Certainty, LockBackend, OpenSession};
+use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueStatus, LockBackend, SessionOptions};
 use leasehold_redis::{RedisBackend, RedisConfig, Tls};
 use leasehold_testkit::servers::RedisServer;
-use leasehold_tests::certificates::{Authority, Flaw, HERE, Identity};
+use leasehold_tests::certificates::{Authority, Flaw, Identity, LOCAL_HOSTS};
 use tempfile::TempDir;
 
 use crate::fixture::*;
@@ -16,13 +16,13 @@ fn trusts(authority: &Authority) -> Tls {
 }
 
 /// A server with a port for TLS beside the one that the test looks through.
-struct Secured {
+struct TlsServer {
     server: RedisServer,
     port: u16,
     dir: TempDir,
 }
 
-impl Secured {
+impl TlsServer {
     /// `clients` says whether clients must show a certificate by `authority`.
     async fn start(identity: &Identity, authority: &Authority, clients: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
@@ -65,7 +65,7 @@ impl Secured {
         let error = try_open(self.config(tls).password("hunter2")).await.map(drop).unwrap_err();
         assert!(error.to_string().contains(&format!("127.0.0.1:{}", self.port)), "{error}");
         assert!(!format!("{error:?}").contains("hunter2"));
-        assert_eq!(self.server.calls("auth").await, 0, "the password was not told");
+        assert_eq!(self.server.command_calls("auth").await, 0, "the password was not told");
         assert_eq!(self.server.keys("*").await, [""; 0]);
         (error.kind(), error.to_string())
     }
@@ -74,17 +74,17 @@ impl Secured {
 #[tokio::test]
 async fn a_server_with_the_right_certificate_is_used_for_everything() {
     let authority = Authority::new("ours");
-    let secured = Secured::start(&authority.sign_for(&HERE), &authority, "no").await;
+    let secured = TlsServer::start(&authority.sign_for(&LOCAL_HOSTS), &authority, "no").await;
     let (session, other) = (
         try_open(secured.config(trusts(&authority))).await.unwrap(),
         try_open(secured.config(trusts(&authority))).await.unwrap(),
     );
     let ids = AttemptIds::new().unwrap();
     let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
-    let (first, second) = (place(&*queue, &ids).await, place(&*theirs, &ids).await);
+    let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
     assert_eq!(contenders(&*theirs).await, [first, second], "subscriptions are secured too");
-    queue.withdraw(first, Certainty::Placed).await.unwrap();
-    soon(theirs.changed(gone(first))).await.unwrap();
+    queue.withdraw(first, EnqueueStatus::Confirmed).await.unwrap();
+    soon(theirs.changed(entry_interest(first))).await.unwrap();
     // Everybody but who asks came by TLS.
     let clients = secured.server.command(&["CLIENT", "LIST"]).await.text();
     let by_tls = clients.lines().filter(|line| line.contains(&format!("laddr=127.0.0.1:{}", secured.port)));
@@ -98,16 +98,16 @@ async fn a_server_with_the_right_certificate_is_used_for_everything() {
 }
 
 #[tokio::test]
-async fn a_server_that_cannot_be_believed_is_told_nothing() {
+async fn untrusted_server_receives_no_data() {
     let (authority, other) = (Authority::new("ours"), Authority::new("another"));
     for (identity, trusted, why) in [
-        (authority.sign_for(&HERE), trusts(&other), "by an authority that is not trusted"),
-        (authority.sign_for(&HERE), Tls::new(), "by an authority that is not trusted"),
+        (authority.sign_for(&LOCAL_HOSTS), trusts(&other), "by an authority that is not trusted"),
+        (authority.sign_for(&LOCAL_HOSTS), Tls::new(), "by an authority that is not trusted"),
         (authority.sign_flawed(Flaw::OtherHost), trusts(&authority), "for another host"),
         (authority.sign_flawed(Flaw::Expired), trusts(&authority), "has expired"),
-        (authority.sign_flawed(Flaw::Early), trusts(&authority), "is not valid yet"),
+        (authority.sign_flawed(Flaw::NotYetValid), trusts(&authority), "is not valid yet"),
     ] {
-        let secured = Secured::start(&identity, &authority, "no").await;
+        let secured = TlsServer::start(&identity, &authority, "no").await;
         let (kind, message) = secured.refuses(trusted).await;
         assert_eq!(kind, BackendErrorKind::Untrusted, "{message}");
         assert!(message.contains(why), "{why}: {message}");
@@ -115,9 +115,9 @@ async fn a_server_that_cannot_be_believed_is_told_nothing() {
 }
 
 #[tokio::test]
-async fn a_server_that_asks_who_we_are() {
+async fn server_requires_a_client_certificate() {
     let (authority, other) = (Authority::new("ours"), Authority::new("another"));
-    let secured = Secured::start(&authority.sign_for(&HERE), &authority, "yes").await;
+    let secured = TlsServer::start(&authority.sign_for(&LOCAL_HOSTS), &authority, "yes").await;
     let (kind, message) = secured.refuses(trusts(&authority)).await;
     assert_eq!(kind, BackendErrorKind::Unauthenticated, "{message}");
     assert!(message.contains("certificate of ours"), "{message}");
@@ -148,10 +148,10 @@ async fn a_server_that_asks_who_we_are() {
 #[tokio::test]
 async fn one_side_only_speaks_tls() {
     let authority = Authority::new("ours");
-    let secured = Secured::start(&authority.sign_for(&HERE), &authority, "no").await;
+    let secured = TlsServer::start(&authority.sign_for(&LOCAL_HOSTS), &authority, "no").await;
     // It waits for the rest of what it takes for a command.
     let plain = RedisConfig::new(secured.server.endpoint()).tls(trusts(&authority));
-    let options = OpenSession { connect_timeout: Duration::from_secs(1), ..options(TTL) };
+    let options = SessionOptions { connect_timeout: Duration::from_secs(1), ..options(TTL) };
     let opened = soon(RedisBackend::new(plain).unwrap().open_session(options)).await;
     assert_eq!(kind(opened), BackendErrorKind::Unavailable);
     let unsecured = RedisConfig::new(format!("127.0.0.1:{}", secured.port));
@@ -160,7 +160,7 @@ async fn one_side_only_speaks_tls() {
 }
 
 #[tokio::test]
-async fn what_a_url_says_wrongly_is_named() {
+async fn invalid_tls_option_is_named_in_the_error() {
     for (options, named) in [
         ("tls_ca=/nowhere/ca.pem", "/nowhere/ca.pem"),
         ("tls_cert=a.pem", "tls_key"),

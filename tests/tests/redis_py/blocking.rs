@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
-use leasehold::blocking::{SharedKeyLock, SharedKeys, wait_for};
+use leasehold::blocking::{SingleKeyClient, SingleKeyLock, wait_for};
 use leasehold::redis::{self, RedisConfig};
 use leasehold::{ErrorKind, LossReason};
 use leasehold_testkit::servers::RedisServer;
 
-use crate::fixture::{KEY, TTL, python, server, soon, token, told, until_free};
+use crate::fixture::{KEY, TTL, python, request, server, soon, token, until_free};
 
-fn lock(endpoint: &str) -> SharedKeyLock {
-    let builder = redis::SharedKeys::builder(RedisConfig::new(endpoint));
-    SharedKeys::connect(builder).unwrap().lock(KEY).ttl(TTL)
+fn lock(endpoint: &str) -> SingleKeyLock {
+    let builder = redis::SingleKeyClient::builder(RedisConfig::new(endpoint));
+    SingleKeyClient::connect(builder).unwrap().lock(KEY).ttl(TTL)
 }
 
 /// On a thread that may wait.
 async fn on_a_thread<T: Send + 'static>(
     server: &RedisServer,
-    work: impl FnOnce(SharedKeyLock) -> T + Send + 'static,
+    work: impl FnOnce(SingleKeyLock) -> T + Send + 'static,
 ) -> T {
     let endpoint = server.endpoint();
     soon(tokio::task::spawn_blocking(move || work(lock(&endpoint)))).await.unwrap()
@@ -29,20 +29,20 @@ async fn a_thread_and_python_keep_each_other_out() {
     let mut python = python(&server, 0).await;
     let guard = on_a_thread(&server, |lock| lock.lock().unwrap()).await;
     assert!(guard.is_held() && guard.key() == KEY);
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
     soon(tokio::task::spawn_blocking(|| guard.release())).await.unwrap().unwrap();
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
     on_a_thread(&server, |lock| {
         assert!(lock.try_lock().unwrap().is_none());
         assert!(lock.try_lock_for(Duration::from_secs(2)).unwrap().is_none());
     })
     .await;
-    assert_eq!(told(&mut python, "release").await, "released");
+    assert_eq!(request(&mut python, "release").await, "released");
     on_a_thread(&server, |lock| lock.try_lock().unwrap().expect("free").release().unwrap()).await;
 }
 
 #[tokio::test]
-async fn work_is_told_of_its_loss_and_a_panic_gives_the_key_up() {
+async fn work_is_notified_of_loss_and_panic_releases_the_key() {
     let server = server().await;
     assert!(on_a_thread(&server, |lock| lock.with(|held| held.is_held()).unwrap()).await);
     let (locked, is_locked) = tokio::sync::oneshot::channel();

@@ -5,21 +5,21 @@ use leasehold_testkit::process::Worker;
 use crate::fixture::*;
 
 #[tokio::test]
-async fn what_a_killed_python_held_becomes_ours() {
-    let mut met = meets();
+async fn lock_passes_from_killed_python_to_leasehold() {
+    let mut met = record_interop();
     let server = server().await;
     let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
-    assert_eq!(told(&mut python, &format!("acquire {KEY} {} 0", TTL.as_secs())).await, "got");
+    assert_eq!(request(&mut python, &format!("acquire {KEY} {} 0", TTL.as_secs())).await, "got");
     let waiting = tokio::spawn(async move { lock.lock().await.unwrap() });
     python.kill().await;
     let guard = soon(waiting).await.unwrap();
     guard.release().await.unwrap();
-    met.acquired(2);
+    met.add_acquisitions(2);
 }
 
 #[tokio::test]
-async fn what_a_killed_process_of_ours_held_becomes_pythons() {
-    let mut met = meets();
+async fn lock_passes_from_killed_leasehold_to_python() {
+    let mut met = record_interop();
     let server = server().await;
     let mut python = python(&server, 0).await;
     let program = env!("CARGO_BIN_EXE_leasehold-test-shared-key-worker");
@@ -27,8 +27,8 @@ async fn what_a_killed_process_of_ours_held_becomes_pythons() {
     let mut ours = Worker::start(program, [server.endpoint().as_str(), KEY, &ttl]);
     ours.expect("held").await;
     // It renews.
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 10 {}", TTL.as_secs() + 1)).await, "busy");
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 10 {}", TTL.as_secs() + 1)).await, "busy");
     ours.kill().await;
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 10 30")).await, "got");
-    met.acquired(2);
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 10 30")).await, "got");
+    met.add_acquisitions(2);
 }

@@ -14,20 +14,20 @@ use crate::fixture::*;
 const LONG_TTL: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn a_key_whose_answer_was_lost_is_taken_by_the_next_claim() {
+async fn acquire_with_lost_reply_succeeds_on_retry() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let lock = lock(&proxy.endpoint()).await.ttl(LONG_TTL);
     // The server knows the scripts.
     lock.lock().await.unwrap().release().await.unwrap();
     proxy.drop_replies();
-    let claims = server.calls("set").await;
+    let claims = server.command_calls("set").await;
     let claiming = tokio::spawn({
         let lock = lock.clone();
         async move { lock.try_lock().await }
     });
     soon(async {
-        while server.calls("set").await == claims {
+        while server.command_calls("set").await == claims {
             sleep(Duration::from_millis(5)).await;
         }
     })
@@ -42,16 +42,16 @@ async fn a_key_whose_answer_was_lost_is_taken_by_the_next_claim() {
 
 /// The last claim may be on its way when the patience ends.
 #[tokio::test]
-async fn whoever_was_told_that_it_is_taken_is_told_so_at_the_end() {
+async fn timeout_after_a_busy_reply_reports_busy() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let (holder, waiter) = (lock(&server.endpoint()).await, lock(&proxy.endpoint()).await);
     let held = holder.lock().await.unwrap();
-    let asked = server.calls("evalsha").await;
+    let asked = server.command_calls("evalsha").await;
     let waiting = tokio::spawn(async move { waiter.try_lock_for(Duration::from_secs(1)).await });
     // Whoever asks again was answered.
     soon(async {
-        while server.calls("evalsha").await < asked + 2 {
+        while server.command_calls("evalsha").await < asked + 2 {
             sleep(Duration::from_millis(5)).await;
         }
     })
@@ -62,7 +62,7 @@ async fn whoever_was_told_that_it_is_taken_is_told_so_at_the_end() {
 }
 
 #[tokio::test]
-async fn a_claim_that_arrives_after_its_removal_is_removed_all_the_same() {
+async fn acquire_arriving_after_its_cleanup_is_still_undone() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let lock = lock(&proxy.endpoint()).await.ttl(LONG_TTL);
@@ -71,19 +71,19 @@ async fn a_claim_that_arrives_after_its_removal_is_removed_all_the_same() {
     let error = lock.try_lock_for(Duration::from_millis(200)).await.map(drop).unwrap_err();
     assert_eq!((error.kind(), error.name()), (ErrorKind::Indeterminate, Some(KEY)), "{error}");
     // A new connection passes, over which the removal finds nothing, again and again.
-    let removals = server.calls("evalsha").await;
+    let removals = server.command_calls("evalsha").await;
     soon(async {
-        while server.calls("evalsha").await < removals + 2 {
+        while server.command_calls("evalsha").await < removals + 2 {
             sleep(Duration::from_millis(10)).await;
         }
     })
     .await;
     assert_eq!(token(&server).await, "");
-    let claims = server.calls("set").await;
+    let claims = server.command_calls("set").await;
     proxy.close_clients();
     proxy.release();
     soon(async {
-        while server.calls("set").await == claims {
+        while server.command_calls("set").await == claims {
             sleep(Duration::from_millis(5)).await;
         }
     })
@@ -121,15 +121,15 @@ async fn a_silent_server_loses_the_hold_before_the_key_expires() {
     python.send(&format!("acquire {KEY} 10 10")).await;
     assert_eq!(soon(guard.lost()).await, LossReason::DeadlinePassed);
     // What is asked of the server from here on comes after the loss.
-    assert!(left(&server).await > 0, "it was told while the key was still there");
+    assert!(remaining_ms(&server).await > 0, "it was told while the key was still there");
     assert!(!guard.is_held());
     assert_eq!(python.line().await.as_deref(), Some("got"));
     // The renewals and the removal that arrive now touch nothing of Python's.
     proxy.heal();
     assert!(guard.release().await.unwrap_err().is_lost());
     sleep(Duration::from_millis(700)).await;
-    assert_eq!(told(&mut python, "owned").await, "True");
-    assert!(left(&server).await > 5_000);
+    assert_eq!(request(&mut python, "owned").await, "True");
+    assert!(remaining_ms(&server).await > 5_000);
 }
 
 #[tokio::test]
@@ -148,7 +148,7 @@ async fn a_release_whose_answer_was_lost_is_confirmed_by_the_next() {
 }
 
 #[tokio::test]
-async fn a_release_that_nobody_confirms_says_so() {
+async fn unconfirmed_release_is_reported() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let guard = lock(&proxy.endpoint()).await.ttl(LONG_TTL).lock().await.unwrap();
@@ -172,9 +172,9 @@ async fn a_hundred_waiters_of_one_process_poll_as_one() {
         waiters.spawn(async move { lock.lock().await.unwrap().release().await.unwrap() });
     }
     sleep(Duration::from_millis(500)).await;
-    let before = server.calls("evalsha").await;
+    let before = server.command_calls("evalsha").await;
     sleep(Duration::from_secs(1)).await;
-    let polls = server.calls("evalsha").await - before;
+    let polls = server.command_calls("evalsha").await - before;
     // Each 50 to 100 ms, by one of them.
     assert!((3..=25).contains(&polls), "{polls}");
     holder.release().await.unwrap();

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold_redis::{RedisConfig, SharedKeyLock, SharedKeys};
-use leasehold_testkit::interop::{self, Meets};
+use leasehold_redis::{RedisConfig, SingleKeyClient, SingleKeyLock};
+use leasehold_testkit::interop::{self, InteropRecorder};
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 pub(crate) use leasehold_testkit::soon;
@@ -17,23 +17,24 @@ pub(crate) async fn server() -> RedisServer {
     RedisServer::start(ServerOptions::default()).await
 }
 
-pub(crate) async fn keys(endpoint: &str) -> SharedKeys {
-    let builder = SharedKeys::builder(RedisConfig::new(endpoint)).request_timeout(Duration::from_secs(2));
+pub(crate) async fn single_key_client(endpoint: &str) -> SingleKeyClient {
+    let builder =
+        SingleKeyClient::builder(RedisConfig::new(endpoint)).request_timeout(Duration::from_secs(2));
     builder.connect().await.unwrap()
 }
 
-pub(crate) async fn lock(endpoint: &str) -> SharedKeyLock {
-    keys(endpoint).await.lock(KEY).ttl(TTL)
+pub(crate) async fn lock(endpoint: &str) -> SingleKeyLock {
+    single_key_client(endpoint).await.lock(KEY).ttl(TTL)
 }
 
 /// Of a form that a key of ours never has.
 pub(crate) const KEY: &str = "reports:nightly";
 
 /// At the head of a test that shares the key's lock with redis-py.
-pub(crate) fn meets() -> Meets {
+pub(crate) fn record_interop() -> InteropRecorder {
     let requirements = include_str!("../../../ci/python-requirements.txt");
     let version = requirements.lines().find_map(|line| line.strip_prefix("redis=="));
-    interop::meets("redis-py", version.expect("the requirements name it"), "lock on one key")
+    interop::record_interop("redis-py", version.expect("the requirements name it"), "lock on one key")
 }
 
 /// A program in Python, that is connected.
@@ -53,7 +54,7 @@ pub(crate) async fn python(server: &RedisServer, database: u32) -> Worker {
 }
 
 /// What the program in Python answers.
-pub(crate) async fn told(python: &mut Worker, line: &str) -> String {
+pub(crate) async fn request(python: &mut Worker, line: &str) -> String {
     python.send(line).await;
     python.line().await.expect("it has ended")
 }
@@ -64,7 +65,7 @@ pub(crate) async fn token(server: &RedisServer) -> String {
 }
 
 /// In how many milliseconds the key expires.
-pub(crate) async fn left(server: &RedisServer) -> i64 {
+pub(crate) async fn remaining_ms(server: &RedisServer) -> i64 {
     server.command(&["PTTL", KEY]).await.text().parse().unwrap()
 }
 

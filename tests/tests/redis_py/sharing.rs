@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use leasehold::{ErrorKind, LossReason};
-use leasehold_redis::{RedisConfig, SharedKeys};
-use leasehold_testkit::interop::turns;
+use leasehold_redis::{RedisConfig, SingleKeyClient};
+use leasehold_testkit::interop::handover_rounds;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
 
 #[tokio::test]
-async fn whoever_holds_the_key_keeps_the_other_out() {
+async fn clients_exclude_each_other() {
     let server = server().await;
     let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
     let guard = lock.lock().await.unwrap();
@@ -19,14 +19,14 @@ async fn whoever_holds_the_key_keeps_the_other_out() {
     // Of redis-py's own form.
     let token = token(&server).await;
     assert!(token.len() == 32 && token.bytes().all(|byte| byte.is_ascii_hexdigit()), "{token}");
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
-    assert_eq!(told(&mut python, &format!("locked {KEY}")).await, "True");
-    assert_eq!(told(&mut python, "owned").await, "False");
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
+    assert_eq!(request(&mut python, &format!("locked {KEY}")).await, "True");
+    assert_eq!(request(&mut python, "owned").await, "False");
     guard.release().await.unwrap();
-    assert_eq!(told(&mut python, &format!("locked {KEY}")).await, "False");
+    assert_eq!(request(&mut python, &format!("locked {KEY}")).await, "False");
 
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
-    assert_eq!(told(&mut python, "owned").await, "True");
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
+    assert_eq!(request(&mut python, "owned").await, "True");
     assert!(lock.try_lock().await.unwrap().is_none());
     let start = Instant::now();
     let patience = Duration::from_secs(2);
@@ -35,29 +35,29 @@ async fn whoever_holds_the_key_keeps_the_other_out() {
     let waiting = tokio::spawn(async move { lock.lock().await.unwrap() });
     sleep(Duration::from_millis(200)).await;
     assert!(!waiting.is_finished());
-    assert_eq!(told(&mut python, "release").await, "released");
+    assert_eq!(request(&mut python, "release").await, "released");
     soon(waiting).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]
-async fn acquisitions_in_turn() {
-    let mut met = meets();
+async fn lock_alternates_between_clients() {
+    let mut met = record_interop();
     let server = server().await;
     let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
-    for _ in 0..turns() {
+    for _ in 0..handover_rounds() {
         let guard = lock.try_lock().await.unwrap().expect("Python has released it");
-        assert_eq!(told(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
+        assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
         guard.release().await.unwrap();
-        assert_eq!(told(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
+        assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
         assert!(lock.try_lock().await.unwrap().is_none());
-        assert_eq!(told(&mut python, "release").await, "released");
+        assert_eq!(request(&mut python, "release").await, "released");
     }
-    met.acquired(2 * turns());
+    met.add_acquisitions(2 * handover_rounds());
 }
 
 #[tokio::test]
 async fn no_increment_is_lost_between_many_of_both() {
-    let mut met = meets();
+    let mut met = record_interop();
     const TIMES: usize = 100;
     let server = server().await;
     let dir = tempfile::tempdir().unwrap();
@@ -91,16 +91,16 @@ async fn no_increment_is_lost_between_many_of_both() {
         assert_eq!(python.line().await.as_deref(), Some("incremented"));
     }
     assert_eq!(std::fs::read_to_string(&path).unwrap(), (6 * TIMES).to_string());
-    met.acquired(6 * TIMES as u64);
+    met.add_acquisitions(6 * TIMES as u64);
 }
 
 #[tokio::test]
-async fn what_python_extends_and_reacquires_is_waited_for() {
+async fn waiter_respects_python_extend_and_reacquire() {
     let server = server().await;
     let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 0.4 0")).await, "got");
-    assert_eq!(told(&mut python, "extend 0.6").await, "True");
-    let extended = left(&server).await;
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 0.4 0")).await, "got");
+    assert_eq!(request(&mut python, "extend 0.6").await, "True");
+    let extended = remaining_ms(&server).await;
     assert!((700..=1_000).contains(&extended), "{extended}");
     let start = Instant::now();
     let waiting = tokio::spawn({
@@ -109,15 +109,15 @@ async fn what_python_extends_and_reacquires_is_waited_for() {
     });
     sleep(Duration::from_millis(500)).await;
     assert!(!waiting.is_finished(), "longer than it was first acquired for");
-    assert_eq!(told(&mut python, "reacquire").await, "True");
+    assert_eq!(request(&mut python, "reacquire").await, "True");
     let guard = soon(waiting).await.unwrap();
     assert!(start.elapsed() > Duration::from_millis(850), "{:?}", start.elapsed());
     // It is ours, and Python is told.
-    assert_eq!(told(&mut python, "owned").await, "False");
+    assert_eq!(request(&mut python, "owned").await, "False");
     for command in ["extend 5", "reacquire", "release"] {
-        assert_eq!(told(&mut python, command).await, "not owned", "{command}");
+        assert_eq!(request(&mut python, command).await, "not owned", "{command}");
     }
-    let left = left(&server).await;
+    let left = remaining_ms(&server).await;
     assert!(guard.is_held() && left <= TTL.as_millis() as i64, "{left}");
     guard.release().await.unwrap();
 }
@@ -128,7 +128,7 @@ async fn a_hold_outlasts_its_ttl_and_python_waits() {
     let server = server().await;
     let (lock, mut python) = (lock(&server.endpoint()).await.ttl(ttl), python(&server, 0).await);
     let guard = lock.lock().await.unwrap();
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 10 1.8")).await, "busy");
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 10 1.8")).await, "busy");
     assert!(guard.is_held());
     python.send(&format!("acquire {KEY} 10 5")).await;
     guard.release().await.unwrap();
@@ -142,7 +142,7 @@ async fn a_key_that_python_took_by_force_is_lost_and_stays_pythons() {
     for noticed in [true, false] {
         let guard = lock.lock().await.unwrap();
         server.command(&["DEL", KEY]).await;
-        assert_eq!(told(&mut python, &format!("acquire {KEY} 30 0")).await, "got");
+        assert_eq!(request(&mut python, &format!("acquire {KEY} 30 0")).await, "got");
         if noticed {
             let start = Instant::now();
             assert_eq!(soon(guard.lost()).await, LossReason::EntryRemoved);
@@ -155,8 +155,8 @@ async fn a_key_that_python_took_by_force_is_lost_and_stays_pythons() {
         assert!(error.is_lost(), "{error}");
         assert_eq!(error.error().loss_reason(), Some(LossReason::EntryRemoved));
         assert!(error.to_string().contains(KEY), "{error}");
-        assert_eq!(told(&mut python, "owned").await, "True");
-        assert_eq!(told(&mut python, "release").await, "released");
+        assert_eq!(request(&mut python, "owned").await, "True");
+        assert_eq!(request(&mut python, "release").await, "released");
     }
 }
 
@@ -165,10 +165,10 @@ async fn databases_are_apart_and_one_that_is_not_there_is_refused() {
     let server = server().await;
     let mut python = python(&server, 3).await;
     let in_database = async |number| {
-        SharedKeys::builder(RedisConfig::new(server.endpoint()).database(number)).connect().await
+        SingleKeyClient::builder(RedisConfig::new(server.endpoint()).database(number)).connect().await
     };
     let (first, third) = (in_database(0).await.unwrap(), in_database(3).await.unwrap());
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
     assert!(third.lock(KEY).try_lock().await.unwrap().is_none());
     assert!(first.lock(KEY).try_lock().await.unwrap().is_some());
     let error = in_database(4_000).await.map(drop).unwrap_err();
@@ -185,7 +185,7 @@ async fn a_key_of_another_type_is_named() {
         assert!(error.to_string().contains("list"), "{error}");
     }
     // To redis-py it is taken.
-    assert_eq!(told(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
+    assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
     // One that takes the place of ours is none of ours to touch.
     server.command(&["DEL", KEY]).await;
     let guard = lock.lock().await.unwrap();

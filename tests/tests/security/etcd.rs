@@ -5,13 +5,13 @@ use std::time::Duration;
 use etcd_client::{Client, ConnectOptions, GetOptions, Permission, PutOptions};
 use futures::FutureExt;
 use leasehold::ErrorKind;
-use leasehold::tls::TlsFault;
+use leasehold::tls::TlsErrorKind;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions, ServerTls};
-use leasehold_tests::certificates::{Flaw, HERE};
+use leasehold_tests::certificates::{Flaw, LOCAL_HOSTS};
 
 use crate::life::*;
 
-async fn secured(tls: ServerTls) -> EtcdServer {
+async fn tls_server(tls: ServerTls) -> EtcdServer {
     EtcdServer::start(ServerOptions::default().tls(tls)).await
 }
 
@@ -44,7 +44,7 @@ async fn user(server: &EtcdServer, name: &str) -> Client {
 }
 
 /// No key and no lease is there.
-async fn is_untouched(admin: &mut Client) {
+async fn assert_untouched(admin: &mut Client) {
     let all = GetOptions::new().with_all_keys().with_count_only();
     assert_eq!(admin.get("", Some(all)).await.unwrap().count(), 0);
     assert_eq!(admin.leases().await.unwrap().leases().len(), 0);
@@ -55,45 +55,50 @@ async fn end_session(mut admin: Client, session: &str) {
 }
 
 #[tokio::test]
-async fn a_lock_lives_over_tls() {
-    let files = Files::new();
-    let server = secured(files.server()).await;
-    let url = format!("etcds://{}/prod?{}", server.tls_endpoint(), files.trusted());
-    a_lock_lives([&url, &url], async |session| end_session(admin(&server).await, session).await).await;
+async fn lock_works_over_tls() {
+    let files = CertificateFiles::new();
+    let server = tls_server(files.server()).await;
+    let url = format!("etcds://{}/prod?{}", server.tls_endpoint(), files.ca_option());
+    run_lock_lifecycle([&url, &url], async |session| end_session(admin(&server).await, session).await).await;
 }
 
 #[tokio::test]
-async fn a_server_that_cannot_be_believed_is_told_nothing() {
-    let files = Files::new();
+async fn untrusted_server_receives_no_data() {
+    let files = CertificateFiles::new();
     for (identity, options, words, fault) in [
         (
-            files.authority.sign_for(&HERE),
-            files.trusted_stranger(),
+            files.authority.sign_for(&LOCAL_HOSTS),
+            files.other_ca_option(),
             "not trusted",
-            TlsFault::UnknownAuthority,
+            TlsErrorKind::UntrustedIssuer,
         ),
-        (files.authority.sign_for(&HERE), String::new(), "not trusted", TlsFault::UnknownAuthority),
+        (files.authority.sign_for(&LOCAL_HOSTS), String::new(), "not trusted", TlsErrorKind::UntrustedIssuer),
         (
             files.authority.sign_flawed(Flaw::OtherHost),
-            files.trusted(),
+            files.ca_option(),
             "for another host",
-            TlsFault::OtherHost,
+            TlsErrorKind::HostnameMismatch,
         ),
-        (files.authority.sign_flawed(Flaw::Expired), files.trusted(), "has expired", TlsFault::Expired),
-        (files.authority.sign_flawed(Flaw::Early), files.trusted(), "not valid yet", TlsFault::NotYetValid),
+        (files.authority.sign_flawed(Flaw::Expired), files.ca_option(), "has expired", TlsErrorKind::Expired),
+        (
+            files.authority.sign_flawed(Flaw::NotYetValid),
+            files.ca_option(),
+            "not valid yet",
+            TlsErrorKind::NotYetValid,
+        ),
     ] {
-        let server = secured(files.of(&identity)).await;
+        let server = tls_server(files.of(&identity)).await;
         for user in ["", "app:hunter2@"] {
             let error = refused(&format!("etcds://{user}{}?{options}", server.tls_endpoint())).await;
-            is(&error, ErrorKind::Untrusted, words);
-            is(&error, ErrorKind::Untrusted, &server.tls_endpoint());
+            assert_error(&error, ErrorKind::Untrusted, words);
+            assert_error(&error, ErrorKind::Untrusted, &server.tls_endpoint());
             assert_eq!(fault_of(&error), Some(fault));
         }
-        is_untouched(&mut admin(&server).await).await;
+        assert_untouched(&mut admin(&server).await).await;
     }
 }
 
-fn fault_of(error: &leasehold::Error) -> Option<TlsFault> {
+fn fault_of(error: &leasehold::Error) -> Option<TlsErrorKind> {
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source {
         if let Some(fault) = cause.downcast_ref() {
@@ -106,62 +111,64 @@ fn fault_of(error: &leasehold::Error) -> Option<TlsFault> {
 
 #[tokio::test]
 async fn a_certificate_for_another_name_can_be_asked_for() {
-    let files = Files::new();
-    let server = secured(files.of(&files.authority.sign_flawed(Flaw::OtherHost))).await;
-    let named =
-        |name: &str| format!("etcds://{}?{}&tls_server_name={name}", server.tls_endpoint(), files.trusted());
+    let files = CertificateFiles::new();
+    let server = tls_server(files.of(&files.authority.sign_flawed(Flaw::OtherHost))).await;
+    let named = |name: &str| {
+        format!("etcds://{}?{}&tls_server_name={name}", server.tls_endpoint(), files.ca_option())
+    };
     connect(&named("server.example")).await.mutex("a").lock().await.unwrap().release().await.unwrap();
-    is(&refused(&named("other.example")).await, ErrorKind::Untrusted, "for another host");
-    is(&refused(&named("no%20name")).await, ErrorKind::InvalidConfig, "no name");
+    assert_error(&refused(&named("other.example")).await, ErrorKind::Untrusted, "for another host");
+    assert_error(&refused(&named("no%20name")).await, ErrorKind::InvalidConfig, "no name");
 }
 
 #[tokio::test]
-async fn a_server_that_asks_who_we_are() {
-    let files = Files::new();
-    let server = secured(files.server().clients_must_show_one()).await;
+async fn server_requires_a_client_certificate() {
+    let files = CertificateFiles::new();
+    let server = tls_server(files.server().require_client_certificate()).await;
     let url = |options: &str| format!("etcds://{}/prod?{options}", server.tls_endpoint());
-    let error = refused(&url(&files.trusted())).await;
-    is(&error, ErrorKind::Unauthenticated, "it asks for a certificate of ours");
-    assert_eq!(fault_of(&error), Some(TlsFault::OurCertificateMissing));
-    let stranger = files.shown("stranger", &files.stranger.sign_client("app"));
+    let error = refused(&url(&files.ca_option())).await;
+    assert_error(&error, ErrorKind::Unauthenticated, "it asks for a certificate of ours");
+    assert_eq!(fault_of(&error), Some(TlsErrorKind::ClientCertificateRequired));
+    let stranger = files.client_cert_options("stranger", &files.other_authority.sign_client("app"));
     let error = refused(&url(&stranger)).await;
-    is(&error, ErrorKind::Unauthenticated, "it does not accept our certificate");
-    assert_eq!(fault_of(&error), Some(TlsFault::OurCertificateRefused));
-    is_untouched(&mut admin(&server).await).await;
-    let right = url(&files.shown("app", &files.authority.sign_client("app")));
-    a_lock_lives([&right, &right], async |session| end_session(admin(&server).await, session).await).await;
+    assert_error(&error, ErrorKind::Unauthenticated, "it does not accept our certificate");
+    assert_eq!(fault_of(&error), Some(TlsErrorKind::ClientCertificateRejected));
+    assert_untouched(&mut admin(&server).await).await;
+    let right = url(&files.client_cert_options("app", &files.authority.sign_client("app")));
+    run_lock_lifecycle([&right, &right], async |session| end_session(admin(&server).await, session).await)
+        .await;
 }
 
 #[tokio::test]
 async fn one_side_only_speaks_tls() {
-    let files = Files::new();
-    let server = secured(files.server()).await;
+    let files = CertificateFiles::new();
+    let server = tls_server(files.server()).await;
     let secure =
-        unanswered(&format!("etcds://{}?connect_timeout=2s&{}", server.endpoint(), files.trusted())).await;
+        unanswered(&format!("etcds://{}?connect_timeout=2s&{}", server.endpoint(), files.ca_option())).await;
     assert!(matches!(secure.kind(), ErrorKind::Unavailable | ErrorKind::InvalidConfig), "{secure:?}");
     let plain = unanswered(&format!("etcd://{}?connect_timeout=2s", server.tls_endpoint())).await;
     assert_eq!(plain.kind(), ErrorKind::Unavailable, "{plain:?}");
-    is_untouched(&mut admin(&server).await).await;
+    assert_untouched(&mut admin(&server).await).await;
 }
 
 #[tokio::test]
 async fn the_common_name_of_a_certificate_is_a_user() {
-    let files = Files::new();
-    let server = secured(files.server().clients_must_show_one()).await;
+    let files = CertificateFiles::new();
+    let server = tls_server(files.server().require_client_certificate()).await;
     let mut root = with_users(&server, &[("app", "prod")]).await;
     let url = |name: &str, path: &str| {
-        let shown = files.shown(name, &files.authority.sign_client(name));
+        let shown = files.client_cert_options(name, &files.authority.sign_client(name));
         format!("etcds://{}/{path}?{shown}", server.tls_endpoint())
     };
-    is(&refused(&url("nobody", "prod")).await, ErrorKind::PermissionDenied, "etcd at");
-    is(&refused(&url("app", "other")).await, ErrorKind::PermissionDenied, "permission denied");
-    is_untouched(&mut root).await;
+    assert_error(&refused(&url("nobody", "prod")).await, ErrorKind::PermissionDenied, "etcd at");
+    assert_error(&refused(&url("app", "other")).await, ErrorKind::PermissionDenied, "permission denied");
+    assert_untouched(&mut root).await;
     let right = url("app", "prod");
-    a_lock_lives([&right, &right], async |session| end_session(root, session).await).await;
+    run_lock_lifecycle([&right, &right], async |session| end_session(root, session).await).await;
 }
 
 #[tokio::test]
-async fn wrong_users_are_told_apart_and_leave_nothing() {
+async fn auth_errors_are_distinguished_and_leave_nothing() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let at = server.endpoint();
     // Programs are given their user before authentication is enabled.
@@ -173,13 +180,13 @@ async fn wrong_users_are_told_apart_and_leave_nothing() {
     let mut root = with_users(&server, &[("app", "prod")]).await;
     for wrong in ["app:wrong-hunter2@", "nobody:app-hunter2@", ""] {
         let error = refused(&format!("etcd://{wrong}{at}/prod")).await;
-        is(&error, ErrorKind::Unauthenticated, "etcd at");
+        assert_error(&error, ErrorKind::Unauthenticated, "etcd at");
     }
     let elsewhere = refused(&format!("etcd://app:app-hunter2@{at}/other")).await;
-    is(&elsewhere, ErrorKind::PermissionDenied, "permission denied");
+    assert_error(&elsewhere, ErrorKind::PermissionDenied, "permission denied");
     let longer = refused(&format!("etcd://app:app-hunter2@{at}/prod2")).await;
-    is(&longer, ErrorKind::PermissionDenied, "permission denied");
-    is_untouched(&mut root).await;
+    assert_error(&longer, ErrorKind::PermissionDenied, "permission denied");
+    assert_untouched(&mut root).await;
     let right = connect(&format!("etcd://app:app-hunter2@{at}/prod")).await;
     right.mutex("a").lock().await.unwrap().release().await.unwrap();
 }
@@ -190,7 +197,7 @@ async fn tokens_that_expire_all_the_time_are_replaced() {
     let root = with_users(&server, &[("app", "prod")]).await;
     // Renewals come every five seconds, and a token lives for one.
     let url = format!("etcd://app:app-hunter2@{}/prod", server.endpoint());
-    a_lock_lives([&url, &url], async |session| end_session(root.clone(), session).await).await;
+    run_lock_lifecycle([&url, &url], async |session| end_session(root.clone(), session).await).await;
 
     let (ours, theirs) = (connect(&url).await, connect(&url).await);
     let mutexes = ["b", "c"].map(|name| ours.mutex(name));
@@ -218,7 +225,7 @@ async fn tokens_that_expire_all_the_time_are_replaced() {
 
 /// The server stands still again and again, for longer than a token lives: many a new token is over before it is used.
 #[tokio::test]
-async fn a_token_that_was_over_too_soon_takes_no_lock() {
+async fn early_auth_token_expiry_loses_no_lock() {
     let server = EtcdServer::start(ServerOptions::default().arg("--auth-token-ttl=1")).await;
     let _root = with_users(&server, &[("app", "prod")]).await;
     let coordinator = connect(&format!("etcd://app:app-hunter2@{}/prod?ttl=60s", server.endpoint())).await;

@@ -29,7 +29,7 @@ fn names(part: usize) -> impl Iterator<Item = String> {
 
 /// A lock with all that in its directory, put there by `plant` before it is used, and while another client waits. A lock that cost a look at
 /// everything for each name would take hours, and [`soon`] would fail.
-async fn a_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize)) {
+async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize)) {
     plant(0).await;
     let (ours, theirs) = (connect(url).await, connect(url).await);
     let (mutex, their_mutex) = (ours.mutex("a"), theirs.mutex("a"));
@@ -38,7 +38,7 @@ async fn a_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize)) {
         let mutex = their_mutex.clone();
         async move { mutex.lock().await }
     });
-    is_waiting(&ours).await;
+    wait_until_queued(&ours).await;
     plant(1).await;
     assert!(guard.is_held() && !waiting.is_finished(), "nobody is taken in");
     assert!(soon(mutex.try_lock()).await.unwrap().is_none());
@@ -62,7 +62,7 @@ async fn a_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize)) {
             let mutex = mutex.clone();
             async move { mutex.lock().await }
         });
-        is_waiting(&ours).await;
+        wait_until_queued(&ours).await;
         let began = Instant::now();
         guard.release().await.unwrap();
         let guard = soon(waiting).await.unwrap().unwrap();
@@ -91,7 +91,7 @@ async fn a_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize)) {
 }
 
 /// Two are in the queue.
-async fn is_waiting(coordinator: &Coordinator) {
+async fn wait_until_queued(coordinator: &Coordinator) {
     soon(async {
         while coordinator.admin().contenders(Recipe::Mutex, "a").await.unwrap().len() != 2 {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -119,7 +119,7 @@ async fn etcd() {
             client.put(key, vec![b'x'; 1_000_000], None).await.unwrap();
         }
     };
-    a_lock_works("etcd", &format!("etcd://{}/prod", server.endpoint()), plant).await;
+    assert_lock_works("etcd", &format!("etcd://{}/prod", server.endpoint()), plant).await;
 }
 
 #[tokio::test]
@@ -139,7 +139,8 @@ async fn zookeeper() {
             client.create(&format!("/prod/locks/a/{part}{n}"), &[b'x'; 1_000_000], &open).await.unwrap();
         }
     };
-    a_lock_works("zookeeper", &format!("zookeeper://{}/prod?tick=500ms", server.endpoint()), plant).await;
+    assert_lock_works("zookeeper", &format!("zookeeper://{}/prod?tick=500ms", server.endpoint()), plant)
+        .await;
 }
 
 #[tokio::test]
@@ -166,5 +167,5 @@ async fn redis() {
             client.command(&[b"PUBLISH".to_vec(), channel, message.to_vec()]).await.unwrap();
         }
     };
-    a_lock_works("redis", &format!("redis://{}/prod", server.endpoint()), plant).await;
+    assert_lock_works("redis", &format!("redis://{}/prod", server.endpoint()), plant).await;
 }

@@ -5,25 +5,26 @@ use std::time::Duration;
 use leasehold::{Coordinator, Error, ErrorKind, LossReason, Register};
 use leasehold_testkit::servers::ServerTls;
 pub(crate) use leasehold_testkit::soon;
-use leasehold_tests::certificates::{Authority, HERE, Identity};
+use leasehold_tests::certificates::{Authority, Identity, LOCAL_HOSTS};
 use tempfile::TempDir;
 
 use crate::logs;
 
 /// The time after which something that must happen is taken for hung.
-const PATIENCE: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Connects, however long a busy machine takes for the first logins and handshakes of a server.
 pub(crate) async fn connect(url: &str) -> Coordinator {
-    answer(url).await.unwrap_or_else(|error| panic!("{url}: {error:?}"))
+    connect_result(url).await.unwrap_or_else(|error| panic!("{url}: {error:?}"))
 }
 
 /// The outcome of connecting, once the server has answered.
-async fn answer(url: &str) -> Result<Coordinator, Error> {
-    logs::listen();
+async fn connect_result(url: &str) -> Result<Coordinator, Error> {
+    logs::start_capture();
     soon(async {
         loop {
-            let patient = leasehold::builder(url)?.connect_timeout(PATIENCE).request_timeout(PATIENCE);
+            let patient =
+                leasehold::builder(url)?.connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
             match patient.connect().await {
                 Err(error) if error.kind() == ErrorKind::Unavailable => {}
                 answer => return answer,
@@ -35,17 +36,17 @@ async fn answer(url: &str) -> Result<Coordinator, Error> {
 
 /// The error with which the server refuses a client. It contains no secret.
 pub(crate) async fn refused(url: &str) -> Error {
-    without_secrets(answer(url).await.map(drop).expect_err(url))
+    without_secrets(connect_result(url).await.map(drop).expect_err(url))
 }
 
 /// The error of one attempt, to which the server may be unable to answer. It contains no secret.
 pub(crate) async fn unanswered(url: &str) -> Error {
-    logs::listen();
+    logs::start_capture();
     without_secrets(soon(leasehold::connect(url)).await.map(drop).expect_err(url))
 }
 
 fn without_secrets(error: Error) -> Error {
-    no_secret_in(&format!("{error} {error:?}"));
+    assert_no_secret_in(&format!("{error} {error:?}"));
     error
 }
 
@@ -53,16 +54,16 @@ fn without_secrets(error: Error) -> Error {
 pub(crate) const SECRET: &str = "hunter2";
 
 /// Neither in this nor in what this process has logged so far, at any level.
-pub(crate) fn no_secret_in(text: &str) {
+pub(crate) fn assert_no_secret_in(text: &str) {
     assert!(!text.contains(SECRET), "{text}");
     assert_eq!(logs::leaked(), None);
 }
 
 /// A lock and what else a coordinator does, by two of them that the URLs name: taken, waited for, handed over, renewed for longer
 /// than its TTL, watched, lost by the end of its session, which `end` brings about, and taken again.
-pub(crate) async fn a_lock_lives(urls: [&str; 2], end: impl AsyncFnOnce(&str)) {
+pub(crate) async fn run_lock_lifecycle(urls: [&str; 2], end: impl AsyncFnOnce(&str)) {
     let (ours, theirs) = (connect(urls[0]).await, connect(urls[1]).await);
-    no_secret_in(&format!("{ours:?} {:?}", ours.status().borrow()));
+    assert_no_secret_in(&format!("{ours:?} {:?}", ours.status().borrow()));
     let (mutex, their_mutex) = (ours.mutex("a"), theirs.mutex("a"));
     let guard = soon(mutex.lock()).await.unwrap();
     let first = guard.fencing_token();
@@ -80,8 +81,9 @@ pub(crate) async fn a_lock_lives(urls: [&str; 2], end: impl AsyncFnOnce(&str)) {
     assert!(guard.fencing_token() > first);
     // A register, and a watch over it.
     let (register, seen) = (ours.register("r"), theirs.register("r"));
-    let version = soon(written(&register, "v")).await;
-    let (changed, _) = soon(async { tokio::join!(seen.changed(version), written(&register, "w")) }).await;
+    let version = soon(write_until_confirmed(&register, "v")).await;
+    let (changed, _) =
+        soon(async { tokio::join!(seen.changed(version), write_until_confirmed(&register, "w")) }).await;
     assert_eq!(changed.unwrap().unwrap().value, "w");
     // The session ends at the service, and the holder is told.
     let session = theirs.status().borrow().session.clone().unwrap();
@@ -97,7 +99,7 @@ pub(crate) async fn a_lock_lives(urls: [&str; 2], end: impl AsyncFnOnce(&str)) {
 }
 
 /// Writes until the service confirms it: a busy machine may lose a reply.
-async fn written(register: &Register, value: &'static str) -> u64 {
+async fn write_until_confirmed(register: &Register, value: &'static str) -> u64 {
     loop {
         match register.write(value).await {
             Ok(version) => return version,
@@ -108,24 +110,24 @@ async fn written(register: &Register, value: &'static str) -> u64 {
 }
 
 /// Certificates in files, as URLs name them.
-pub(crate) struct Files {
+pub(crate) struct CertificateFiles {
     dir: TempDir,
     pub(crate) authority: Authority,
-    pub(crate) stranger: Authority,
+    pub(crate) other_authority: Authority,
 }
 
-impl Files {
+impl CertificateFiles {
     pub(crate) fn new() -> Self {
         let (dir, authority, stranger) =
             (tempfile::tempdir().unwrap(), Authority::new("ours"), Authority::new("another"));
         std::fs::write(dir.path().join("ca.pem"), &authority.pem).unwrap();
         std::fs::write(dir.path().join("stranger.pem"), &stranger.pem).unwrap();
-        Self { dir, authority, stranger }
+        Self { dir, authority, other_authority: stranger }
     }
 
     /// A server that can be believed.
     pub(crate) fn server(&self) -> ServerTls {
-        self.of(&self.authority.sign_for(&HERE))
+        self.of(&self.authority.sign_for(&LOCAL_HOSTS))
     }
 
     pub(crate) fn of(&self, identity: &Identity) -> ServerTls {
@@ -133,18 +135,18 @@ impl Files {
     }
 
     /// The option of a URL that trusts our authority.
-    pub(crate) fn trusted(&self) -> String {
+    pub(crate) fn ca_option(&self) -> String {
         format!("tls_ca={}", self.dir.path().join("ca.pem").display())
     }
 
-    pub(crate) fn trusted_stranger(&self) -> String {
+    pub(crate) fn other_ca_option(&self) -> String {
         format!("tls_ca={}", self.dir.path().join("stranger.pem").display())
     }
 
     /// The options that show this certificate, and trust our authority.
-    pub(crate) fn shown(&self, name: &str, identity: &Identity) -> String {
+    pub(crate) fn client_cert_options(&self, name: &str, identity: &Identity) -> String {
         let (certificate, key) = identity.write(self.dir.path(), name);
-        format!("{}&tls_cert={}&tls_key={}", self.trusted(), certificate.display(), key.display())
+        format!("{}&tls_cert={}&tls_key={}", self.ca_option(), certificate.display(), key.display())
     }
 
     /// A file that holds a password.
@@ -155,7 +157,7 @@ impl Files {
     }
 }
 
-pub(crate) fn is(error: &Error, kind: ErrorKind, words: &str) {
+pub(crate) fn assert_error(error: &Error, kind: ErrorKind, words: &str) {
     assert_eq!(error.kind(), kind, "{error:?}");
     assert!(error.to_string().contains(words), "{words}: {error}");
 }

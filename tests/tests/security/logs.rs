@@ -19,17 +19,17 @@ pub(crate) fn leaked() -> Option<String> {
 }
 
 /// How much was logged.
-pub(crate) fn heard() -> usize {
+pub(crate) fn logged_count() -> usize {
     HEARD.load(Ordering::Relaxed)
 }
 
 /// From now on.
-pub(crate) fn listen() {
+pub(crate) fn start_capture() {
     static ONCE: Once = Once::new();
-    ONCE.call_once(|| tracing::subscriber::set_global_default(Ear).unwrap());
+    ONCE.call_once(|| tracing::subscriber::set_global_default(SecretScanner).unwrap());
 }
 
-struct Ear;
+struct SecretScanner;
 
 struct Text(String);
 
@@ -39,14 +39,14 @@ impl Visit for Text {
     }
 }
 
-fn look(target: &str, text: Text) {
+fn scan_for_secret(target: &str, text: Text) {
     HEARD.fetch_add(1, Ordering::Relaxed);
     if text.0.contains(SECRET) {
         *LEAKED.lock().unwrap() = Some(format!("{target}:{}", text.0));
     }
 }
 
-impl Subscriber for Ear {
+impl Subscriber for SecretScanner {
     fn enabled(&self, _: &Metadata<'_>) -> bool {
         true
     }
@@ -54,14 +54,14 @@ impl Subscriber for Ear {
     fn new_span(&self, span: &Attributes<'_>) -> Id {
         let mut text = Text(String::new());
         span.record(&mut text);
-        look(span.metadata().target(), text);
+        scan_for_secret(span.metadata().target(), text);
         Id::from_u64(1)
     }
 
     fn record(&self, _: &Id, values: &Record<'_>) {
         let mut text = Text(String::new());
         values.record(&mut text);
-        look("span", text);
+        scan_for_secret("span", text);
     }
 
     fn record_follows_from(&self, _: &Id, _: &Id) {}
@@ -69,7 +69,7 @@ impl Subscriber for Ear {
     fn event(&self, event: &Event<'_>) {
         let mut text = Text(String::new());
         event.record(&mut text);
-        look(event.metadata().target(), text);
+        scan_for_secret(event.metadata().target(), text);
     }
 
     fn enter(&self, _: &Id) {}

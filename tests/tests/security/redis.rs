@@ -6,9 +6,9 @@ use leasehold_testkit::servers::{RedisClient, RedisReply, RedisServer, ServerOpt
 use crate::life::*;
 
 /// A server that demands a certificate and a user: `app` and `eve`, each with a namespace of that name.
-async fn with_users(files: &Files) -> RedisServer {
+async fn with_users(files: &CertificateFiles) -> RedisServer {
     let server =
-        RedisServer::start(ServerOptions::default().tls(files.server().clients_must_show_one())).await;
+        RedisServer::start(ServerOptions::default().tls(files.server().require_client_certificate())).await;
     for user in ["app", "eve"] {
         let (password, keys, channels) =
             (format!(">{user}-hunter2"), format!("~{{{user}}}:*"), format!("&{{{user}}}:*"));
@@ -23,9 +23,9 @@ async fn with_users(files: &Files) -> RedisServer {
 
 #[tokio::test]
 async fn users_with_certificates_have_their_namespaces_to_themselves() {
-    let files = Files::new();
+    let files = CertificateFiles::new();
     let server = with_users(&files).await;
-    let shown = files.shown("client", &files.authority.sign_client("client"));
+    let shown = files.client_cert_options("client", &files.authority.sign_client("client"));
     let url = |user: &str, path: &str| format!("rediss://{user}@{}/{path}?{shown}", server.tls_endpoint());
     for (user, path, kind) in [
         ("app:wrong-hunter2", "app", ErrorKind::Unauthenticated),
@@ -33,13 +33,13 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
         ("app:app-hunter2", "eve", ErrorKind::PermissionDenied),
         ("app:app-hunter2", "app2", ErrorKind::PermissionDenied),
     ] {
-        is(&refused(&url(user, path)).await, kind, &server.tls_endpoint());
+        assert_error(&refused(&url(user, path)).await, kind, &server.tls_endpoint());
     }
-    let bare = format!("rediss://app:app-hunter2@{}/app?{}", server.tls_endpoint(), files.trusted());
-    is(&refused(&bare).await, ErrorKind::Unauthenticated, "asks for a certificate of ours");
+    let bare = format!("rediss://app:app-hunter2@{}/app?{}", server.tls_endpoint(), files.ca_option());
+    assert_error(&refused(&bare).await, ErrorKind::Unauthenticated, "asks for a certificate of ours");
     assert_eq!(server.keys("*").await, [""; 0]);
     let right = url("app:app-hunter2", "app");
-    a_lock_lives([&right, &right], async |session| {
+    run_lock_lifecycle([&right, &right], async |session| {
         for key in server.keys(&format!("*:session:{session}")).await {
             server.command(&["DEL", &key]).await;
         }

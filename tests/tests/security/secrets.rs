@@ -23,7 +23,7 @@ const VARIABLE: &str = "PATH";
 
 #[tokio::test]
 async fn a_password_comes_from_a_file_or_the_environment() {
-    let (server, files) = (server().await, Files::new());
+    let (server, files) = (server().await, CertificateFiles::new());
     let file = files.password("hunter2 pass@word");
     for url in [
         format!("redis://app@{}?password_file={file}", server.endpoint()),
@@ -34,22 +34,22 @@ async fn a_password_comes_from_a_file_or_the_environment() {
     }
     let wrong = files.password("wrong-hunter2");
     let error = refused(&format!("redis://app@{}?password_file={wrong}", server.endpoint())).await;
-    is(&error, ErrorKind::Unauthenticated, "WRONGPASS");
+    assert_error(&error, ErrorKind::Unauthenticated, "WRONGPASS");
     for (options, named) in [
         ("password_file=/nowhere/password", "/nowhere/password"),
         ("password_env=LEASEHOLD_TEST_NO_SUCH", "LEASEHOLD_TEST_NO_SUCH"),
         ("password_file=/x&password_env=Y", "exclude each other"),
     ] {
         let error = leasehold::builder(&format!("redis://app@a?{options}")).map(drop).unwrap_err();
-        is(&error, ErrorKind::InvalidConfig, named);
+        assert_error(&error, ErrorKind::InvalidConfig, named);
     }
 }
 
 /// Everything that can be formatted, of each backend with all that it can be told.
 #[tokio::test]
 async fn nothing_shows_a_secret() {
-    crate::logs::listen();
-    let files = Files::new();
+    crate::logs::start_capture();
+    let files = CertificateFiles::new();
     let client = files.authority.sign_client("hunter2-is-no-name");
     let tls = leasehold::tls::Tls::new()
         .authorities(&*files.authority.pem)
@@ -78,12 +78,12 @@ async fn nothing_shows_a_secret() {
         shown += &format!("{builder:?}");
         let coordinator = builder.connect_timeout(Duration::from_millis(200)).connect_lazy().unwrap();
         shown += &format!("{coordinator:?} {:?} {:?}", coordinator.status().borrow(), coordinator.mutex("a"));
-        if let Err(error) = coordinator.examine().await {
+        if let Err(error) = coordinator.server_reports().await {
             shown += &format!("{error:?} {error}");
         }
     }
-    no_secret_in(&shown);
-    assert!(crate::logs::heard() > 0, "the clients do log");
+    assert_no_secret_in(&shown);
+    assert!(crate::logs::logged_count() > 0, "the clients do log");
     let key = client.key.lines().nth(1).unwrap();
     assert!(!shown.contains(key) && !shown.contains("PRIVATE KEY"), "{shown}");
 }

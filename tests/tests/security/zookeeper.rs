@@ -6,8 +6,8 @@ use leasehold::tls::Tls;
 use leasehold::{ErrorKind, Severity};
 use leasehold_core::BackendErrorKind;
 use leasehold_testkit::servers::{ServerOptions, ServerTls, ZooKeeperServer};
-use leasehold_tests::certificates::{Authority, Flaw, HERE};
-use leasehold_tls::Handshake;
+use leasehold_tests::certificates::{Authority, Flaw, LOCAL_HOSTS};
+use leasehold_tls::TlsClient;
 use tempfile::TempDir;
 use zookeeper_client::{Acl, Acls, Client, CreateMode, Error, Permission};
 
@@ -17,24 +17,24 @@ fn options() -> ServerOptions {
     ServerOptions::default()
 }
 
-async fn secured(tls: ServerTls) -> ZooKeeperServer {
+async fn tls_server(tls: ServerTls) -> ZooKeeperServer {
     start(options(), Some(tls)).await
 }
 
 async fn start(options: ServerOptions, tls: Option<ServerTls>) -> ZooKeeperServer {
     let Some(tls) = tls else { return ZooKeeperServer::start(options).await };
     let server = ZooKeeperServer::start(options.tls(tls)).await;
-    shake_hands(&server).await;
+    warm_up_tls(&server).await;
     server
 }
 
 /// The first handshake of a Java process takes longer on a busy machine than a client gives it whose sessions are short.
-async fn shake_hands(server: &ZooKeeperServer) {
+async fn warm_up_tls(server: &ZooKeeperServer) {
     let nobody = Tls::new().authorities(Authority::new("nobody").pem);
     let endpoint: std::net::SocketAddr = server.tls_endpoint().parse().unwrap();
     let host = endpoint.ip().to_string();
     let socket = tokio::net::TcpStream::connect(endpoint).await.unwrap();
-    let refused = soon(Handshake::new(&nobody, &[]).unwrap().connect("ZooKeeper", &host, socket)).await;
+    let refused = soon(TlsClient::new(&nobody, &[]).unwrap().connect("ZooKeeper", &host, socket)).await;
     let refused = refused.map(drop).expect_err("nobody has signed its certificate");
     assert_eq!(refused.kind(), BackendErrorKind::Untrusted);
 }
@@ -57,11 +57,12 @@ async fn with_sasl(tls: Option<ServerTls>) -> (ZooKeeperServer, TempDir) {
 }
 
 /// The TTL of a client that looks on: [`end_sessions`] leaves it alone.
-const ONLOOKER: Duration = Duration::from_secs(60);
+const OBSERVER_TTL: Duration = Duration::from_secs(60);
 
 /// Whoever this is, for what is done behind a coordinator's back.
 async fn digest_user(server: &ZooKeeperServer, user: &str) -> Client {
-    let connector = Client::connector().with_session_timeout(ONLOOKER).with_auth("digest", user.as_bytes());
+    let connector =
+        Client::connector().with_session_timeout(OBSERVER_TTL).with_auth("digest", user.as_bytes());
     connector.connect(&server.endpoint()).await.unwrap()
 }
 
@@ -79,7 +80,7 @@ async fn children(client: &Client, path: &str) -> Vec<String> {
 }
 
 /// Every node below a path is this user's alone.
-async fn belongs_to(client: &Client, path: &str, scheme: &str, id: &str) -> usize {
+async fn assert_owned_by(client: &Client, path: &str, scheme: &str, id: &str) -> usize {
     let mut unread = vec![path.to_owned()];
     let mut seen = 0;
     while let Some(node) = unread.pop() {
@@ -99,13 +100,13 @@ async fn a_digest_user_has_its_nodes_to_itself() {
     let server = ZooKeeperServer::start(options()).await;
     let url = |user: &str, path: &str| format!("zookeeper://{user}{}/{path}?tick=500ms", server.endpoint());
     let ours = url("app:app-hunter2@", "team/prod");
-    a_lock_lives([&ours, &ours], async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle([&ours, &ours], async |_| end_sessions(&server).await).await;
 
     let coordinator = connect(&ours).await;
     let guard = coordinator.mutex("a").lock().await.unwrap();
     coordinator.register("r").write("v").await.unwrap();
     let app = digest_user(&server, "app:app-hunter2").await;
-    assert!(belongs_to(&app, "/team/prod", "digest", "app:").await >= 7);
+    assert!(assert_owned_by(&app, "/team/prod", "digest", "app:").await >= 7);
     // Above the namespace everybody may come beside us, and nobody may meddle.
     let eve = digest_user(&server, "eve:eve-hunter2").await;
     let theirs = connect(&url("eve:eve-hunter2@", "team/test")).await;
@@ -115,7 +116,11 @@ async fn a_digest_user_has_its_nodes_to_itself() {
     assert_eq!(eve.set_acl("/team", &Acls::anyone_all(), None).await.unwrap_err(), Error::NoAuth);
     // Another password is another user; so is nobody.
     for stranger in ["app:wrong-hunter2@", "eve:eve-hunter2@", ""] {
-        is(&refused(&url(stranger, "team/prod")).await, ErrorKind::PermissionDenied, "does not permit");
+        assert_error(
+            &refused(&url(stranger, "team/prod")).await,
+            ErrorKind::PermissionDenied,
+            "does not permit",
+        );
     }
     let queue = "/team/prod/locks/a";
     for outcome in [
@@ -139,10 +144,10 @@ async fn a_digest_user_has_its_nodes_to_itself() {
 }
 
 #[tokio::test]
-async fn a_lock_at_a_path_of_another_program_leaves_what_is_above_to_others() {
+async fn lock_at_foreign_path_leaves_parent_nodes_open() {
     let server = ZooKeeperServer::start(options()).await;
     let ours = connect(&format!("zookeeper://app:app-hunter2@{}?tick=500ms", server.endpoint())).await;
-    let at = ours.at(leasehold::WireProfile::Curator, "/shared/deep/lock").mutex().unwrap();
+    let at = ours.at(leasehold::ClientLayout::Curator, "/shared/deep/lock").mutex().unwrap();
     let guard = at.lock().await.unwrap();
     let eve = digest_user(&server, "eve:x").await;
     let open = CreateMode::Persistent.with_acls(Acls::creator_all());
@@ -153,7 +158,7 @@ async fn a_lock_at_a_path_of_another_program_leaves_what_is_above_to_others() {
 }
 
 #[tokio::test]
-async fn nodes_are_shared_with_whom_the_url_names() {
+async fn nodes_are_shared_with_users_named_in_the_url() {
     let server = ZooKeeperServer::start(options()).await;
     let eve = digest_user(&server, "eve:eve-hunter2").await;
     let eves_name = {
@@ -171,7 +176,7 @@ async fn nodes_are_shared_with_whom_the_url_names() {
     assert!(theirs.mutex("a").try_lock().await.unwrap().is_none());
     guard.release().await.unwrap();
     theirs.mutex("a").lock().await.unwrap().release().await.unwrap();
-    is(
+    assert_error(
         &refused(&format!("zookeeper://{}/both?tick=500ms", server.endpoint())).await,
         ErrorKind::PermissionDenied,
         "",
@@ -190,30 +195,30 @@ async fn nodes_are_shared_with_whom_the_url_names() {
 async fn sasl_users() {
     let (server, _jaas) = with_sasl(None).await;
     let url = |user: &str| format!("zookeeper://{user}{}/prod?tick=500ms&auth=sasl", server.endpoint());
-    is(
+    assert_error(
         &refused(&url("app:wrong-hunter2@")).await,
         ErrorKind::Unauthenticated,
         "does not accept the credentials",
     );
     let nobody = refused(&url("nobody:nobody-hunter2@")).await;
-    is(&nobody, ErrorKind::Unauthenticated, "does not accept the credentials");
+    assert_error(&nobody, ErrorKind::Unauthenticated, "does not accept the credentials");
     for plain in ["", "app:app-hunter2@"] {
         let error = refused(&format!("zookeeper://{plain}{}/prod", server.endpoint())).await;
-        is(&error, ErrorKind::Unauthenticated, "does not accept the credentials");
+        assert_error(&error, ErrorKind::Unauthenticated, "does not accept the credentials");
     }
     let app = Client::connector()
-        .with_session_timeout(ONLOOKER)
+        .with_session_timeout(OBSERVER_TTL)
         .with_sasl(zookeeper_client::SaslOptions::digest_md5("app", "app-hunter2"))
         .connect(&server.endpoint())
         .await
         .unwrap();
     assert_eq!(children(&app, "/").await, ["zookeeper"], "nothing is left");
     let ours = url("app:app-hunter2@");
-    a_lock_lives([&ours, &ours], async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle([&ours, &ours], async |_| end_sessions(&server).await).await;
     let coordinator = connect(&ours).await;
     let held = coordinator.mutex("a").lock().await.unwrap();
-    assert!(belongs_to(&app, "/prod", "sasl", "app").await >= 5);
-    is(&refused(&url("eve:eve-hunter2@")).await, ErrorKind::PermissionDenied, "does not permit");
+    assert!(assert_owned_by(&app, "/prod", "sasl", "app").await >= 5);
+    assert_error(&refused(&url("eve:eve-hunter2@")).await, ErrorKind::PermissionDenied, "does not permit");
     // ZooKeeper 3.8 accepts an unknown name with the password of the last user that logged in. It is another user then. 3.9 refuses the name.
     let more = format!("zookeeper://app:app-hunter2@{}/more?tick=500ms&auth=sasl", server.endpoint());
     drop(connect(&more).await);
@@ -223,82 +228,93 @@ async fn sasl_users() {
 }
 
 #[tokio::test]
-async fn a_server_without_sasl_knows_nobody_by_it() {
+async fn sasl_login_fails_on_a_server_without_sasl() {
     let server = ZooKeeperServer::start(options()).await;
     let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&auth=sasl", server.endpoint());
-    is(&refused(&url).await, ErrorKind::InvalidConfig, "knows us as no user");
+    assert_error(&refused(&url).await, ErrorKind::InvalidConfig, "knows us as no user");
     assert_eq!(children(&digest_user(&server, "x:y").await, "/").await, ["zookeeper"]);
 }
 
 #[tokio::test]
-async fn a_lock_lives_over_tls() {
-    let files = Files::new();
-    let server = secured(files.server()).await;
-    let url = format!("zookeepers://{}/prod?tick=500ms&{}", server.tls_endpoint(), files.trusted());
-    a_lock_lives([&url, &url], async |_| end_sessions(&server).await).await;
-    let examined = connect(&url).await.examine().await.unwrap();
+async fn lock_works_over_tls() {
+    let files = CertificateFiles::new();
+    let server = tls_server(files.server()).await;
+    let url = format!("zookeepers://{}/prod?tick=500ms&{}", server.tls_endpoint(), files.ca_option());
+    run_lock_lifecycle([&url, &url], async |_| end_sessions(&server).await).await;
+    let examined = connect(&url).await.server_reports().await.unwrap();
     assert!(examined[0].version.is_some() && examined[0].findings.is_empty(), "{examined:?}");
 }
 
 #[tokio::test]
-async fn a_server_that_cannot_be_believed_is_told_nothing() {
-    let files = Files::new();
+async fn untrusted_server_receives_no_data() {
+    let files = CertificateFiles::new();
     for (identity, options, words) in [
-        (files.authority.sign_for(&HERE), files.trusted_stranger(), "not trusted"),
-        (files.authority.sign_for(&HERE), String::new(), "not trusted"),
-        (files.authority.sign_flawed(Flaw::OtherHost), files.trusted(), "for another host"),
-        (files.authority.sign_flawed(Flaw::Expired), files.trusted(), "has expired"),
-        (files.authority.sign_flawed(Flaw::Early), files.trusted(), "not valid yet"),
+        (files.authority.sign_for(&LOCAL_HOSTS), files.other_ca_option(), "not trusted"),
+        (files.authority.sign_for(&LOCAL_HOSTS), String::new(), "not trusted"),
+        (files.authority.sign_flawed(Flaw::OtherHost), files.ca_option(), "for another host"),
+        (files.authority.sign_flawed(Flaw::Expired), files.ca_option(), "has expired"),
+        (files.authority.sign_flawed(Flaw::NotYetValid), files.ca_option(), "not valid yet"),
     ] {
-        let server = secured(files.of(&identity)).await;
+        let server = tls_server(files.of(&identity)).await;
         let url = format!("zookeepers://app:hunter2@{}?{options}", server.tls_endpoint());
         let error = refused(&url).await;
-        is(&error, ErrorKind::Untrusted, words);
-        is(&error, ErrorKind::Untrusted, &server.tls_endpoint());
+        assert_error(&error, ErrorKind::Untrusted, words);
+        assert_error(&error, ErrorKind::Untrusted, &server.tls_endpoint());
         assert_eq!(children(&digest_user(&server, "x:y").await, "/").await, ["zookeeper"]);
     }
 }
 
 #[tokio::test]
-async fn of_one_server_among_several_it_is_told_why_it_cannot_be_believed() {
-    let files = Files::new();
-    let sound = secured(files.server()).await;
-    let other = secured(files.of(&files.authority.sign_flawed(Flaw::Expired))).await;
+async fn server_reports_show_expired_certificate_of_one_server() {
+    let files = CertificateFiles::new();
+    let sound = tls_server(files.server()).await;
+    let other = tls_server(files.of(&files.authority.sign_flawed(Flaw::Expired))).await;
     let hosts = format!("{},{}", sound.tls_endpoint(), other.tls_endpoint());
-    let coordinator = connect(&format!("zookeepers://{hosts}?{}", files.trusted())).await;
-    let examined = coordinator.examine().await.unwrap();
+    let coordinator = connect(&format!("zookeepers://{hosts}?{}", files.ca_option())).await;
+    let examined = coordinator.server_reports().await.unwrap();
     assert!(examined[0].version.is_some() && examined[0].findings.is_empty(), "{examined:?}");
     let found = &examined[1].findings;
     assert!(found.len() == 1 && found[0].severity == Severity::Problem, "{examined:?}");
-    assert!(found[0].what.contains("has expired") && found[0].remedy.contains("tls_ca"), "{examined:?}");
+    assert!(
+        found[0].description.contains("has expired") && found[0].remedy.contains("tls_ca"),
+        "{examined:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_server_that_asks_who_we_are_has_a_user_for_each_certificate() {
-    let files = Files::new();
-    let server = secured(files.server().clients_must_show_one()).await;
+async fn each_client_certificate_is_a_separate_user() {
+    let files = CertificateFiles::new();
+    let server = tls_server(files.server().require_client_certificate()).await;
     let url = |more: &str| format!("zookeepers://{}/prod?tick=500ms&{more}", server.tls_endpoint());
-    is(&refused(&url(&files.trusted())).await, ErrorKind::Unauthenticated, "asks for a certificate of ours");
-    let stranger = files.shown("stranger", &files.stranger.sign_client("app"));
-    is(&refused(&url(&stranger)).await, ErrorKind::Unauthenticated, "does not accept our certificate");
+    assert_error(
+        &refused(&url(&files.ca_option())).await,
+        ErrorKind::Unauthenticated,
+        "asks for a certificate of ours",
+    );
+    let stranger = files.client_cert_options("stranger", &files.other_authority.sign_client("app"));
+    assert_error(
+        &refused(&url(&stranger)).await,
+        ErrorKind::Unauthenticated,
+        "does not accept our certificate",
+    );
     let outside = digest_user(&server, "x:y").await;
     assert_eq!(children(&outside, "/").await, ["zookeeper"]);
-    let app = files.shown("app", &files.authority.sign_client("app"));
+    let app = files.client_cert_options("app", &files.authority.sign_client("app"));
     let right = url(&app);
-    a_lock_lives([&right, &right], async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle([&right, &right], async |_| end_sessions(&server).await).await;
     let coordinator = connect(&right).await;
     let held = coordinator.mutex("a").lock().await.unwrap();
     assert_eq!(outside.list_children("/prod").await.unwrap_err(), Error::NoAuth);
     assert_eq!(outside.list_children("/prod/locks/a").await.unwrap_err(), Error::NoAuth);
-    let eve = url(&files.shown("eve", &files.authority.sign_client("eve")));
-    is(&refused(&eve).await, ErrorKind::PermissionDenied, "does not permit");
+    let eve = url(&files.client_cert_options("eve", &files.authority.sign_client("eve")));
+    assert_error(&refused(&eve).await, ErrorKind::PermissionDenied, "does not permit");
     assert!(held.is_held());
     // Programs with certificates of their own share what they name.
     let both = |name: &str, other: &str| {
         format!(
             "zookeepers://{}/both?tick=500ms&share=x509:CN%3D{other}&{}",
             server.tls_endpoint(),
-            files.shown(name, &files.authority.sign_client(name))
+            files.client_cert_options(name, &files.authority.sign_client(name))
         )
     };
     let (one, two) = (connect(&both("one", "two")).await, connect(&both("two", "one")).await);
@@ -313,13 +329,13 @@ async fn a_server_that_asks_who_we_are_has_a_user_for_each_certificate() {
 
 #[tokio::test]
 async fn sasl_within_tls() {
-    let files = Files::new();
+    let files = CertificateFiles::new();
     let (server, _jaas) = with_sasl(Some(files.server())).await;
     let url = |user: &str| {
         let at = server.tls_endpoint();
-        format!("zookeepers://{user}@{at}/prod?tick=500ms&auth=sasl&{}", files.trusted())
+        format!("zookeepers://{user}@{at}/prod?tick=500ms&auth=sasl&{}", files.ca_option())
     };
-    is(
+    assert_error(
         &refused(&url("app:wrong-hunter2")).await,
         ErrorKind::Unauthenticated,
         "does not accept the credentials",
@@ -330,16 +346,16 @@ async fn sasl_within_tls() {
 }
 
 #[tokio::test]
-async fn one_side_only_speaks_tls_and_names_that_cannot_be_asked_for() {
-    let files = Files::new();
-    let server = secured(files.server()).await;
-    let url = format!("zookeepers://{}?connect_timeout=2s&{}", server.endpoint(), files.trusted());
+async fn one_sided_tls_and_invalid_server_names_fail() {
+    let files = CertificateFiles::new();
+    let server = tls_server(files.server()).await;
+    let url = format!("zookeepers://{}?connect_timeout=2s&{}", server.endpoint(), files.ca_option());
     let error = unanswered(&url).await;
     assert!(matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::InvalidConfig), "{error:?}");
     let plain = unanswered(&format!("zookeeper://{}?connect_timeout=2s", server.tls_endpoint())).await;
     assert_eq!(plain.kind(), ErrorKind::Unavailable, "{plain:?}");
     for (host, option) in [("a", "&tls_server_name=b"), ("a..b", "")] {
-        let url = format!("zookeepers://{host}?{}{option}", files.trusted());
+        let url = format!("zookeepers://{host}?{}{option}", files.ca_option());
         let error = leasehold::builder(&url).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{error}");
     }

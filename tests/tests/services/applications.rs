@@ -12,7 +12,7 @@ async fn fails(url: &str) -> Error {
 }
 
 #[tokio::test]
-async fn nobody_listening_is_told_at_once() {
+async fn refused_connection_is_reported_immediately() {
     for (url, backend) in [("etcd://127.0.0.1:9", "etcd"), ("zookeeper://127.0.0.1:9", "zookeeper")] {
         let start = Instant::now();
         let error = fails(&format!("{url}?connect_timeout=3s")).await;
@@ -37,7 +37,7 @@ async fn a_silent_host_is_given_up_within_the_connect_time_out() {
 }
 
 #[tokio::test]
-async fn etcd_refuses_strangers() {
+async fn etcd_refuses_unauthorized_clients() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut admin = etcd_client::Client::connect([server.endpoint()], None).await.unwrap();
     for (name, password) in [("root", "r"), ("app", "right"), ("other", "o")] {
@@ -69,7 +69,7 @@ async fn etcd_refuses_strangers() {
 }
 
 #[tokio::test]
-async fn zookeeper_refuses_strangers() {
+async fn zookeeper_refuses_unauthorized_clients() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
     let url = |user: &str| format!("zookeeper://{user}{endpoint}/prod");

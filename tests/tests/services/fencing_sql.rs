@@ -199,21 +199,21 @@ fn run(encoding: Encoding, shared: bool) {
 }
 
 #[test]
-fn one_mark_as_text_lets_pass_what_the_fence_does() {
+fn sql_with_one_text_column_matches_the_fence() {
     run(Encoding::Text, false);
 }
 
 #[test]
-fn one_mark_as_bytes_lets_pass_what_the_fence_does() {
+fn sql_with_one_binary_column_matches_the_fence() {
     run(Encoding::Bytes, false);
 }
 
 #[test]
-fn two_marks_as_text_let_pass_what_the_fence_does() {
+fn sql_with_two_text_columns_matches_the_fence() {
     run(Encoding::Text, true);
 }
 
 #[test]
-fn two_marks_as_bytes_let_pass_what_the_fence_does() {
+fn sql_with_two_binary_columns_matches_the_fence() {
     run(Encoding::Bytes, true);
 }

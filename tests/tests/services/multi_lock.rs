@@ -133,17 +133,17 @@ const STEPS: [Step; 4] = [Step::Old, Step::BothByOld, Step::BothByFence, Step::N
 
 /// The tokens of one tenure, as its worker sends them.
 #[derive(Debug)]
-struct Tenure {
+struct HoldTokens {
     step: Step,
     old: Option<leasehold::FencingToken>,
     new: Option<leasehold::FencingToken>,
 }
 
-impl Tenure {
+impl HoldTokens {
     fn accepted<T>(
         &self,
         store: &FencedRegister<u64>,
-        access: impl Fn(leasehold::FencingToken) -> Result<T, leasehold::fencing::Stale>,
+        access: impl Fn(leasehold::FencingToken) -> Result<T, leasehold::fencing::StaleToken>,
     ) -> Option<T> {
         let by_fence = || {
             let handed_over = store.fence().exclusive().epoch() >= self.new?.epoch();
@@ -208,7 +208,7 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                 let guard = locks.lock().await.unwrap();
                 let [token_of_old, token_of_new] =
                     ["old", "new"].map(|label| guard.token(label, "the number"));
-                let tenure = Tenure { step, old: token_of_old, new: token_of_new };
+                let tenure = HoldTokens { step, old: token_of_old, new: token_of_new };
                 let Some(read) = tenure.accepted(&store, |token| store.read(token)) else {
                     panic!("{step:?}: a holder is not rejected, {tenure:?} {:?}", store.fence());
                 };

@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, OpenSession};
+use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use zookeeper_client::{Acls, CreateMode};
 
 use crate::fixture::*;
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 
 #[tokio::test]
-async fn nobody_listens() {
+async fn refused_connection_is_reported() {
     let backend = ZooKeeperBackend::new(ZooKeeperConfig::new(["127.0.0.1:1", "127.0.0.1:2"])).unwrap();
     let (began, options) = (Instant::now(), options(&namespace()));
     let error = backend.open_session(options.clone()).await.map(|_| ()).unwrap_err();
@@ -24,7 +24,7 @@ async fn nobody_listens() {
 async fn a_server_that_never_answers() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
-    let options = OpenSession { connect_timeout: Duration::from_millis(500), ..options(&namespace()) };
+    let options = SessionOptions { connect_timeout: Duration::from_millis(500), ..options(&namespace()) };
     assert_eq!(
         kind(soon(backend(&endpoint).open_session(options)).await.map(drop)),
         BackendErrorKind::Unavailable
@@ -32,7 +32,7 @@ async fn a_server_that_never_answers() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_opened() {
+async fn missing_chroot_and_unusable_ttl_are_invalid_config() {
     let (endpoint, ns) = (server().await.endpoint(), namespace());
     let open = async |config, options| {
         let backend = ZooKeeperBackend::new(config).unwrap();
@@ -41,7 +41,7 @@ async fn what_cannot_be_opened() {
     let missing = ZooKeeperConfig::new([&endpoint]).chroot("/no/such/node");
     assert_eq!(open(missing, options(&ns)).await, BackendErrorKind::InvalidConfig);
     let here = ZooKeeperConfig::new([&endpoint]);
-    let endless = OpenSession { ttl: Duration::MAX, ..options(&ns) };
+    let endless = SessionOptions { ttl: Duration::MAX, ..options(&ns) };
     assert_eq!(open(here, endless).await, BackendErrorKind::InvalidConfig);
     let slow = ZooKeeperConfig::new([&endpoint]).tick(TTL);
     assert_eq!(open(slow, options(&ns)).await, BackendErrorKind::InvalidConfig);
@@ -69,21 +69,21 @@ async fn below_a_chroot() {
     let session = ZooKeeperBackend::new(config).unwrap().open_session(options(&ns)).await.unwrap();
     let path = lock(&ns, "a");
     let (queue, x) = (session.queue(&path), ids.next());
-    enter(&*queue, x).await;
+    enqueue_exclusive(&*queue, x).await;
     assert_eq!(outside.list_children(&format!("/apps/ours/{path}")).await.unwrap().len(), 1);
-    leave(&*queue, x).await;
+    withdraw(&*queue, x).await;
     session.close().await;
 }
 
 #[tokio::test]
 async fn nodes_of_a_digest_user_are_closed_to_others() {
-    let _cited = cites("zookeeper", &[29]);
+    let _cited = record_behaviours("zookeeper", &[29]);
     let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
     let config = ZooKeeperConfig::new([&endpoint]).digest("locks", "secret").tick(TICK);
     let owner = ZooKeeperBackend::new(config).unwrap().open_session(options(&ns)).await.unwrap();
     let path = lock(&ns, "a");
     let (queue, x) = (owner.queue(&path), ids.next());
-    enter(&*queue, x).await;
+    enqueue_exclusive(&*queue, x).await;
     // A session has nodes of its own in the namespace.
     let stranger = ZooKeeperBackend::new(ZooKeeperConfig::new([&endpoint]).tick(TICK)).unwrap();
     assert_eq!(kind(stranger.open_session(options(&ns)).await.map(drop)), BackendErrorKind::PermissionDenied);

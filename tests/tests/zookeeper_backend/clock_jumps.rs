@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use leasehold_core::{Coordinator, LossReason};
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::servers::{ServerOptions, Set, WallClock, ZooKeeperServer};
+use leasehold_testkit::servers::{ClockOffset, ServerOptions, WallClock, ZooKeeperServer};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::time::Instant;
 use zookeeper_client::{Acls, CreateMode};
@@ -15,7 +15,7 @@ const JUMP: Duration = Duration::from_secs(3_600);
 
 async fn coordinator(endpoint: &str) -> Coordinator {
     let backend = ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap();
-    Coordinator::builder(backend).ttl(MORTAL).connect().await.unwrap()
+    Coordinator::builder(backend).ttl(SHORT_TTL).connect().await.unwrap()
 }
 
 /// What time the server takes it to be: it writes it into what is created.
@@ -26,25 +26,25 @@ async fn time_of(server: &ZooKeeperServer) -> i64 {
 }
 
 #[tokio::test]
-async fn set_forward_and_back_nothing_is_lost_nor_free_early_or_late() {
+async fn clock_jumps_do_not_affect_expiry() {
     let clock = WallClock::start();
     let server = ZooKeeperServer::start(ServerOptions::default().wall_clock(&clock)).await;
     let jump = i64::try_from(JUMP.as_millis()).unwrap();
-    for (name, set, by) in [("a", Set::Forward(JUMP), jump), ("b", Set::Back(JUMP), -jump)] {
-        clock.set(Set::Right);
+    for (name, set, by) in [("a", ClockOffset::Forward(JUMP), jump), ("b", ClockOffset::Back(JUMP), -jump)] {
+        clock.set(ClockOffset::Zero);
         let proxy = Proxy::start(&server.endpoint()).await;
         let (holding, waiting) =
             (coordinator(&proxy.endpoint()).await, coordinator(&server.endpoint()).await);
         let first = holding.mutex(name).lock().await.unwrap();
         let lock = waiting.mutex(name);
         let mut next = Box::pin(lock.lock());
-        assert!(is_pending(&mut next).await);
+        assert!(stays_pending(&mut next).await);
         let right = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
         clock.set(set);
         // The check checked: the server goes by this clock.
         let told = time_of(&server).await - right - by;
         assert!((0..60_000).contains(&told), "{told} ms off");
-        let waited = tokio::time::timeout(MORTAL * 2, &mut next).await;
+        let waited = tokio::time::timeout(SHORT_TTL * 2, &mut next).await;
         assert!(waited.is_err() && first.held().is_held(), "lost by a clock");
         proxy.black_hole();
         let (lost, granted) = tokio::join!(

@@ -1,6 +1,6 @@
 //! What the backend costs the service, by the service's own counter of packets.
 
-use leasehold_core::{AttemptIds, Enqueued, Mode};
+use leasehold_core::{AttemptIds, EnqueueOutcome, Mode};
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 use zookeeper_client::{Acl, Acls, AuthId, CreateMode, Permission};
 
@@ -27,15 +27,17 @@ async fn an_entry_that_is_alone_takes_two_requests() {
     let queue = session.queue(&lock(&ns, "a"));
     // Makes the directory.
     let first = ids.next();
-    enter(&*queue, first).await;
-    leave(&*queue, first).await;
+    enqueue_exclusive(&*queue, first).await;
+    withdraw(&*queue, first).await;
     let before = received(&server).await;
     for _ in 0..ROUNDS {
         let attempt = ids.next();
         let placed = queue.enqueue(entry(attempt, Mode::Exclusive)).await.unwrap();
-        let Enqueued::Placed { contenders: Some(contenders), .. } = placed else { panic!("{placed:?}") };
+        let EnqueueOutcome::Placed { contenders: Some(contenders), .. } = placed else {
+            panic!("{placed:?}")
+        };
         assert_eq!(contenders.iter().map(|contender| contender.attempt).collect::<Vec<_>>(), [attempt]);
-        leave(&*queue, attempt).await;
+        withdraw(&*queue, attempt).await;
     }
     let requests = received(&server).await - before;
     assert!((2 * ROUNDS..2 * ROUNDS + OTHERS).contains(&requests), "{requests} for {ROUNDS}");
@@ -56,16 +58,16 @@ async fn a_directory_that_others_keep_is_listed() {
     observer.create(&format!("/{path}"), b"theirs", &kept).await.unwrap();
     let queue = session.queue(&path);
     let [x, y] = [ids.next(), ids.next()];
-    let (first, second) = (enter(&*queue, x).await, enter(&*queue, y).await);
+    let (first, second) = (enqueue_exclusive(&*queue, x).await, enqueue_exclusive(&*queue, y).await);
     assert!(first < second);
     assert_eq!(attempts(&*queue).await, [x, y]);
-    leave(&*queue, x).await;
-    leave(&*queue, y).await;
+    withdraw(&*queue, x).await;
+    withdraw(&*queue, y).await;
     let before = received(&server).await;
     for _ in 0..ROUNDS {
         let attempt = ids.next();
-        enter(&*queue, attempt).await;
-        leave(&*queue, attempt).await;
+        enqueue_exclusive(&*queue, attempt).await;
+        withdraw(&*queue, attempt).await;
     }
     let requests = received(&server).await - before;
     assert!((3 * ROUNDS..3 * ROUNDS + OTHERS).contains(&requests), "{requests} for {ROUNDS}");

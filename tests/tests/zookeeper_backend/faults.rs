@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, Certainty, Enqueued, Interest, LockBackend, Mode, OpenSession,
-    RegisterWrite, Versioned, Withdrawn,
+    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, LockBackend, Mode, RegisterWrite,
+    SessionOptions, VersionedValue, WatchTarget, WithdrawOutcome,
 };
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 use tokio::time::timeout;
@@ -15,13 +15,13 @@ use tokio::time::timeout;
 use crate::fixture::*;
 
 /// Resolves once the reply to a write is lost, which holds a stat; the reply to a renewal is far shorter.
-async fn lost(proxy: &Proxy) {
-    lost_since(0, proxy).await;
+async fn wait_for_lost_reply(proxy: &Proxy) {
+    wait_for_lost_reply_since(0, proxy).await;
 }
 
 /// The same, where so many bytes were lost before.
-async fn lost_since(before: usize, proxy: &Proxy) {
-    soon(proxy.until(|counts| counts.swallowed_bytes > before + 80)).await;
+async fn wait_for_lost_reply_since(before: usize, proxy: &Proxy) {
+    soon(proxy.wait_until(|counts| counts.swallowed_bytes > before + 80)).await;
 }
 
 /// The creation is applied and its reply is lost: the attempt is found again, not made twice.
@@ -35,36 +35,36 @@ async fn a_creation_whose_reply_is_lost_is_adopted() {
         let (qa, qb) = (a.queue(&path), b.queue(&path));
         // So that the directory exists.
         let warm = ids.next();
-        enter(&*qa, warm).await;
-        leave(&*qa, warm).await;
+        enqueue_exclusive(&*qa, warm).await;
+        withdraw(&*qa, warm).await;
         let mut tries = 0;
         let x = loop {
             let x = ids.next();
             // So that it is known who is there, and the next creation is one request. That counts for 50 ms: on a machine that takes
             // longer it is looked again, and that reply is lost, before anything is created.
-            look(&*qa).await;
+            read_queue(&*qa).await;
             let before = proxy.counts().swallowed_bytes;
             proxy.drop_replies();
             let (outcome, ()) = futures::join!(qa.enqueue(entry(x, Mode::Exclusive)), async {
-                lost_since(before, &proxy).await;
+                wait_for_lost_reply_since(before, &proxy).await;
                 proxy.heal();
             });
             match outcome {
                 Err(error) if error.kind() == BackendErrorKind::Indeterminate => break x,
                 Err(error) => assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error}"),
-                Ok(_) => leave(&*qa, x).await,
+                Ok(_) => withdraw(&*qa, x).await,
             }
             tries += 1;
             assert!(tries < 20, "the creation's own reply is never the one that is lost");
         };
         let y = ids.next();
-        let behind = enter(&*qb, y).await;
-        let order = enter(&*qa, x).await;
+        let behind = enqueue_exclusive(&*qb, y).await;
+        let order = enqueue_exclusive(&*qa, x).await;
         assert!(order < behind, "the place was kept");
         assert_eq!(attempts(&*qb).await, [x, y]);
         assert_eq!(qb.entries().await.unwrap()[0].order, order);
-        assert_eq!(qa.withdraw(x, Certainty::Placed).await.unwrap(), Withdrawn::Removed);
-        leave(&*qb, y).await;
+        assert_eq!(qa.withdraw(x, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::Removed);
+        withdraw(&*qb, y).await;
     }
 }
 
@@ -77,14 +77,14 @@ async fn a_withdrawn_creation_cannot_land_late() {
     let b = open(&server.endpoint(), &ns).await;
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
     let warm = ids.next();
-    enter(&*qa, warm).await;
-    leave(&*qa, warm).await;
+    enqueue_exclusive(&*qa, warm).await;
+    withdraw(&*qa, warm).await;
     for give_up in [false, true] {
         let x = ids.next();
         proxy.hold_requests();
         let mut enqueue = Box::pin(qa.enqueue(entry(x, Mode::Exclusive)));
-        assert!(is_pending(&mut enqueue).await);
-        let counts = proxy.until(|counts| counts.held_bytes > 0).await;
+        assert!(stays_pending(&mut enqueue).await);
+        let counts = proxy.wait_until(|counts| counts.held_bytes > 0).await;
         assert!(counts.held_bytes > 0);
         if give_up {
             drop(enqueue);
@@ -93,14 +93,14 @@ async fn a_withdrawn_creation_cannot_land_late() {
             proxy.close_clients();
             assert_eq!(kind(soon(enqueue).await), BackendErrorKind::Indeterminate);
         }
-        let withdrawal = qa.withdraw(x, Certainty::Ambiguous);
+        let withdrawal = qa.withdraw(x, EnqueueStatus::Unknown);
         let late = async {
             if give_up {
                 proxy.release();
             }
         };
         let (withdrawn, ()) = futures::join!(soon(withdrawal), late);
-        let expected = if give_up { Withdrawn::Removed } else { Withdrawn::WasGone };
+        let expected = if give_up { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound };
         assert_eq!(withdrawn.unwrap(), expected);
         proxy.release();
         tokio::time::sleep(Duration::from_millis(300)).await;
@@ -115,11 +115,11 @@ async fn a_withdrawn_creation_cannot_land_late() {
 async fn without_a_connection_nothing_is_in_doubt() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
     let proxy = Proxy::start(&server.endpoint()).await;
-    let options = OpenSession { request_timeout: Duration::from_secs(2), ..options(&ns) };
+    let options = SessionOptions { request_timeout: Duration::from_secs(2), ..options(&ns) };
     let a = backend(&proxy.endpoint()).open_session(options).await.unwrap();
     let queue = a.queue(&lock(&ns, "a"));
     let warm = ids.next();
-    enter(&*queue, warm).await;
+    enqueue_exclusive(&*queue, warm).await;
     proxy.cut();
     let mut states = a.liveness().subscribe();
     soon(states.wait_for(|state| matches!(state, leasehold_core::Liveness::Suspect { .. }))).await.unwrap();
@@ -146,11 +146,11 @@ async fn a_write_whose_reply_is_lost_is_not_repeated() {
     proxy.drop_replies();
     let (outcome, _) = futures::join!(a.write(&register, write("2")), async {
         soon(b.register_changed(&register, 1)).await.unwrap();
-        lost(&proxy).await;
+        wait_for_lost_reply(&proxy).await;
         proxy.heal();
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
-    assert_eq!(a.read(&register).await.unwrap(), Some(Versioned { value: "2".into(), version: 2 }));
+    assert_eq!(a.read(&register).await.unwrap(), Some(VersionedValue { value: "2".into(), version: 2 }));
 }
 
 /// Dropped at any point, an enqueue leaves at most what its withdrawal removes.
@@ -167,7 +167,7 @@ async fn dropped_at_every_poll() {
             let outcome =
                 leasehold_testkit::polls::poll_times(queue.enqueue(new), polls, Duration::from_millis(20))
                     .await;
-            queue.withdraw(x, Certainty::Ambiguous).await.unwrap();
+            queue.withdraw(x, EnqueueStatus::Unknown).await.unwrap();
             assert_eq!(attempts(&*queue).await, []);
             if outcome.is_some() {
                 break;
@@ -179,29 +179,29 @@ async fn dropped_at_every_poll() {
 /// A thousand waiters on one connection are handed the lock in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_waiters() {
-    let _cited = cites("zookeeper", &[71]);
+    let _cited = record_behaviours("zookeeper", &[71]);
     const WAITERS: usize = 1_000;
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
     // All enter at once, and each request counts its time from then on.
     let patience = Duration::from_secs(300);
-    let options = OpenSession { request_timeout: patience, ..options(&ns) };
+    let options = SessionOptions { request_timeout: patience, ..options(&ns) };
     let session = backend(&server.endpoint()).open_session(options).await.unwrap();
     let path = lock(&ns, "a");
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     let contenders = (0..WAITERS).map(|_| {
         let (queue, x, granted) = (session.queue(&path), ids.next(), granted.clone());
         tokio::spawn(async move {
-            let order = enter(&*queue, x).await;
+            let order = enqueue_exclusive(&*queue, x).await;
             loop {
                 let mut ahead = None;
                 queue.contenders(&mut |all| ahead = all.ahead_of(x).next()).await.unwrap();
                 let Some(ahead) = ahead else { break };
-                let gone = Interest::Entry { attempt: ahead.attempt, mode: ahead.mode, version: None };
+                let gone = WatchTarget::Entry { attempt: ahead.attempt, mode: ahead.mode, version: None };
                 queue.changed(gone).await.unwrap();
             }
             granted.send(order).unwrap();
-            leave(&*queue, x).await;
+            withdraw(&*queue, x).await;
         })
     });
     let contenders: Vec<_> = contenders.collect();
@@ -229,19 +229,19 @@ async fn a_try_whose_reply_is_lost_is_decided_when_it_is_repeated() {
     let b = open(&server.endpoint(), &ns).await;
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
     let warm = ids.next();
-    enter(&*qa, warm).await;
-    leave(&*qa, warm).await;
+    enqueue_exclusive(&*qa, warm).await;
+    withdraw(&*qa, warm).await;
     let x = ids.next();
     // The creation goes out unanswered as an ordinary one, so that it stands behind a holder when it is repeated as a try.
-    enter(&*qb, ids.next()).await;
-    let revision = look(&*qb).await.1;
+    enqueue_exclusive(&*qb, ids.next()).await;
+    let revision = read_queue(&*qb).await.1;
     proxy.drop_replies();
     let (outcome, _) = futures::join!(qa.enqueue(entry(x, Mode::Exclusive)), async {
-        soon(qb.changed(Interest::Queue { revision })).await.unwrap();
-        lost(&proxy).await;
+        soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();
+        wait_for_lost_reply(&proxy).await;
         proxy.heal();
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
-    assert!(matches!(qa.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(), Enqueued::Busy { .. }));
+    assert!(matches!(qa.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(), EnqueueOutcome::Busy { .. }));
     assert_eq!(attempts(&*qb).await.len(), 1);
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptId, AttemptIds, BackendError, BackendErrorKind, Certainty, Clock, Contender, Enqueued, KeyPath,
-    Kind, LockBackend, Mode, Namespace, NewEntry, OpenSession, Queue, Session, WireLayout, WireProfile,
+    AttemptId, AttemptIds, BackendError, BackendErrorKind, ClientLayout, Clock, Contender, EnqueueOutcome,
+    EnqueueStatus, ForeignQueueLayout, KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry, Queue, Session,
+    SessionOptions,
 };
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_testkit::soon;
@@ -17,7 +18,7 @@ use zookeeper_client::Client;
 /// The TTL of sessions that are to last, also on a busy machine.
 pub(crate) const TTL: Duration = Duration::from_secs(30);
 /// The TTL of sessions that are to expire.
-pub(crate) const MORTAL: Duration = Duration::from_secs(6);
+pub(crate) const SHORT_TTL: Duration = Duration::from_secs(6);
 pub(crate) const TICK: Duration = Duration::from_millis(500);
 
 /// A server for tests that do it no harm.
@@ -30,8 +31,8 @@ pub(crate) fn backend(endpoint: &str) -> ZooKeeperBackend {
     ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap()
 }
 
-pub(crate) fn options(namespace: &Namespace) -> OpenSession {
-    OpenSession {
+pub(crate) fn options(namespace: &Namespace) -> SessionOptions {
+    SessionOptions {
         namespace: namespace.clone(),
         ttl: TTL,
         connect_timeout: Duration::from_secs(30),
@@ -45,7 +46,7 @@ pub(crate) async fn open(endpoint: &str, namespace: &Namespace) -> Arc<dyn Sessi
     open_with(endpoint, options(namespace)).await
 }
 
-pub(crate) async fn open_with(endpoint: &str, options: OpenSession) -> Arc<dyn Session> {
+pub(crate) async fn open_with(endpoint: &str, options: SessionOptions) -> Arc<dyn Session> {
     let opened = async {
         loop {
             match backend(endpoint).open_session(options.clone()).await {
@@ -70,9 +71,9 @@ pub(crate) fn lock(namespace: &Namespace, name: &str) -> KeyPath {
 pub(crate) fn lock_in_each_layout(namespace: &Namespace, name: &str) -> [KeyPath; 3] {
     let verbatim = |profile| {
         let path = format!("/app-{}/{profile}/{name}", namespace.as_str());
-        KeyPath::verbatim(namespace, WireLayout::new(profile, Kind::Lock), &path).unwrap()
+        KeyPath::verbatim(namespace, ForeignQueueLayout::new(profile, Kind::Lock), &path).unwrap()
     };
-    [lock(namespace, name), verbatim(WireProfile::Curator), verbatim(WireProfile::Kazoo)]
+    [lock(namespace, name), verbatim(ClientLayout::Curator), verbatim(ClientLayout::Kazoo)]
 }
 
 /// A client that looks at the server from outside.
@@ -89,25 +90,25 @@ pub(crate) fn try_entry(attempt: AttemptId, mode: Mode) -> NewEntry {
 }
 
 /// Enters the queue; the order.
-pub(crate) async fn enter(queue: &dyn Queue, attempt: AttemptId) -> u64 {
+pub(crate) async fn enqueue_exclusive(queue: &dyn Queue, attempt: AttemptId) -> u64 {
     match queue.enqueue(entry(attempt, Mode::Exclusive)).await.unwrap() {
-        Enqueued::Placed { order, .. } => order,
-        Enqueued::Busy { .. } => panic!("busy without being asked"),
+        EnqueueOutcome::Placed { order, .. } => order,
+        EnqueueOutcome::Busy { .. } => panic!("busy without being asked"),
     }
 }
 
-pub(crate) async fn leave(queue: &dyn Queue, attempt: AttemptId) {
-    queue.withdraw(attempt, Certainty::Placed).await.unwrap();
+pub(crate) async fn withdraw(queue: &dyn Queue, attempt: AttemptId) {
+    queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
 }
 
 /// The contenders in order and their revision, as the server has them now.
-pub(crate) async fn look(queue: &dyn Queue) -> (Vec<Contender>, u64) {
-    try_to_look(queue).await.unwrap()
+pub(crate) async fn read_queue(queue: &dyn Queue) -> (Vec<Contender>, u64) {
+    try_read_queue(queue).await.unwrap()
 }
 
-pub(crate) async fn try_to_look(queue: &dyn Queue) -> Result<(Vec<Contender>, u64), BackendError> {
+pub(crate) async fn try_read_queue(queue: &dyn Queue) -> Result<(Vec<Contender>, u64), BackendError> {
     // No queue has this revision, so it has changed; what is shown after that may not be older.
-    queue.changed(leasehold_core::Interest::Queue { revision: u64::MAX }).await?;
+    queue.changed(leasehold_core::WatchTarget::Queue { revision: u64::MAX }).await?;
     let mut seen = None;
     queue
         .contenders(&mut |contenders| seen = Some((contenders.iter().collect(), contenders.revision())))
@@ -116,7 +117,7 @@ pub(crate) async fn try_to_look(queue: &dyn Queue) -> Result<(Vec<Contender>, u6
 }
 
 pub(crate) async fn attempts(queue: &dyn Queue) -> Vec<AttemptId> {
-    look(queue).await.0.into_iter().map(|contender| contender.attempt).collect()
+    read_queue(queue).await.0.into_iter().map(|contender| contender.attempt).collect()
 }
 
 pub(crate) fn kind<T: std::fmt::Debug>(outcome: Result<T, BackendError>) -> BackendErrorKind {
@@ -124,7 +125,7 @@ pub(crate) fn kind<T: std::fmt::Debug>(outcome: Result<T, BackendError>) -> Back
 }
 
 /// Whether a future stays pending for a while in which its news would have come.
-pub(crate) async fn is_pending(future: &mut (impl Future + Unpin)) -> bool {
+pub(crate) async fn stays_pending(future: &mut (impl Future + Unpin)) -> bool {
     tokio::time::timeout(Duration::from_millis(300), future).await.is_err()
 }
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, Certainty, Interest, Liveness, LockBackend, LossReason, Mode, Namespace,
-    OpenSession, Session,
+    AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LockBackend, LossReason, Mode, Namespace, Session,
+    SessionOptions, WatchTarget,
 };
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
 use leasehold_testkit::worlds::end_zookeeper_session;
@@ -19,11 +19,11 @@ use crate::fixture::*;
 #[tokio::test]
 async fn a_session_outlives_its_ttl_many_times() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
-    let ttl = MORTAL;
-    let session = open_with(&server.endpoint(), OpenSession { ttl, ..options(&ns) }).await;
+    let ttl = SHORT_TTL;
+    let session = open_with(&server.endpoint(), SessionOptions { ttl, ..options(&ns) }).await;
     assert_eq!(session.ttl(), ttl);
     let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
-    enter(&*queue, x).await;
+    enqueue_exclusive(&*queue, x).await;
     // At first the opening itself counts, which the leader has committed.
     tokio::time::sleep(TICK * 2).await;
     let (began, mut most) = (Instant::now(), Duration::ZERO);
@@ -42,15 +42,15 @@ async fn a_session_outlives_its_ttl_many_times() {
 }
 
 #[tokio::test]
-async fn closed_means_gone() {
+async fn closing_a_session_deletes_its_entries() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
     let x = ids.next();
-    enter(&*qa, x).await;
+    enqueue_exclusive(&*qa, x).await;
     let mut waiting =
-        Box::pin(qa.changed(Interest::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
-    assert!(is_pending(&mut waiting).await);
+        Box::pin(qa.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
+    assert!(stays_pending(&mut waiting).await);
     a.close().await;
     assert_eq!(attempts(&*qb).await, []);
     assert_eq!(kind(soon(waiting).await), BackendErrorKind::SessionLost);
@@ -59,9 +59,9 @@ async fn closed_means_gone() {
     // Dropped is the same, without waiting for it.
     let c = open(&server.endpoint(), &ns).await;
     let y = ids.next();
-    enter(&*c.queue(&lock(&ns, "a")), y).await;
+    enqueue_exclusive(&*c.queue(&lock(&ns, "a")), y).await;
     attempts(&*qb).await;
-    let gone = qb.changed(Interest::Entry { attempt: y, mode: Mode::Exclusive, version: None });
+    let gone = qb.changed(WatchTarget::Entry { attempt: y, mode: Mode::Exclusive, version: None });
     let began = Instant::now();
     drop(c);
     soon(gone).await.unwrap();
@@ -69,14 +69,14 @@ async fn closed_means_gone() {
 }
 
 #[tokio::test]
-async fn ended_at_the_service() {
+async fn session_ended_by_the_service_is_lost() {
     let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
     let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
     let backend = ZooKeeperBackend::from_client(client.clone()).with_tick(TICK);
     let session = backend.open_session(options(&ns)).await.unwrap();
     let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
-    enter(&*queue, x).await;
-    let waiting = queue.changed(Interest::Entry { attempt: x, mode: Mode::Exclusive, version: None });
+    enqueue_exclusive(&*queue, x).await;
+    let waiting = queue.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None });
     end_zookeeper_session(&endpoint, &session.id()).await.unwrap();
     assert_eq!(soon(session.liveness().lost()).await, LossReason::SessionEnded);
     assert_eq!(kind(soon(waiting).await), BackendErrorKind::SessionLost);
@@ -85,21 +85,21 @@ async fn ended_at_the_service() {
 
 /// Cut off from the service, the session is lost here before the service gives its locks away.
 #[tokio::test]
-async fn cut_off() {
-    let _cited = cites("zookeeper", &[67]);
+async fn cut_off_session_is_lost_before_the_service_expires_it() {
+    let _cited = record_behaviours("zookeeper", &[67]);
     for silently in [false, true] {
         let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
         let proxy = Proxy::start(&server.endpoint()).await;
-        let a = open_with(&proxy.endpoint(), OpenSession { ttl: MORTAL, ..options(&ns) }).await;
+        let a = open_with(&proxy.endpoint(), SessionOptions { ttl: SHORT_TTL, ..options(&ns) }).await;
         let b = open(&server.endpoint(), &ns).await;
         let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
         let x = ids.next();
-        enter(&*qa, x).await;
+        enqueue_exclusive(&*qa, x).await;
         attempts(&*qb).await;
         let given_away = tokio::spawn({
             let (qb, clock) = (qb.clone(), b.liveness().clock().clone());
             async move {
-                qb.changed(Interest::Entry { attempt: x, mode: Mode::Exclusive, version: None })
+                qb.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None })
                     .await
                     .unwrap();
                 clock.now()
@@ -119,7 +119,7 @@ async fn cut_off() {
         assert!(until < soon(given_away).await.unwrap());
         proxy.heal();
         let outcome =
-            soon(qa.changed(Interest::Entry { attempt: x, mode: Mode::Exclusive, version: None })).await;
+            soon(qa.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None })).await;
         assert_eq!(kind(outcome), BackendErrorKind::SessionLost, "for good");
     }
 }
@@ -129,7 +129,7 @@ async fn cut_off() {
 async fn cut_off_for_long(endpoint: &str, ns: &Namespace, meanwhile: impl AsyncFn(&str)) -> Arc<dyn Session> {
     let proxy = Proxy::start(endpoint).await;
     let ttl = Duration::from_secs(24);
-    let session = open_with(&proxy.endpoint(), OpenSession { ttl, ..options(ns) }).await;
+    let session = open_with(&proxy.endpoint(), SessionOptions { ttl, ..options(ns) }).await;
     let mut states = session.liveness().subscribe();
     proxy.cut();
     soon(states.wait_for(|state| matches!(state, Liveness::Suspect { .. }))).await.unwrap();
@@ -148,7 +148,7 @@ async fn a_session_is_renewed_while_its_client_pauses() {
     let session = cut_off_for_long(&server.endpoint(), &ns, async |_| {}).await;
     assert!(matches!(session.liveness().current(), Liveness::Live { .. }), "{:?}", session.liveness());
     // The client connects again, and its session serves.
-    soon(enter(&*session.queue(&lock(&ns, "a")), ids.next())).await;
+    soon(enqueue_exclusive(&*session.queue(&lock(&ns, "a")), ids.next())).await;
 }
 
 #[tokio::test]
@@ -162,24 +162,24 @@ async fn a_session_that_ended_while_its_client_pauses_is_lost_at_once() {
 /// A short outage is survived, by what is held and by who waits.
 #[tokio::test]
 async fn a_restart_while_waiting() {
-    let _cited = cites("zookeeper", &[68]);
+    let _cited = record_behaviours("zookeeper", &[68]);
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
     let [x, y] = [ids.next(), ids.next()];
-    enter(&*qa, x).await;
-    enter(&*qb, y).await;
-    let revision = look(&*qb).await.1;
+    enqueue_exclusive(&*qa, x).await;
+    enqueue_exclusive(&*qb, y).await;
+    let revision = read_queue(&*qb).await.1;
     let mut entry_changed =
-        Box::pin(qb.changed(Interest::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
-    let mut queue_changed = Box::pin(qb.changed(Interest::Queue { revision }));
+        Box::pin(qb.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
+    let mut queue_changed = Box::pin(qb.changed(WatchTarget::Queue { revision }));
     let register = lock(&ns, "register");
     let mut register_changed = Box::pin(b.register_changed(&register, 0));
-    assert!(is_pending(&mut entry_changed).await && is_pending(&mut queue_changed).await);
-    assert!(is_pending(&mut register_changed).await);
+    assert!(stays_pending(&mut entry_changed).await && stays_pending(&mut queue_changed).await);
+    assert!(stays_pending(&mut register_changed).await);
     server.kill().await;
-    assert!(is_pending(&mut entry_changed).await);
+    assert!(stays_pending(&mut entry_changed).await);
     server.restart().await;
     let written = soon(async {
         loop {
@@ -191,10 +191,10 @@ async fn a_restart_while_waiting() {
         }
     })
     .await;
-    assert_eq!(written, leasehold_core::RegisterWritten::Written { version: 1 });
+    assert_eq!(written, leasehold_core::RegisterWriteOutcome::Written { version: 1 });
     soon(register_changed).await.unwrap();
-    assert!(is_pending(&mut entry_changed).await);
-    leave(&*qa, x).await;
+    assert!(stays_pending(&mut entry_changed).await);
+    withdraw(&*qa, x).await;
     soon(entry_changed).await.unwrap();
     soon(queue_changed).await.unwrap();
     assert_eq!(attempts(&*qb).await, [y]);
@@ -203,28 +203,29 @@ async fn a_restart_while_waiting() {
 
 async fn open_at(endpoints: Vec<String>, ns: &Namespace, ttl: Duration) -> Arc<dyn Session> {
     let config = ZooKeeperConfig::new(endpoints).tick(TICK);
-    let options = OpenSession { ttl, ..options(ns) };
+    let options = SessionOptions { ttl, ..options(ns) };
     ZooKeeperBackend::new(config).unwrap().open_session(options).await.unwrap()
 }
 
 /// The leader dies: what is held is held on, and who waits is told of what happens under the next leader.
 #[tokio::test]
 async fn a_leader_is_killed() {
-    let _cited = cites("zookeeper", &[69]);
+    let _cited = record_behaviours("zookeeper", &[69]);
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
     let a = open_at(cluster.endpoints(), &ns, TTL).await;
     let b = open_at(cluster.endpoints(), &ns, TTL).await;
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
     let [x, y] = [ids.next(), ids.next()];
-    let first = enter(&*qa, x).await;
-    let second = enter(&*qb, y).await;
-    let mut gone = Box::pin(qb.changed(Interest::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
-    assert!(is_pending(&mut gone).await);
+    let first = enqueue_exclusive(&*qa, x).await;
+    let second = enqueue_exclusive(&*qb, y).await;
+    let mut gone =
+        Box::pin(qb.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
+    assert!(stays_pending(&mut gone).await);
     cluster.node(cluster.leader().await).kill().await;
     let withdrawn = soon(async {
         loop {
-            match qa.withdraw(x, Certainty::Placed).await {
+            match qa.withdraw(x, EnqueueStatus::Confirmed).await {
                 Ok(withdrawn) => return withdrawn,
                 Err(error) => assert!(error.is_transient(), "{error:?}"),
             }
@@ -233,7 +234,7 @@ async fn a_leader_is_killed() {
     withdrawn.await;
     soon(gone).await.unwrap();
     let z = ids.next();
-    let third = soon(enter(&*qa, z)).await;
+    let third = soon(enqueue_exclusive(&*qa, z)).await;
     assert!(first < second && second < third, "orders rise across leaders");
     assert_eq!(attempts(&*qb).await, [y, z]);
     assert!(a.liveness().is_alive() && b.liveness().is_alive());
@@ -242,24 +243,24 @@ async fn a_leader_is_killed() {
 /// The next leader counts every session anew, so it gives nothing away before the holder has stopped believing.
 #[tokio::test]
 async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
-    let _cited = cites("zookeeper", &[70]);
+    let _cited = record_behaviours("zookeeper", &[70]);
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
     let [near, far] = [1, 2].map(|step| cluster.node((leader + step) % 3).endpoint());
     let (proxy, ns, ids) = (Proxy::start(&near).await, namespace(), AttemptIds::new().unwrap());
-    let a = open_at(vec![proxy.endpoint()], &ns, MORTAL).await;
+    let a = open_at(vec![proxy.endpoint()], &ns, SHORT_TTL).await;
     let b = open_at(vec![far], &ns, TTL).await;
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
     let x = ids.next();
-    enter(&*qa, x).await;
-    let gone = Interest::Entry { attempt: x, mode: Mode::Exclusive, version: None };
+    enqueue_exclusive(&*qa, x).await;
+    let gone = WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None };
     let mut given_away = Box::pin(async {
         while attempts(&*qb).await.contains(&x) {
             qb.changed(gone).await.unwrap();
         }
         Instant::now()
     });
-    assert!(is_pending(&mut given_away).await);
+    assert!(stays_pending(&mut given_away).await);
     cluster.node(leader).kill().await;
     proxy.cut();
     let (lost_at, gone_at) = soon(async {
@@ -277,15 +278,15 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
 
 /// A follower that has lost its leader serves on for a while. It cannot renew a session though.
 #[tokio::test]
-async fn a_follower_without_its_leader_is_not_believed() {
-    let _cited = cites("zookeeper", &[66]);
+async fn follower_without_leader_cannot_renew_a_session() {
+    let _cited = record_behaviours("zookeeper", &[66]);
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
     let follower = cluster.endpoints().swap_remove((leader + 1) % 3);
-    let session = open_at(vec![follower], &namespace(), MORTAL).await;
+    let session = open_at(vec![follower], &namespace(), SHORT_TTL).await;
     cluster.node(leader).pause();
     let (liveness, mut states) = (session.liveness(), session.liveness().subscribe());
-    let provable = liveness.clock().now() + MORTAL;
+    let provable = liveness.clock().now() + SHORT_TTL;
     let lost = soon(states.wait_for(|state| match state {
         Liveness::Live { until } | Liveness::Suspect { until } => {
             assert!(*until < provable, "renewed without the leader");

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, Certainty, KeyPath, Kind, Mode, Publish, RegisterWrite, RegisterWritten,
-    Versioned,
+    AttemptIds, BackendErrorKind, EnqueueStatus, KeyPath, Kind, Mode, RegisterWrite, RegisterWriteOutcome,
+    UpdateEntry, VersionedValue,
 };
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 
@@ -21,29 +21,34 @@ async fn compare_and_set() {
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
     let register = KeyPath::new(&ns, Kind::Register, "r").unwrap();
     assert_eq!(a.read(&register).await.unwrap(), None);
-    assert_eq!(a.write(&register, write("x", Some(7))).await.unwrap(), RegisterWritten::VersionDiffers);
+    assert_eq!(a.write(&register, write("x", Some(7))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
     assert_eq!(
         a.write(&register, write("x", Some(u64::MAX))).await.unwrap(),
-        RegisterWritten::VersionDiffers
+        RegisterWriteOutcome::VersionDiffers
     );
-    let RegisterWritten::Written { version } = a.write(&register, write("x", Some(0))).await.unwrap() else {
+    let RegisterWriteOutcome::Written { version } = a.write(&register, write("x", Some(0))).await.unwrap()
+    else {
         panic!("it was absent");
     };
     assert!(version > 0);
-    assert_eq!(b.write(&register, write("y", Some(0))).await.unwrap(), RegisterWritten::VersionDiffers);
-    let RegisterWritten::Written { version: second } =
+    assert_eq!(b.write(&register, write("y", Some(0))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
+    let RegisterWriteOutcome::Written { version: second } =
         b.write(&register, write("y", Some(version))).await.unwrap()
     else {
         panic!("the version was right");
     };
-    let RegisterWritten::Written { version: third } = a.write(&register, write("z", None)).await.unwrap()
+    let RegisterWriteOutcome::Written { version: third } =
+        a.write(&register, write("z", None)).await.unwrap()
     else {
         panic!("no condition");
     };
     assert!(version < second && second < third);
-    assert_eq!(a.read(&register).await.unwrap(), Some(Versioned { value: "z".into(), version: third }));
+    assert_eq!(a.read(&register).await.unwrap(), Some(VersionedValue { value: "z".into(), version: third }));
     let another = KeyPath::new(&ns, Kind::Barrier, "unconditional").unwrap();
-    assert!(matches!(a.write(&another, write("z", None)).await.unwrap(), RegisterWritten::Written { .. }));
+    assert!(matches!(
+        a.write(&another, write("z", None)).await.unwrap(),
+        RegisterWriteOutcome::Written { .. }
+    ));
     let most = vec![0; 1 << 20];
     let large = RegisterWrite { value: most.into(), if_version: None, if_held: None };
     assert_eq!(kind(a.write(&register, large).await), BackendErrorKind::TooLarge);
@@ -59,38 +64,47 @@ async fn only_while_held() {
     let x = ids.next();
     let held =
         |value, if_version| RegisterWrite { if_held: Some((path.clone(), x)), ..write(value, if_version) };
-    assert_eq!(a.write(&register, held("1", None)).await.unwrap(), RegisterWritten::NotHeld);
-    enter(&*qa, x).await;
-    assert_eq!(a.write(&register, held("1", None)).await.unwrap(), RegisterWritten::Written { version: 1 });
-    assert_eq!(a.write(&register, held("2", Some(0))).await.unwrap(), RegisterWritten::VersionDiffers);
+    assert_eq!(a.write(&register, held("1", None)).await.unwrap(), RegisterWriteOutcome::NotHeld);
+    enqueue_exclusive(&*qa, x).await;
+    assert_eq!(
+        a.write(&register, held("1", None)).await.unwrap(),
+        RegisterWriteOutcome::Written { version: 1 }
+    );
+    assert_eq!(a.write(&register, held("2", Some(0))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
     assert_eq!(
         b.write(&register, held("2", Some(1))).await.unwrap(),
-        RegisterWritten::Written { version: 2 }
+        RegisterWriteOutcome::Written { version: 2 }
     );
     // A change of mode replaces the node under the holder.
-    let change = Publish { attempt: x, mode: Mode::Shared, value: Bytes::new(), if_version: None };
-    qa.publish(change).await.unwrap();
-    assert_eq!(a.write(&register, held("3", None)).await.unwrap(), RegisterWritten::Written { version: 3 });
-    assert_eq!(b.write(&register, held("4", None)).await.unwrap(), RegisterWritten::Written { version: 4 });
+    let change = UpdateEntry { attempt: x, mode: Mode::Shared, value: Bytes::new(), if_version: None };
+    qa.update_entry(change).await.unwrap();
+    assert_eq!(
+        a.write(&register, held("3", None)).await.unwrap(),
+        RegisterWriteOutcome::Written { version: 3 }
+    );
+    assert_eq!(
+        b.write(&register, held("4", None)).await.unwrap(),
+        RegisterWriteOutcome::Written { version: 4 }
+    );
     // Withdrawn by another session, so this one has to be told by the server.
-    qb.withdraw(x, Certainty::Placed).await.unwrap();
-    assert_eq!(a.write(&register, held("5", Some(4))).await.unwrap(), RegisterWritten::NotHeld);
-    assert_eq!(a.write(&register, held("5", Some(u64::MAX))).await.unwrap(), RegisterWritten::NotHeld);
+    qb.withdraw(x, EnqueueStatus::Confirmed).await.unwrap();
+    assert_eq!(a.write(&register, held("5", Some(4))).await.unwrap(), RegisterWriteOutcome::NotHeld);
+    assert_eq!(a.write(&register, held("5", Some(u64::MAX))).await.unwrap(), RegisterWriteOutcome::NotHeld);
     assert_eq!(a.read(&register).await.unwrap().unwrap().value, "4");
 }
 
 #[tokio::test]
-async fn changes_are_told() {
+async fn register_changes_are_reported() {
     let (server, ns) = (server().await, namespace());
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
     let register = KeyPath::new(&ns, Kind::Barrier, "r").unwrap();
     let mut created = Box::pin(b.register_changed(&register, 0));
-    assert!(is_pending(&mut created).await);
+    assert!(stays_pending(&mut created).await);
     a.write(&register, write("x", None)).await.unwrap();
     soon(created).await.unwrap();
     soon(b.register_changed(&register, 0)).await.unwrap();
     let mut changed = Box::pin(b.register_changed(&register, 1));
-    assert!(is_pending(&mut changed).await);
+    assert!(stays_pending(&mut changed).await);
     a.write(&register, write("x", None)).await.unwrap();
     soon(changed).await.unwrap();
     let deleted = b.register_changed(&register, 2);
@@ -101,7 +115,7 @@ async fn changes_are_told() {
 
 /// A server that lags behind does not answer from what it has: it was paused while others wrote, and is asked before it has caught up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_is_as_new_as_what_others_were_told() {
+async fn read_from_a_lagging_server_sees_confirmed_writes() {
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let (leader, ns) = (cluster.leader().await, namespace());
     let lagging = cluster.node((leader + 1) % 3);
@@ -122,6 +136,6 @@ async fn a_read_is_as_new_as_what_others_were_told() {
         lagging.resume();
         let seen = reading.await.unwrap().unwrap().expect("it was written");
         assert_eq!(seen.value, [round][..]);
-        assert_eq!(written, RegisterWritten::Written { version: seen.version });
+        assert_eq!(written, RegisterWriteOutcome::Written { version: seen.version });
     }
 }

@@ -1,7 +1,7 @@
 //! A directory whose counter of creations has reached its end, on a real server.
 
 use futures::future::join_all;
-use leasehold_core::{AttemptIds, Enqueued, Interest, Mode, Publish};
+use leasehold_core::{AttemptIds, EnqueueOutcome, Mode, UpdateEntry, WatchTarget};
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_tests::{PLAIN_SNAPSHOTS, set_counter};
 use zookeeper_client::{Acls, CreateMode};
@@ -28,7 +28,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     let mut orders = Vec::new();
     for _ in 0..6 {
         let x = ids.next();
-        orders.push(enter(&*qa, x).await);
+        orders.push(enqueue_exclusive(&*qa, x).await);
         expected.push(x);
     }
     let children = observer(&server.endpoint()).await.list_children(&format!("/{path}")).await.unwrap();
@@ -36,7 +36,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     assert!(stuck > 1, "the counter is not stuck: {children:?}");
     // Several at once get negative sequences; their own order is that of the orders.
     let crowd: Vec<_> = (0..20).map(|_| ids.next()).collect();
-    let crowd_orders = join_all(crowd.iter().map(|x| enter(&*qa, *x))).await;
+    let crowd_orders = join_all(crowd.iter().map(|x| enqueue_exclusive(&*qa, *x))).await;
     let mut crowd: Vec<_> = crowd_orders.iter().copied().zip(crowd).collect();
     crowd.sort();
     expected.extend(crowd.iter().map(|(_, x)| *x));
@@ -51,11 +51,11 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     );
 
     // A creation moves no pzxid now; who waits for the queue hears of it nevertheless.
-    let revision = look(&*qb).await.1;
-    let mut changed = Box::pin(qb.changed(Interest::Queue { revision }));
-    assert!(is_pending(&mut changed).await);
+    let revision = read_queue(&*qb).await.1;
+    let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision }));
+    assert!(stays_pending(&mut changed).await);
     let late = ids.next();
-    let Enqueued::Placed { contenders: Some(seen), .. } =
+    let EnqueueOutcome::Placed { contenders: Some(seen), .. } =
         qa.enqueue(entry(late, Mode::Exclusive)).await.unwrap()
     else {
         panic!("the contenders come with the answer");
@@ -63,17 +63,18 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     expected.push(late);
     assert_eq!(seen.iter().map(|c| c.attempt).collect::<Vec<_>>(), expected);
     soon(changed).await.unwrap();
-    assert!(look(&*qb).await.1 > revision);
-    soon(qb.changed(Interest::Queue { revision })).await.unwrap();
+    assert!(read_queue(&*qb).await.1 > revision);
+    soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();
 
     // A change of mode keeps the place here too.
-    let change = Publish { attempt: expected[1], mode: Mode::Shared, value: "s".into(), if_version: None };
-    qa.publish(change).await.unwrap();
+    let change =
+        UpdateEntry { attempt: expected[1], mode: Mode::Shared, value: "s".into(), if_version: None };
+    qa.update_entry(change).await.unwrap();
     assert_eq!(attempts(&*qb).await, expected);
     assert_eq!(qb.entries().await.unwrap()[1].order, orders[1]);
     for x in &expected {
-        leave(&*qa, *x).await;
+        withdraw(&*qa, *x).await;
     }
     assert_eq!(attempts(&*qb).await, []);
-    assert!(enter(&*qb, ids.next()).await > orders[orders.len() - 1]);
+    assert!(enqueue_exclusive(&*qb, ids.next()).await > orders[orders.len() - 1]);
 }

@@ -5,11 +5,11 @@ use leasehold_zookeeper::ZooKeeperBackend;
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};
 
 use crate::fixture::*;
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 
 #[tokio::test]
-async fn closing_removes_what_is_ours_and_leaves_the_rest() {
-    let _cited = cites("zookeeper", &[71]);
+async fn closing_removes_only_nodes_created_by_leasehold() {
+    let _cited = record_behaviours("zookeeper", &[71]);
     let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
     let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
     let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
@@ -21,9 +21,9 @@ async fn closing_removes_what_is_ours_and_leaves_the_rest() {
     assert_eq!(session.id(), client.session_id().to_string());
     let path = lock(&ns, "a");
     let (queue, [x, y]) = (session.queue(&path), [ids.next(), ids.next()]);
-    enter(&*queue, x).await;
-    enter(&*queue, y).await;
-    leave(&*queue, y).await;
+    enqueue_exclusive(&*queue, x).await;
+    enqueue_exclusive(&*queue, y).await;
+    withdraw(&*queue, y).await;
     session.close().await;
     assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::ShutDown));
     assert_eq!(client.list_children(&format!("/{path}")).await.unwrap(), Vec::<String>::new());
@@ -33,7 +33,7 @@ async fn closing_removes_what_is_ours_and_leaves_the_rest() {
     // Dropped without being closed: the same, in the background.
     let session = backend.open_session(options(&ns)).await.unwrap();
     let z = ids.next();
-    enter(&*session.queue(&path), z).await;
+    enqueue_exclusive(&*session.queue(&path), z).await;
     drop(session);
     soon(async { while !client.list_children(&format!("/{path}")).await.unwrap().is_empty() {} }).await;
     assert!(client.check_stat(&own_node).await.unwrap().is_some());
@@ -49,7 +49,7 @@ async fn access_is_that_of_the_clients_user() {
         .await
         .unwrap();
     let path = lock(&ns, "a");
-    enter(&*session.queue(&path), ids.next()).await;
+    enqueue_exclusive(&*session.queue(&path), ids.next()).await;
     // Over a client of one's own there are no nodes beside those of the queues.
     let stranger = Client::connector().connect(&endpoint).await.unwrap();
     let stranger = ZooKeeperBackend::from_client(stranger).with_tick(TICK);

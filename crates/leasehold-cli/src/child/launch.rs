@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-use crate::args::LAUNCH;
-use crate::exit::{End, Failure, NOT_EXECUTABLE, NOT_FOUND, Outcome};
+use crate::args::LAUNCH_ARG;
+use crate::exit::{CliError, CliResult, Exit, NOT_EXECUTABLE, NOT_FOUND};
 
 /// The file of this program. After an upgrade has replaced it, the old one is left to its processes, by another name.
 pub(super) fn own_program() -> io::Result<PathBuf> {
@@ -27,24 +27,27 @@ pub(super) fn own_program() -> io::Result<PathBuf> {
 /// The command, to be started.
 pub(super) fn command(command: &[OsString]) -> io::Result<Command> {
     let mut launch = Command::new(own_program()?);
-    launch.arg(LAUNCH).arg(std::process::id().to_string()).args(command);
+    launch.arg(LAUNCH_ARG).arg(std::process::id().to_string()).args(command);
     Ok(launch)
 }
 
 /// The other process: becomes the command that stands in its arguments behind the id of its parent.
-pub(crate) fn launch(mut arguments: impl Iterator<Item = OsString>) -> Outcome {
+pub(crate) fn launch(mut arguments: impl Iterator<Item = OsString>) -> CliResult {
     let parent = arguments.next();
-    let program = arguments.next().ok_or_else(|| Failure::usage("no command is given"))?;
-    if !ends_with(parent.as_deref().and_then(|id| id.to_str()?.parse().ok()))? {
-        return Ok(End::DONE);
+    let program = arguments.next().ok_or_else(|| CliError::usage("no command is given"))?;
+    if !exit_with_parent(parent.as_deref().and_then(|id| id.to_str()?.parse().ok()))? {
+        return Ok(Exit::SUCCESS);
     }
     let error = Command::new(&program).args(arguments).exec();
     let status = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
-    Err(Failure::new(status, format!("cannot run {}: {}", program.display(), why_not(&program, &error))))
+    Err(CliError::new(
+        status,
+        format!("cannot run {}: {}", program.display(), explain_exec_error(&program, &error)),
+    ))
 }
 
 /// Why a program cannot be run, which the system's error tells of the program alone.
-fn why_not(program: &OsStr, error: &io::Error) -> String {
+fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
     let path = Path::new(program);
     let text = program.to_string_lossy();
     if !text.contains('/') && path.exists() {
@@ -96,15 +99,15 @@ fn is_command(program: &str) -> bool {
 
 /// From now on this process ends with its parent; `false` if that has ended already.
 #[cfg(target_os = "linux")]
-fn ends_with(parent: Option<i32>) -> Result<bool, Failure> {
+fn exit_with_parent(parent: Option<i32>) -> Result<bool, CliError> {
     use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
     set_parent_process_death_signal(Some(Signal::KILL))
-        .map_err(|error| Failure::os("cannot bind the command to this process", error))?;
+        .map_err(|error| CliError::os("cannot bind the command to this process", error))?;
     Ok(getppid().map(Pid::as_raw_pid) == parent)
 }
 
 #[cfg(not(target_os = "linux"))]
 #[expect(clippy::unnecessary_wraps, reason = "as on Linux")]
-fn ends_with(_parent: Option<i32>) -> Result<bool, Failure> {
+fn exit_with_parent(_parent: Option<i32>) -> Result<bool, CliError> {
     Ok(true)
 }

@@ -14,32 +14,33 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::launch::own_program;
-use crate::args::LEASH;
-use crate::exit::{End, Failure, Outcome};
+use crate::args::WATCHDOG_ARG;
+use crate::exit::{CliError, CliResult, Exit};
 
 /// Our end.
-pub(super) struct Leash {
+pub(super) struct Watchdog {
     process: Child,
 }
 
-impl Leash {
+impl Watchdog {
     /// It holds nothing yet.
-    pub(super) fn make() -> Result<Self, Failure> {
+    pub(super) fn spawn() -> Result<Self, CliError> {
         let process = own_program().and_then(|program| {
             Command::new(program)
-                .arg(LEASH)
+                .arg(WATCHDOG_ARG)
                 .process_group(0)
                 .stdin(Stdio::piped())
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .spawn()
         });
-        let process = process.map_err(|error| Failure::os("cannot start a second process of ours", error))?;
+        let process =
+            process.map_err(|error| CliError::os("cannot start a second process of ours", error))?;
         Ok(Self { process })
     }
 
     /// From now on this group ends with us.
-    pub(super) fn bind(&mut self, group: Pid) -> io::Result<()> {
+    pub(super) fn watch(&mut self, group: Pid) -> io::Result<()> {
         match &mut self.process.stdin {
             Some(pipe) => writeln!(pipe, "{}", group.as_raw_nonzero()),
             None => Err(io::ErrorKind::BrokenPipe.into()),
@@ -47,7 +48,7 @@ impl Leash {
     }
 }
 
-impl Drop for Leash {
+impl Drop for Watchdog {
     fn drop(&mut self) {
         // Before the pipe ends, so that it kills nobody. It fails only on one that has ended.
         let _ = self.process.kill();
@@ -56,14 +57,14 @@ impl Drop for Leash {
 }
 
 /// The other process: waits for the end of its input and kills the group that stands there.
-pub(crate) fn hold() -> Outcome {
+pub(crate) fn run_watchdog() -> CliResult {
     let mut input = String::new();
     io::stdin()
         .read_to_string(&mut input)
-        .map_err(|error| Failure::os("cannot read the standard input", error))?;
+        .map_err(|error| CliError::os("cannot read the standard input", error))?;
     if let Some(group) = input.trim().parse().ok().and_then(Pid::from_raw) {
         // It may have ended just before.
         let _ = kill_process_group(group, Signal::KILL);
     }
-    Ok(End::DONE)
+    Ok(Exit::SUCCESS)
 }

@@ -28,42 +28,42 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(crate) use launch::launch;
-use leash::Leash;
-pub(crate) use leash::hold as hold_leash;
+use leash::Watchdog;
+pub(crate) use leash::run_watchdog as hold_leash;
 use terminal::Terminal;
 
-use crate::exit::{End, Failure};
+use crate::exit::{CliError, Exit};
 use crate::output::note;
-use crate::signals::{is_orphaned, share_with_our_group, stop_our_group, stop_ourselves};
+use crate::signals::{is_orphaned, signal_our_group, stop_our_group, stop_ourselves};
 
 /// How long those that a child has left behind may take to end once they were told to, between two looks. Nobody is told of the end of
 /// a process that is not its child.
-const LOOK: Duration = Duration::from_millis(20);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Said of processes that another user owns.
-const OUT_OF_REACH: &str =
+const OTHER_USER_MESSAGE: &str =
     "the command runs as another user and cannot be ended from here; waiting for its end";
 
 /// A command that was started.
 pub(crate) struct Child {
     group: Pid,
-    deaths: unix::Signal,
+    sigchld: unix::Signal,
     terminal: Option<Terminal>,
     /// Whether we have asked it to stop.
-    told_to_stop: bool,
+    stop_requested: bool,
     /// Whether it has stopped because it lacks the terminal.
     lacks_terminal: bool,
-    leash: Leash,
+    watchdog: Watchdog,
 }
 
 /// What became of it.
-pub(crate) enum Event {
+pub(crate) enum ChildEvent {
     /// It has ended, and so should we.
-    Ended(End),
-    /// It has stopped as we are to: [`Child::stop_with_it`], and [`Child::resume`] after that.
+    Exited(Exit),
+    /// It has stopped as we are to: [`Child::suspend_parent`], and [`Child::resume`] after that.
     Stopped {
         /// Because we have told it to, as we were told.
-        told: bool,
+        requested: bool,
     },
 }
 
@@ -72,12 +72,12 @@ impl Child {
     pub(crate) fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
-    ) -> Result<Self, Failure> {
-        let deaths = signal(SignalKind::child())
-            .map_err(|error| Failure::os("cannot listen for the end of the command", error))?;
-        let leash = Leash::make()?;
-        let terminal = Terminal::of_ours();
-        let cannot_start = |error| Failure::os("cannot start the command", error);
+    ) -> Result<Self, CliError> {
+        let sigchld = signal(SignalKind::child())
+            .map_err(|error| CliError::os("cannot listen for the end of the command", error))?;
+        let watchdog = Watchdog::spawn()?;
+        let terminal = Terminal::open_controlling();
+        let cannot_start = |error| CliError::os("cannot start the command", error);
         let mut command = launch::command(command).map_err(cannot_start)?;
         command.process_group(0);
         for (name, value) in environment {
@@ -88,12 +88,13 @@ impl Child {
         }
         let child = command.spawn().map_err(cannot_start)?;
         let group = Pid::from_child(&child);
-        let mut child = Self { group, deaths, terminal, told_to_stop: false, lacks_terminal: false, leash };
-        let bound = child.leash.bind(group);
+        let mut child =
+            Self { group, sigchld, terminal, stop_requested: false, lacks_terminal: false, watchdog };
+        let bound = child.watchdog.watch(group);
         if let Err(error) = bound {
-            child.send(Signal::KILL);
-            child.bury(true);
-            return Err(Failure::os("cannot bind the command to this process", error));
+            child.signal_group(Signal::KILL);
+            child.reap(true);
+            return Err(CliError::os("cannot bind the command to this process", error));
         }
         // It may have been stopped for reading before it had the terminal.
         child.resume();
@@ -104,29 +105,29 @@ impl Child {
     ///
     /// # Cancel safety
     /// Dropping it changes nothing.
-    pub(crate) async fn event(&mut self) -> Result<Event, Failure> {
+    pub(crate) async fn next_event(&mut self) -> Result<ChildEvent, CliError> {
         loop {
-            if let Some(end) = look(self.group, WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)? {
-                return Ok(Event::Ended(match (end.exit_status(), end.terminating_signal()) {
-                    (Some(status), _) => End::Status(u8::try_from(status).unwrap_or(u8::MAX)),
-                    (None, Some(signal)) => End::of_signal(signal),
-                    (None, None) => End::Status(u8::MAX),
+            if let Some(exit) = try_wait(self.group, WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)? {
+                return Ok(ChildEvent::Exited(match (exit.exit_status(), exit.terminating_signal()) {
+                    (Some(status), _) => Exit::Status(u8::try_from(status).unwrap_or(u8::MAX)),
+                    (None, Some(signal)) => Exit::from_signal(signal),
+                    (None, None) => Exit::Status(u8::MAX),
                 }));
             }
-            if let Some(stop) = look(self.group, WaitIdOptions::STOPPED)? {
+            if let Some(stop) = try_wait(self.group, WaitIdOptions::STOPPED)? {
                 let signal = stop.stopping_signal().and_then(Signal::from_named_raw);
-                let told = std::mem::take(&mut self.told_to_stop);
-                if self.is_ours_to_follow(signal, told) {
-                    return Ok(Event::Stopped { told });
+                let requested = std::mem::take(&mut self.stop_requested);
+                if self.handle_stop(signal, requested) {
+                    return Ok(ChildEvent::Stopped { requested });
                 }
                 continue;
             }
-            self.deaths.recv().await;
+            self.sigchld.recv().await;
         }
     }
 
     /// Stops us; returns when we are continued.
-    pub(crate) fn stop_with_it(&mut self) {
+    pub(crate) fn suspend_parent(&mut self) {
         let lacked_it = std::mem::take(&mut self.lacks_terminal);
         let had_it = self.terminal.as_ref().is_some_and(|terminal| terminal.take_back_from(self.group));
         if had_it || lacked_it { stop_our_group() } else { stop_ourselves() }
@@ -134,75 +135,75 @@ impl Child {
 
     /// Lets it go on, with the terminal if it is to have it and we have it.
     pub(crate) fn resume(&mut self) {
-        self.told_to_stop = false;
-        if let Some(terminal) = self.terminal.as_ref().filter(|terminal| terminal.is_wanted()) {
+        self.stop_requested = false;
+        if let Some(terminal) = self.terminal.as_ref().filter(|terminal| terminal.is_wanted_by_child()) {
             terminal.give_to(self.group);
         }
-        self.send(Signal::CONT);
+        self.signal_group(Signal::CONT);
     }
 
     /// Passes a signal on to all of its processes.
-    pub(crate) fn pass_on(&mut self, signal: Signal) {
-        self.told_to_stop |= signal == Signal::TSTP;
-        self.send(signal);
+    pub(crate) fn forward_signal(&mut self, signal: Signal) {
+        self.stop_requested |= signal == Signal::TSTP;
+        self.signal_group(signal);
     }
 
     /// Ends it: asks first where there is a grace, and ends by force whatever of the group is left after that.
-    pub(crate) async fn end(mut self, grace: Option<Duration>) -> Result<(), Failure> {
+    pub(crate) async fn terminate(mut self, grace: Option<Duration>) -> Result<(), CliError> {
         // A grace that no clock reaches is as good as a year's.
         let limit = |grace| Instant::now().checked_add(grace);
         let deadline = grace.map(|grace| limit(grace).or_else(|| limit(Duration::from_secs(31_536_000))));
         if let Some(Some(deadline)) = deadline {
-            self.send(Signal::TERM);
+            self.signal_group(Signal::TERM);
             // Whoever is stopped hears nothing.
-            self.send(Signal::CONT);
-            if timeout_at(deadline, self.ended()).await.is_ok() {
-                self.bury(true);
+            self.signal_group(Signal::CONT);
+            if timeout_at(deadline, self.wait_for_exit()).await.is_ok() {
+                self.reap(true);
                 while test_kill_process_group(self.group).is_ok() && Instant::now() < deadline {
-                    sleep(LOOK).await;
+                    sleep(EXIT_POLL_INTERVAL).await;
                 }
-                self.send(Signal::KILL);
-                self.others_ended().await;
+                self.signal_group(Signal::KILL);
+                self.wait_for_other_users_processes().await;
                 return Ok(());
             }
         }
-        self.send(Signal::KILL);
-        if self.is_out_of_reach() {
-            note(OUT_OF_REACH);
+        self.signal_group(Signal::KILL);
+        if self.is_owned_by_other_user() {
+            note(OTHER_USER_MESSAGE);
         }
-        self.ended().await?;
-        self.bury(true);
-        self.others_ended().await;
+        self.wait_for_exit().await?;
+        self.reap(true);
+        self.wait_for_other_users_processes().await;
         Ok(())
     }
 
     /// Waits while processes of other users are left: the next holder must not begin beside them.
-    async fn others_ended(&self) {
-        if self.is_out_of_reach() {
-            note(OUT_OF_REACH);
+    async fn wait_for_other_users_processes(&self) {
+        if self.is_owned_by_other_user() {
+            note(OTHER_USER_MESSAGE);
         }
-        while self.is_out_of_reach() {
-            sleep(LOOK).await;
+        while self.is_owned_by_other_user() {
+            sleep(EXIT_POLL_INTERVAL).await;
         }
     }
 
     /// Whether there are only processes of other users, as of sudo.
-    fn is_out_of_reach(&self) -> bool {
+    fn is_owned_by_other_user(&self) -> bool {
         test_kill_process_group(self.group) == Err(Errno::PERM)
     }
 
     /// It has ended by itself, in that way; what it has left behind goes on.
-    pub(crate) fn collect(&self, end: End) {
-        let had_terminal = self.bury(!matches!(end, End::Status(0..128)));
-        if let End::Signal(signal @ (Signal::INT | Signal::QUIT)) = end
+    pub(crate) fn handle_exit(&self, exit: Exit) {
+        let had_terminal = self.reap(!matches!(exit, Exit::Status(0..128)));
+        if let Exit::Signal(signal @ (Signal::INT | Signal::QUIT)) = exit
             && had_terminal
         {
-            share_with_our_group(signal);
+            signal_our_group(signal);
         }
     }
 
     /// Nobody else collects it. `forcibly` if it could not tidy up. Whether it had the terminal.
-    fn bury(&self, forcibly: bool) -> bool {
+    fn reap(&self, forcibly: bool) -> bool {
         let _ = waitid(WaitId::Pid(self.group), WaitIdOptions::EXITED);
         let Some(terminal) = &self.terminal else { return false };
         let had_it = terminal.take_back_from(self.group);
@@ -213,48 +214,48 @@ impl Child {
     }
 
     /// Waits for its end, and lets it stop no more.
-    async fn ended(&mut self) -> Result<(), Failure> {
-        while let Event::Stopped { .. } = self.event().await? {
-            self.send(Signal::CONT);
+    async fn wait_for_exit(&mut self) -> Result<(), CliError> {
+        while let ChildEvent::Stopped { .. } = self.next_event().await? {
+            self.signal_group(Signal::CONT);
         }
         Ok(())
     }
 
     /// Whether we are to stop as it did; if not, what is to be done is done.
-    fn is_ours_to_follow(&mut self, signal: Option<Signal>, told: bool) -> bool {
+    fn handle_stop(&mut self, signal: Option<Signal>, requested: bool) -> bool {
         let asks_for_terminal = matches!(signal, Some(Signal::TTIN | Signal::TTOU));
-        let Some(terminal) = &mut self.terminal else { return told };
+        let Some(terminal) = &mut self.terminal else { return requested };
         if asks_for_terminal {
-            terminal.want();
+            terminal.mark_wanted_by_child();
             if terminal.give_to(self.group) {
-                self.send(Signal::CONT);
+                self.signal_group(Signal::CONT);
                 return false;
             }
             // It is asked for where only a shell could give it. Without one it never comes.
             if is_orphaned() {
-                self.send(Signal::HUP);
-                self.send(Signal::CONT);
+                self.signal_group(Signal::HUP);
+                self.signal_group(Signal::CONT);
                 return false;
             }
             self.lacks_terminal = true;
             return true;
         }
         // Where it has the terminal, that is the terminal's Ctrl-Z; elsewhere somebody has stopped it who will continue it.
-        told || terminal.is_wanted()
+        requested || terminal.is_wanted_by_child()
     }
 
-    fn send(&self, signal: Signal) {
+    fn signal_group(&self, signal: Signal) {
         // There may be nobody left.
         let _ = kill_process_group(self.group, signal);
     }
 }
 
 /// What is to be told of a child, if it is one of these.
-fn look(child: Pid, at: WaitIdOptions) -> Result<Option<WaitIdStatus>, Failure> {
+fn try_wait(child: Pid, at: WaitIdOptions) -> Result<Option<WaitIdStatus>, CliError> {
     match waitid(WaitId::Pid(child), at | WaitIdOptions::NOHANG) {
         // It has ended since that was looked for, and to whoever does not ask for its end it is none any more. The SIGCHLD is yet to be heard.
         Err(Errno::CHILD) if !at.contains(WaitIdOptions::EXITED) => Ok(None),
-        looked => looked.map_err(|error| Failure::os("cannot look for the end of the command", error)),
+        looked => looked.map_err(|error| CliError::os("cannot look for the end of the command", error)),
     }
 }
 
@@ -268,9 +269,9 @@ mod tests {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let id = Pid::from_child(&child);
         waitid(WaitId::Pid(id), END).unwrap();
-        assert!(look(id, WaitIdOptions::STOPPED).unwrap().is_none());
-        assert_eq!(look(id, END).unwrap().unwrap().exit_status(), Some(0));
+        assert!(try_wait(id, WaitIdOptions::STOPPED).unwrap().is_none());
+        assert_eq!(try_wait(id, END).unwrap().unwrap().exit_status(), Some(0));
         child.wait().unwrap();
-        look(id, END).expect_err("it was collected");
+        try_wait(id, END).expect_err("it was collected");
     }
 }

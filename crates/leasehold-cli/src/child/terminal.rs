@@ -17,64 +17,64 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr,
 /// The terminal that our session has.
 pub(super) struct Terminal {
     terminal: File,
-    ours: Pid,
+    own_group: Pid,
     /// How it was set up when we started.
     modes: Option<Termios>,
     /// Whether the command is to have it whenever we could have it.
-    wanted: bool,
+    wanted_by_child: bool,
 }
 
 impl Terminal {
     /// `None` if there is no terminal.
-    pub(super) fn of_ours() -> Option<Self> {
+    pub(super) fn open_controlling() -> Option<Self> {
         let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").ok()?;
         let modes = tcgetattr(&terminal).ok();
         let alone = getpgrp() == getpid() && stdin().is_terminal() && stdout().is_terminal();
-        Some(Self { terminal, ours: getpgrp(), modes, wanted: alone })
+        Some(Self { terminal, own_group: getpgrp(), modes, wanted_by_child: alone })
     }
 
     /// Whether the command is to have it whenever we could have it.
-    pub(super) fn is_wanted(&self) -> bool {
-        self.wanted
+    pub(super) fn is_wanted_by_child(&self) -> bool {
+        self.wanted_by_child
     }
 
     /// From now on it is.
-    pub(super) fn want(&mut self) {
-        self.wanted = true;
+    pub(super) fn mark_wanted_by_child(&mut self) {
+        self.wanted_by_child = true;
     }
 
-    fn is_with(&self, group: Pid) -> bool {
+    fn is_foreground(&self, group: Pid) -> bool {
         tcgetpgrp(&self.terminal).is_ok_and(|foreground| foreground == group)
     }
 
     /// Hands it over, if it is ours; whether the group has it now.
     pub(super) fn give_to(&self, group: Pid) -> bool {
-        if self.is_with(self.ours) {
+        if self.is_foreground(self.own_group) {
             // Without it, the group is stopped when it reads, and we with it.
             let _ = tcsetpgrp(&self.terminal, group);
         }
-        self.is_with(group)
+        self.is_foreground(group)
     }
 
     /// Takes it back, if that group has it: by now it may be the shell's. Whether it had it.
     pub(super) fn take_back_from(&self, group: Pid) -> bool {
-        let had = self.is_with(group);
+        let had = self.is_foreground(group);
         if had {
-            in_the_background(|| tcsetpgrp(&self.terminal, self.ours));
+            with_sigttou_blocked(|| tcsetpgrp(&self.terminal, self.own_group));
         }
         had
     }
 
     /// Sets it up as it was, after a command that could not do so itself.
     pub(super) fn restore(&self) {
-        if let Some(modes) = self.modes.as_ref().filter(|_| self.is_with(self.ours)) {
-            in_the_background(|| tcsetattr(&self.terminal, OptionalActions::Now, modes));
+        if let Some(modes) = self.modes.as_ref().filter(|_| self.is_foreground(self.own_group)) {
+            with_sigttou_blocked(|| tcsetattr(&self.terminal, OptionalActions::Now, modes));
         }
     }
 }
 
 /// Who does such a thing from the background is stopped by SIGTTOU, if that is not blocked.
-fn in_the_background(work: impl FnOnce() -> rustix::io::Result<()>) {
+fn with_sigttou_blocked(work: impl FnOnce() -> rustix::io::Result<()>) {
     let mut output = SigSet::empty();
     output.add(Signal::SIGTTOU);
     if output.thread_block().is_ok() {

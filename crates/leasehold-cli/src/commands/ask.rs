@@ -3,12 +3,12 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::commands::force_release::asker;
-use crate::contender::Kind;
-use crate::exit::{End, Failure, NOBODY_HOLDS, Outcome};
+use crate::commands::force_release::requester_name;
+use crate::contender::RecipeArg;
+use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
 use crate::output::{self, Format};
-use crate::place::Place;
-use crate::target::{Target, leave};
+use crate::place::LockTarget;
+use crate::target::{ConnectionArgs, close_session};
 
 /// Ask the holder of a lock to release it
 ///
@@ -20,29 +20,29 @@ use crate::target::{Target, leave};
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    place: Place,
+    lock_target: LockTarget,
     /// Of which recipe, where several have a holder
     #[arg(long, value_enum, value_name = "RECIPE")]
-    recipe: Option<Kind>,
+    recipe: Option<RecipeArg>,
     #[command(flatten)]
     format: Format,
 }
 
-pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
-    let place = &arguments.place;
-    place.asks(arguments.recipe)?;
-    if place.is_key() {
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    let lock_target = &arguments.lock_target;
+    lock_target.check_recipe(arguments.recipe)?;
+    if lock_target.is_single_key() {
         let message =
             "the holder of a redis-py key cannot be asked; leasehold force-release takes the lock from it";
-        return Err(Failure::usage(message));
+        return Err(CliError::usage(message));
     }
-    let coordinator = target.connect(None, None).await?;
-    let (admin, name) = (place.admin(&coordinator), place.text());
-    let asked = match place.holders(&admin, arguments.recipe).await? {
-        Some((kind, _)) => admin.ask_to_release(kind.recipe(), name, asker("ask")).await?,
+    let coordinator = connection.connect(None, None).await?;
+    let (admin, name) = (lock_target.admin(&coordinator), lock_target.name_or_path());
+    let asked = match lock_target.holders(&admin, arguments.recipe).await? {
+        Some((kind, _)) => admin.ask_to_release(kind.recipe(), name, requester_name("ask")).await?,
         None => 0,
     };
-    leave(&coordinator).await;
+    close_session(&coordinator).await;
     if arguments.format.json {
         output::json(&json!({ "name": name, "asked": asked }))?;
     } else {
@@ -52,5 +52,5 @@ pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
             _ => format!("{name:?}: its {asked} holders were asked to release it"),
         })?;
     }
-    Ok(if asked > 0 { End::DONE } else { End::Status(NOBODY_HOLDS) })
+    Ok(if asked > 0 { Exit::SUCCESS } else { Exit::Status(NO_HOLDER) })
 }

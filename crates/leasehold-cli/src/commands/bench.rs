@@ -7,10 +7,10 @@ use leasehold::{Coordinator, Mutex};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::exit::{End, Failure, OS, Outcome};
-use crate::guarded::duration;
+use crate::exit::{CliError, CliResult, Exit, OS};
+use crate::guarded::parse_duration;
 use crate::output::{self, Format};
-use crate::target::{Target, leave};
+use crate::target::{ConnectionArgs, close_session};
 
 /// Measure what the service gives, in a quick way
 ///
@@ -21,7 +21,7 @@ use crate::target::{Target, leave};
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// How long to measure
-    #[arg(long, value_name = "TIME", default_value = "4s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "4s", value_parser = parse_duration)]
     time: Duration,
     /// How many sessions want the lock in the second half
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -30,38 +30,38 @@ pub(crate) struct Arguments {
     format: Format,
 }
 
-pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let half = arguments.time / 2;
-    let mut coordinators = vec![target.connect(None, Some("leasehold bench")).await?];
-    let alone = lock_for(name_of(&coordinators[0], "alone"), half).await?;
+    let mut coordinators = vec![connection.connect(None, Some("leasehold bench")).await?];
+    let uncontended = measure_lock_cycles(bench_mutex(&coordinators[0], "alone"), half).await?;
     for _ in 1..arguments.contenders {
-        coordinators.push(target.connect(None, Some("leasehold bench")).await?);
+        coordinators.push(connection.connect(None, Some("leasehold bench")).await?);
     }
     let begun = Instant::now();
     let mut tasks = JoinSet::new();
     for coordinator in &coordinators {
-        tasks.spawn(lock_for(name_of(coordinator, "together"), half));
+        tasks.spawn(measure_lock_cycles(bench_mutex(coordinator, "together"), half));
     }
     let mut counts = Vec::new();
     while let Some(ended) = tasks.join_next().await {
         let times =
-            ended.map_err(|error| Failure::new(OS, format!("a task of the measurement broke: {error}")))?;
+            ended.map_err(|error| CliError::new(OS, format!("a task of the measurement broke: {error}")))?;
         counts.push(times?.len());
     }
     let took = begun.elapsed();
     for coordinator in &coordinators {
-        leave(coordinator).await;
+        close_session(coordinator).await;
     }
-    report(arguments, &alone, &counts, took)?;
-    Ok(End::DONE)
+    report(arguments, &uncontended, &counts, took)?;
+    Ok(Exit::SUCCESS)
 }
 
-fn name_of(coordinator: &Coordinator, what: &str) -> Mutex {
+fn bench_mutex(coordinator: &Coordinator, what: &str) -> Mutex {
     coordinator.mutex(format!("leasehold bench/{}-{what}", std::process::id()))
 }
 
 /// Locks and unlocks until the time is over, at least once; how long each time took.
-async fn lock_for(mutex: Mutex, time: Duration) -> Result<Vec<Duration>, Failure> {
+async fn measure_lock_cycles(mutex: Mutex, time: Duration) -> Result<Vec<Duration>, CliError> {
     let (begun, mut times) = (Instant::now(), Vec::new());
     loop {
         let asked = Instant::now();
@@ -76,11 +76,11 @@ async fn lock_for(mutex: Mutex, time: Duration) -> Result<Vec<Duration>, Failure
 
 fn report(
     arguments: &Arguments,
-    alone: &[Duration],
+    uncontended: &[Duration],
     counts: &[usize],
     took: Duration,
-) -> Result<(), Failure> {
-    let percentile = |percent: usize| alone[(alone.len() - 1) * percent / 100];
+) -> Result<(), CliError> {
+    let percentile = |percent: usize| uncontended[(uncontended.len() - 1) * percent / 100];
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let total: usize = counts.iter().sum();
     #[allow(clippy::cast_precision_loss)] // nobody counts that far
@@ -90,7 +90,7 @@ fn report(
     if arguments.format.json {
         return output::json(&json!({
             "alone": {
-                "locks": alone.len(),
+                "locks": uncontended.len(),
                 "median_us": micros(percentile(50)),
                 "p99_us": micros(percentile(99)),
             },
@@ -107,7 +107,7 @@ fn report(
         "alone:    lock and unlock in {} µs (median), {} µs (99 %), of {}",
         micros(percentile(50)),
         micros(percentile(99)),
-        alone.len()
+        uncontended.len()
     ))?;
     output::line(&format!(
         "together: {} sessions have the lock {per_second:.0} times a second in all; each {least} to {most} times",

@@ -4,7 +4,7 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
 use crate::args::Cli;
-use crate::exit::{End, Outcome};
+use crate::exit::{CliResult, Exit};
 use crate::output;
 
 /// Print the completions for a shell
@@ -17,9 +17,9 @@ pub(crate) struct Arguments {
     shell: Shell,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> Outcome {
+pub(crate) fn run(arguments: &Arguments) -> CliResult {
     let mut script = Vec::new();
     clap_complete::generate(arguments.shell, &mut Cli::command(), "leasehold", &mut script);
     output::write(&String::from_utf8_lossy(&script))?;
-    Ok(End::DONE)
+    Ok(Exit::SUCCESS)
 }

@@ -3,19 +3,19 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use leasehold::{Coordinator, Error, ServerReport, Severity, WallClock};
+use leasehold::{ClockSkew, Coordinator, Error, ServerReport, Severity};
 use serde_json::json;
 
-use crate::exit::{End, Failure, NO_PERMISSION, Outcome, SOFTWARE, UNAVAILABLE, UNTRUSTED, USAGE};
-use crate::guarded::duration;
+use crate::exit::{CliError, CliResult, Exit, NO_PERMISSION, SOFTWARE, UNAVAILABLE, UNTRUSTED, USAGE};
+use crate::guarded::parse_duration;
 use crate::output::{self, Format};
-use crate::target::{Target, leave};
+use crate::target::{ConnectionArgs, close_session};
 
 /// How many locks are taken and released to see how long it takes.
-const LOCKS: usize = 20;
+const LATENCY_SAMPLES: usize = 20;
 
 /// A clock that is off by less disturbs nobody who reads times.
-const NOTABLE: Duration = Duration::from_secs(1);
+const CLOCK_SKEW_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Look for what is wrong with the service, and say what helps
 ///
@@ -28,7 +28,7 @@ const NOTABLE: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The TTL to ask for; without it the URL's, else 15s
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     #[command(flatten)]
     format: Format,
@@ -39,26 +39,32 @@ struct Findings {
     format: Format,
     worst: Option<Severity>,
     /// Whether a server has said what it is.
-    server_answered: bool,
+    server_responded: bool,
 }
 
 impl Findings {
-    fn good(&mut self, check: &str, what: &str) -> Result<(), Failure> {
-        self.tell(check, "ok", what, "")
+    fn report_ok(&mut self, check: &str, what: &str) -> Result<(), CliError> {
+        self.print_finding(check, "ok", what, "")
     }
 
-    fn bad(&mut self, severity: Severity, check: &str, what: &str, remedy: &str) -> Result<(), Failure> {
+    fn report_issue(
+        &mut self,
+        severity: Severity,
+        check: &str,
+        what: &str,
+        remedy: &str,
+    ) -> Result<(), CliError> {
         self.worst = self.worst.max(Some(severity));
-        self.tell(check, &severity.to_string(), what, remedy)
+        self.print_finding(check, &severity.to_string(), what, remedy)
     }
 
     /// Tells a problem that a request has met.
-    fn failed(&mut self, check: &str, failure: &Failure) -> Result<(), Failure> {
-        let (cause, remedy) = failure.parts();
-        self.bad(Severity::Problem, check, cause, remedy.unwrap_or(remedy_of(failure.status)))
+    fn report_error(&mut self, check: &str, error: &CliError) -> Result<(), CliError> {
+        let (cause, remedy) = error.cause_and_remedy();
+        self.report_issue(Severity::Problem, check, cause, remedy.unwrap_or(remedy_of(error.status)))
     }
 
-    fn tell(&self, check: &str, severity: &str, what: &str, remedy: &str) -> Result<(), Failure> {
+    fn print_finding(&self, check: &str, severity: &str, what: &str, remedy: &str) -> Result<(), CliError> {
         if self.format.json {
             let remedy = (!remedy.is_empty()).then_some(remedy);
             return output::json(
@@ -70,29 +76,29 @@ impl Findings {
     }
 }
 
-pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
-    let mut findings = Findings { format: arguments.format, worst: None, server_answered: false };
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    let mut findings = Findings { format: arguments.format, worst: None, server_responded: false };
     // First, and without waiting for a session: the servers say the most when none can be opened.
-    let lazy = target.builder()?.connect_lazy()?;
-    let untold = tell_servers(&lazy, &mut findings).await?;
-    leave(&lazy).await;
+    let lazy = connection.builder()?.connect_lazy()?;
+    let server_report_error = report_servers(&lazy, &mut findings).await?;
+    close_session(&lazy).await;
     let begun = Instant::now();
-    let coordinator = match target.connect(arguments.ttl, Some("leasehold doctor")).await {
+    let coordinator = match connection.connect(arguments.ttl, Some("leasehold doctor")).await {
         Ok(coordinator) => coordinator,
         // It is the command line that is wrong.
-        Err(failure) if failure.status == USAGE && !findings.server_answered && findings.worst.is_none() => {
-            return Err(failure);
+        Err(error) if error.status == USAGE && !findings.server_responded && findings.worst.is_none() => {
+            return Err(error);
         }
-        Err(failure) => {
-            if findings.server_answered || findings.worst != Some(Severity::Problem) {
-                findings.failed("reach", &failure)?;
+        Err(error) => {
+            if findings.server_responded || findings.worst != Some(Severity::Problem) {
+                findings.report_error("reach", &error)?;
             }
-            return Ok(End::Status(failure.status));
+            return Ok(Exit::Status(error.status));
         }
     };
-    if let Some(failure) = untold {
-        let what = format!("the servers do not say what they are: {}", failure.parts().0);
-        findings.bad(Severity::Note, "servers", &what, remedy_of(failure.status))?;
+    if let Some(error) = server_report_error {
+        let what = format!("the servers do not say what they are: {}", error.cause_and_remedy().0);
+        findings.report_issue(Severity::Note, "servers", &what, remedy_of(error.status))?;
     }
     let status = coordinator.status().borrow().clone();
     let what = format!(
@@ -101,35 +107,35 @@ pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
         status.endpoint,
         rounded(begun.elapsed())
     );
-    findings.good("reach", &what)?;
-    let seen = look(&coordinator, arguments, &mut findings).await;
-    leave(&coordinator).await;
+    findings.report_ok("reach", &what)?;
+    let seen = run_session_checks(&coordinator, arguments, &mut findings).await;
+    close_session(&coordinator).await;
     seen?;
-    Ok(End::Status(if findings.worst == Some(Severity::Problem) { SOFTWARE } else { 0 }))
+    Ok(Exit::Status(if findings.worst == Some(Severity::Problem) { SOFTWARE } else { 0 }))
 }
 
-async fn look(
+async fn run_session_checks(
     coordinator: &Coordinator,
     arguments: &Arguments,
     findings: &mut Findings,
-) -> Result<(), Failure> {
-    tell_promises(coordinator, findings)?;
-    tell_ttl(coordinator, arguments.ttl, findings)?;
-    match lock_often(coordinator).await {
-        Ok(times) => tell_latency(coordinator, &times, findings),
-        Err(error) => findings.failed("lock", &error.into()),
+) -> Result<(), CliError> {
+    report_capabilities(coordinator, findings)?;
+    report_ttl(coordinator, arguments.ttl, findings)?;
+    match measure_lock_cycles(coordinator).await {
+        Ok(times) => report_latency(coordinator, &times, findings),
+        Err(error) => findings.report_error("lock", &error.into()),
     }
 }
 
 /// Tells what the servers say of themselves. Returns why they were not asked, if so.
-async fn tell_servers(
+async fn report_servers(
     coordinator: &Coordinator,
     findings: &mut Findings,
-) -> Result<Option<Failure>, Failure> {
-    match coordinator.examine().await {
+) -> Result<Option<CliError>, CliError> {
+    match coordinator.server_reports().await {
         Ok(servers) => {
             for server in &servers {
-                tell_server(coordinator.backend_name(), server, findings)?;
+                report_server(coordinator.backend_name(), server, findings)?;
             }
             Ok(None)
         }
@@ -137,33 +143,38 @@ async fn tell_servers(
     }
 }
 
-fn tell_server(backend: &str, server: &ServerReport, findings: &mut Findings) -> Result<(), Failure> {
+fn report_server(backend: &str, server: &ServerReport, findings: &mut Findings) -> Result<(), CliError> {
     let at = &server.endpoint;
     if let Some(version) = &server.version {
         let role = server.role.as_ref().map(|role| format!(", {role}")).unwrap_or_default();
-        findings.good("server", &format!("{at} is {backend} {version}{role}"))?;
-        findings.server_answered = true;
+        findings.report_ok("server", &format!("{at} is {backend} {version}{role}"))?;
+        findings.server_responded = true;
     }
     for finding in &server.findings {
-        findings.bad(finding.severity, "server", &format!("{at}: {}", finding.what), &finding.remedy)?;
+        findings.report_issue(
+            finding.severity,
+            "server",
+            &format!("{at}: {}", finding.description),
+            &finding.remedy,
+        )?;
     }
-    let apart = match server.wall_clock {
-        Some(WallClock::Ahead(by)) if by >= NOTABLE => Some((by, "ahead of")),
-        Some(WallClock::Behind(by)) if by >= NOTABLE => Some((by, "behind")),
+    let apart = match server.clock_skew {
+        Some(ClockSkew::Ahead(by)) if by >= CLOCK_SKEW_THRESHOLD => Some((by, "ahead of")),
+        Some(ClockSkew::Behind(by)) if by >= CLOCK_SKEW_THRESHOLD => Some((by, "behind")),
         Some(_) => None,
         None => return Ok(()),
     };
     match apart {
-        None => findings.good("clock", &format!("{at}: its clock agrees with this machine's")),
+        None => findings.report_ok("clock", &format!("{at}: its clock agrees with this machine's")),
         Some((by, how)) => {
             let what = format!("{at}: its clock is {:?} {how} this machine's", rounded(by));
             let remedy = "keep both by NTP; deadlines are counted by each for itself, but the times that are shown are off";
-            findings.bad(Severity::Note, "clock", &what, remedy)
+            findings.report_issue(Severity::Note, "clock", &what, remedy)
         }
     }
 }
 
-fn tell_promises(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), Failure> {
+fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
     let (promises, remedy) = (
         coordinator.capabilities(),
         "hand the fencing token to what the lock protects; where that is not enough, etcd and ZooKeeper promise it",
@@ -171,38 +182,38 @@ fn tell_promises(coordinator: &Coordinator, findings: &mut Findings) -> Result<(
     if !promises.safe_deadline {
         let what =
             "a jump of the servers' clock, a failover or an eviction can give a lock away while it is held";
-        findings.bad(Severity::Note, "promises", what, remedy)?;
+        findings.report_issue(Severity::Note, "promises", what, remedy)?;
     }
     if !promises.durable_tokens {
         let what = "a failover may lose the newest fencing tokens";
-        findings.bad(Severity::Note, "promises", what, remedy)?;
+        findings.report_issue(Severity::Note, "promises", what, remedy)?;
     }
     Ok(())
 }
 
-fn tell_ttl(
+fn report_ttl(
     coordinator: &Coordinator,
     asked: Option<Duration>,
     findings: &mut Findings,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let Some(granted) = coordinator.status().borrow().ttl else { return Ok(()) };
     match asked {
         Some(asked) if asked != granted => {
             let what = format!("it grants a TTL of {granted:?} where {asked:?} was asked for");
             let remedy = "the bounds are the servers': two to twenty ticks of ZooKeeper, one and a half election time-outs of \
                           etcd at least, whole seconds";
-            findings.bad(Severity::Note, "ttl", &what, remedy)
+            findings.report_issue(Severity::Note, "ttl", &what, remedy)
         }
-        _ => findings.good("ttl", &format!("it grants a TTL of {granted:?}")),
+        _ => findings.report_ok("ttl", &format!("it grants a TTL of {granted:?}")),
     }
 }
 
 /// Takes and releases a lock that nobody else wants; how long each time took.
-async fn lock_often(coordinator: &Coordinator) -> Result<Vec<Duration>, Error> {
+async fn measure_lock_cycles(coordinator: &Coordinator) -> Result<Vec<Duration>, Error> {
     let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
     let mutex = coordinator.mutex(format!("leasehold doctor/{}-{since}", std::process::id()));
-    let mut times = Vec::with_capacity(LOCKS);
-    for _ in 0..LOCKS {
+    let mut times = Vec::with_capacity(LATENCY_SAMPLES);
+    for _ in 0..LATENCY_SAMPLES {
         let begun = Instant::now();
         mutex.lock().await?.release().await?;
         times.push(begun.elapsed());
@@ -211,11 +222,11 @@ async fn lock_often(coordinator: &Coordinator) -> Result<Vec<Duration>, Error> {
     Ok(times)
 }
 
-fn tell_latency(
+fn report_latency(
     coordinator: &Coordinator,
     times: &[Duration],
     findings: &mut Findings,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
     let what = format!(
         "a lock is taken and released in {:?}, {:?} at worst of {}",
@@ -227,9 +238,9 @@ fn tell_latency(
     if worst > ttl / 3 {
         let remedy =
             "a renewal that takes as long loses what is held: a longer TTL, faster disks, a nearer service";
-        findings.bad(Severity::Warning, "lock", &what, remedy)
+        findings.report_issue(Severity::Warning, "lock", &what, remedy)
     } else {
-        findings.good("lock", &what)
+        findings.report_ok("lock", &what)
     }
 }
 
@@ -262,14 +273,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_rounded_to_what_is_read() {
+    fn durations_are_rounded_for_display() {
         assert_eq!(format!("{:?}", rounded(Duration::from_nanos(1_234_567))), "1.23ms");
         assert_eq!(format!("{:?}", rounded(Duration::from_millis(2_345))), "2.34s");
     }
 
     #[test]
-    fn each_failure_of_reaching_it_has_its_remedy() {
-        let status = |kind| Failure::from(Error::new(kind, "connect", "x")).status;
+    fn each_connection_error_has_a_remedy() {
+        let status = |kind| CliError::from(Error::new(kind, "connect", "x")).status;
         assert!(remedy_of(status(ErrorKind::Unavailable)).contains("port"));
         assert!(remedy_of(status(ErrorKind::Unauthenticated)).contains("password"));
         assert!(remedy_of(status(ErrorKind::Untrusted)).contains("tls_ca"));

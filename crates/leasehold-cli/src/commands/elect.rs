@@ -6,15 +6,15 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::claim::{Claim, Holding, Patience};
-use crate::exit::{End, Failure, LOST, Outcome};
-use crate::guarded::{self, Limits, duration};
+use crate::claim::{AcquireTimeout, AnyGuard, LockRequest};
+use crate::exit::{CliError, CliResult, Exit, LOST};
+use crate::guarded::{self, Limits, parse_duration};
 use crate::output::{self, Format};
-use crate::place::Place;
+use crate::place::LockTarget;
 use crate::service::Service;
 use crate::signals::Signals;
-use crate::target::Target;
-use crate::waiting::{Waited, wait};
+use crate::target::ConnectionArgs;
+use crate::waiting::{WaitOutcome, acquire_with_progress};
 
 use super::run::purpose_of;
 
@@ -31,13 +31,13 @@ use super::run::purpose_of;
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    place: Place,
+    lock_target: LockTarget,
     /// What observers see while it leads, such as an address
     #[arg(long, value_name = "TEXT")]
     value: String,
     /// How long the service keeps the leadership of a process that it does not
     /// hear of; without it the URL's, else 15s
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     #[command(flatten)]
     format: Format,
@@ -48,51 +48,59 @@ pub(crate) struct Arguments {
     command: Vec<OsString>,
 }
 
-pub(crate) async fn run(target: &Target, arguments: Arguments) -> Outcome {
-    let (place, value) = (&arguments.place, arguments.value);
-    let claim = Claim::Leadership { value };
-    place.takes(&claim)?;
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> CliResult {
+    let (lock_target, value) = (&arguments.lock_target, arguments.value);
+    let request = LockRequest::Leadership { value };
+    lock_target.check_supports(&request)?;
     let mut signals = Signals::listen()?;
     let purpose = purpose_of(&arguments.command);
     let service = tokio::select! {
-        connected = Service::connect(target, place, arguments.ttl, Some(&purpose)) => connected?,
-        signal = signals.ending(|| ()) => return Ok(End::Signal(signal)),
+        connected = Service::connect(connection, lock_target, arguments.ttl, Some(&purpose)) => connected?,
+        signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
-    let waited = wait(&service, place, &claim, Patience::Forever, &mut signals).await;
+    let waited =
+        acquire_with_progress(&service, lock_target, &request, AcquireTimeout::Never, &mut signals).await;
     let outcome = match waited {
-        Ok(Waited::Obtained(leadership)) if arguments.command.is_empty() => {
-            lead(place.text(), leadership, arguments.format, &mut signals).await
+        Ok(WaitOutcome::Acquired(leadership)) if arguments.command.is_empty() => {
+            lead(lock_target.name_or_path(), leadership, arguments.format, &mut signals).await
         }
-        Ok(Waited::Obtained(leadership)) => {
-            guarded::run(place.text(), leadership, &arguments.command, &arguments.limits, &mut signals).await
+        Ok(WaitOutcome::Acquired(leadership)) => {
+            guarded::run(
+                lock_target.name_or_path(),
+                leadership,
+                &arguments.command,
+                &arguments.limits,
+                &mut signals,
+            )
+            .await
         }
-        Ok(Waited::Signalled(signal)) => Ok(End::Signal(signal)),
-        Err(failure) => Err(failure),
+        Ok(WaitOutcome::Signalled(signal)) => Ok(Exit::Signal(signal)),
+        Err(error) => Err(error),
     };
-    service.leave().await;
+    service.shutdown().await;
     outcome
 }
 
 /// Resolves when a signal ends this process, or another process asks for the leadership.
-async fn ended_or_asked(leadership: &Holding, signals: &mut Signals) {
+async fn wait_for_signal_or_release_request(leadership: &AnyGuard, signals: &mut Signals) {
     tokio::select! {
-        _ = signals.ending(|| ()) => {}
+        _ = signals.next_terminating(|| ()) => {}
         _ = leadership.asked_to_release() => {}
     }
 }
 
 /// Leads until it is told to end, is asked to resign, or has lost the leadership.
-async fn lead(name: &str, leadership: Holding, format: Format, signals: &mut Signals) -> Outcome {
+async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Signals) -> CliResult {
     let token = leadership.fencing_token().map(|token| token.to_string()).unwrap_or_default();
     let leading = if format.json {
         output::json(&json!({ "event": "leading", "name": name, "token": token }))
     } else {
         output::line(&format!("leading {name:?} with token {token}"))
     };
-    if let Err(failure) = leading {
+    if let Err(error) = leading {
         // Nobody hears of it, so it is led by nobody.
         leadership.release().await?;
-        return Err(failure);
+        return Err(error);
     }
     tokio::select! {
         reason = leadership.lost() => {
@@ -101,16 +109,16 @@ async fn lead(name: &str, leadership: Holding, format: Format, signals: &mut Sig
             } else {
                 output::line(&format!("lost {name:?}: {reason}"))?;
             }
-            Err(Failure::new(LOST, format!("the leadership of {name:?} was lost: {reason}")))
+            Err(CliError::new(LOST, format!("the leadership of {name:?} was lost: {reason}")))
         }
-        () = ended_or_asked(&leadership, signals) => {
+        () = wait_for_signal_or_release_request(&leadership, signals) => {
             leadership.release().await?;
             if format.json {
                 output::json(&json!({ "event": "resigned", "name": name, "token": token }))?;
             } else {
                 output::line(&format!("resigned {name:?}"))?;
             }
-            Ok(End::DONE)
+            Ok(Exit::SUCCESS)
         }
     }
 }

@@ -7,12 +7,12 @@ use clap::Args;
 use leasehold::{Coordinator, HolderInfo, Released};
 use serde_json::json;
 
-use crate::contender::{self, Kind};
-use crate::exit::{End, Failure, Outcome};
-use crate::guarded::duration;
+use crate::contender::{self, RecipeArg};
+use crate::exit::{CliError, CliResult, Exit};
+use crate::guarded::parse_duration;
 use crate::output::{self, Format};
-use crate::place::Place;
-use crate::target::{Target, leave};
+use crate::place::LockTarget;
+use crate::target::{ConnectionArgs, close_session};
 
 /// Take a lock from its holder
 ///
@@ -24,78 +24,81 @@ use crate::target::{Target, leave};
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    place: Place,
+    lock_target: LockTarget,
     /// Of which recipe, where several have a holder
     #[arg(long, value_enum, value_name = "RECIPE")]
-    recipe: Option<Kind>,
+    recipe: Option<RecipeArg>,
     /// Do not ask for a confirmation
     #[arg(long)]
     yes: bool,
     /// How long the holder has to end its work; with 0s it is not asked
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
     grace: Duration,
     #[command(flatten)]
     format: Format,
 }
 
-pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
-    arguments.place.asks(arguments.recipe)?;
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    arguments.lock_target.check_recipe(arguments.recipe)?;
     let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
     if !arguments.yes && !can_ask {
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             "there is no terminal to ask on; give --yes to release without a confirmation",
         ));
     }
     #[cfg(feature = "redis")]
-    if arguments.place.is_key() {
-        return at_key(target, arguments).await;
+    if arguments.lock_target.is_single_key() {
+        return release_single_key(connection, arguments).await;
     }
-    let coordinator = target.connect(None, None).await?;
+    let coordinator = connection.connect(None, None).await?;
     let outcome = release(&coordinator, arguments).await;
-    leave(&coordinator).await;
+    close_session(&coordinator).await;
     outcome
 }
 
-async fn release(coordinator: &Coordinator, arguments: &Arguments) -> Outcome {
-    let (admin, name) = (arguments.place.admin(coordinator).grace(arguments.grace), arguments.place.text());
-    let outcome = match arguments.place.holders(&admin, arguments.recipe).await? {
+async fn release(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
+    let (admin, name) = (
+        arguments.lock_target.admin(coordinator).grace(arguments.grace),
+        arguments.lock_target.name_or_path(),
+    );
+    let outcome = match arguments.lock_target.holders(&admin, arguments.recipe).await? {
         None => Released::WasFree,
         Some((kind, holders)) => {
-            if !arguments.yes && !confirmed(&contender::table(&holders))? {
+            if !arguments.yes && !prompt_for_confirmation(&contender::table(&holders))? {
                 output::note("nothing was released");
-                return Ok(End::DONE);
+                return Ok(Exit::SUCCESS);
             }
-            admin.force_release(kind.recipe(), name, asker("force-release")).await?
+            admin.force_release(kind.recipe(), name, requester_name("force-release")).await?
         }
     };
-    tell(name, outcome, arguments.format)
+    print_outcome(name, outcome, arguments.format)
 }
 
 #[cfg(feature = "redis")]
-async fn at_key(target: &Target, arguments: &Arguments) -> Outcome {
+async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     use crate::shared_key::{connect, summary};
 
-    let lock = connect(target, &arguments.place, None).await?;
+    let lock = connect(connection, &arguments.lock_target, None).await?;
     let Some(holder) = lock.holder().await? else {
-        return tell(lock.key(), Released::WasFree, arguments.format);
+        return print_outcome(lock.key(), Released::WasFree, arguments.format);
     };
     let shown = format!("{:?} is held by {}\n", lock.key(), summary(&holder));
-    if !arguments.yes && !confirmed(&shown)? {
+    if !arguments.yes && !prompt_for_confirmation(&shown)? {
         output::note("nothing was released");
-        return Ok(End::DONE);
+        return Ok(Exit::SUCCESS);
     }
     // Nobody can be asked by a key, so that there is no grace.
     let removed = lock.force_release(&holder).await?;
-    tell(lock.key(), if removed { Released::ByForce } else { Released::ByHolder }, arguments.format)
+    print_outcome(lock.key(), if removed { Released::ByForce } else { Released::ByHolder }, arguments.format)
 }
 
 /// Names this process to the holder that it asks.
-pub(crate) fn asker(command: &str) -> String {
+pub(crate) fn requester_name(command: &str) -> String {
     let us = HolderInfo::this_process();
     format!("leasehold {command} on {} pid {}", us.host, us.pid)
 }
 
-fn tell(name: &str, outcome: Released, format: Format) -> Outcome {
+fn print_outcome(name: &str, outcome: Released, format: Format) -> CliResult {
     let (word, text) = match outcome {
         Released::WasFree => ("was-free", "it had no holder"),
         Released::ByHolder => ("by-holder", "it was released within the grace"),
@@ -106,11 +109,11 @@ fn tell(name: &str, outcome: Released, format: Format) -> Outcome {
     } else {
         output::line(&format!("{name:?}: {text}"))?;
     }
-    Ok(End::DONE)
+    Ok(Exit::SUCCESS)
 }
 
-fn confirmed(holders: &str) -> Result<bool, Failure> {
-    let refused = |error| Failure::os("cannot ask on the terminal", error);
+fn prompt_for_confirmation(holders: &str) -> Result<bool, CliError> {
+    let refused = |error| CliError::os("cannot ask on the terminal", error);
     let mut terminal = io::stderr().lock();
     write!(terminal, "{holders}Release it? [y/N] ").and_then(|()| terminal.flush()).map_err(refused)?;
     let mut answer = String::new();

@@ -3,10 +3,10 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::contender::Kind;
-use crate::exit::{End, Failure, Outcome};
+use crate::contender::RecipeArg;
+use crate::exit::{CliError, CliResult, Exit};
 use crate::output::{self, Format};
-use crate::target::{Target, leave};
+use crate::target::{ConnectionArgs, close_session};
 
 /// List the names that somebody holds or waits for
 ///
@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
     prefix: String,
     /// Only those of one recipe
     #[arg(long, value_enum, value_name = "RECIPE")]
-    recipe: Option<Kind>,
+    recipe: Option<RecipeArg>,
     /// Nobody knows which paths and keys are other programs' locks
     #[arg(long, hide = true, value_name = "PROFILE")]
     profile: Option<String>,
@@ -27,28 +27,28 @@ pub(crate) struct Arguments {
     format: Format,
 }
 
-pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     if let Some(profile) = &arguments.profile {
-        return Err(Failure::usage(format!(
+        return Err(CliError::usage(format!(
             "the locks of {profile:?} bear no mark by which they could be listed; ask for one: leasehold who --path \
              PATH --profile {profile}"
         )));
     }
-    let coordinator = target.connect(None, None).await?;
+    let coordinator = connection.connect(None, None).await?;
     let admin = coordinator.admin();
     let mut rows = vec![["RECIPE", "NAME"].map(str::to_owned).to_vec()];
-    for kind in Kind::or_all(arguments.recipe) {
+    for kind in RecipeArg::or_all(arguments.recipe) {
         for name in admin.names(kind.recipe(), &arguments.prefix).await? {
             if arguments.format.json {
-                output::json(&json!({ "recipe": kind.word(), "name": name }))?;
+                output::json(&json!({ "recipe": kind.cli_name(), "name": name }))?;
             } else {
-                rows.push(vec![kind.word(), name.escape_debug().to_string()]);
+                rows.push(vec![kind.cli_name(), name.escape_debug().to_string()]);
             }
         }
     }
     if rows.len() > 1 {
         output::write(&output::table(&rows))?;
     }
-    leave(&coordinator).await;
-    Ok(End::DONE)
+    close_session(&coordinator).await;
+    Ok(Exit::SUCCESS)
 }

@@ -7,7 +7,7 @@ use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 
 use crate::args::Cli;
-use crate::exit::{End, Failure, Outcome, STATUSES};
+use crate::exit::{CliError, CliResult, EXIT_STATUS_HELP, Exit};
 use crate::output;
 
 const ENVIRONMENT: &str = "\
@@ -25,10 +25,10 @@ leasehold who nightly
 leasehold run --path /app/lock --profile etcd-v3 -- ./beside-etcdctl.sh
 leasehold doctor";
 
-pub(crate) fn run() -> Outcome {
-    let page = page().map_err(|error| Failure::os("cannot write the manual page", error))?;
+pub(crate) fn run() -> CliResult {
+    let page = page().map_err(|error| CliError::os("cannot write the manual page", error))?;
     output::write(&String::from_utf8_lossy(&page))?;
-    Ok(End::DONE)
+    Ok(Exit::SUCCESS)
 }
 
 fn page() -> io::Result<Vec<u8>> {
@@ -67,7 +67,7 @@ fn page() -> io::Result<Vec<u8>> {
 
 /// What the help says of them, without its own heading.
 fn statuses() -> &'static str {
-    STATUSES.split_once('\n').map_or(STATUSES, |(_, lines)| lines)
+    EXIT_STATUS_HELP.split_once('\n').map_or(EXIT_STATUS_HELP, |(_, lines)| lines)
 }
 
 /// Lines that are set as they stand.

@@ -4,10 +4,10 @@ use clap::Args;
 use leasehold::Leader;
 use serde_json::{Value, json};
 
-use crate::exit::{End, Outcome};
-use crate::output::{self, Format, moment};
-use crate::place::Place;
-use crate::target::Target;
+use crate::exit::{CliResult, Exit};
+use crate::output::{self, Format, format_timestamp};
+use crate::place::LockTarget;
+use crate::target::ConnectionArgs;
 
 /// Show who leads an election, now and from now on
 ///
@@ -16,7 +16,7 @@ use crate::target::Target;
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    place: Place,
+    lock_target: LockTarget,
     /// Print who leads now, and end
     #[arg(long)]
     once: bool,
@@ -24,27 +24,27 @@ pub(crate) struct Arguments {
     format: Format,
 }
 
-pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
-    if arguments.place.is_key() {
-        return Err(arguments.place.lacks("a leader", "observe an election by its name"));
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    if arguments.lock_target.is_single_key() {
+        return Err(arguments.lock_target.unsupported("a leader", "observe an election by its name"));
     }
-    let coordinator = target.connect(None, None).await?;
-    let election = arguments.place.election(&coordinator)?;
+    let coordinator = connection.connect(None, None).await?;
+    let election = arguments.lock_target.election(&coordinator)?;
     if arguments.once {
-        print(arguments.place.text(), election.leader().await?.as_ref(), arguments.format)?;
-        crate::target::leave(&coordinator).await;
-        return Ok(End::DONE);
+        print(arguments.lock_target.name_or_path(), election.leader().await?.as_ref(), arguments.format)?;
+        crate::target::close_session(&coordinator).await;
+        return Ok(Exit::SUCCESS);
     }
     let mut leaders = election.observe()?;
     while let Some(leader) = leaders.next().await {
-        print(arguments.place.text(), leader.as_ref(), arguments.format)?;
+        print(arguments.lock_target.name_or_path(), leader.as_ref(), arguments.format)?;
     }
-    Ok(End::DONE)
+    Ok(Exit::SUCCESS)
 }
 
-fn print(name: &str, leader: Option<&Leader>, format: Format) -> Result<(), crate::exit::Failure> {
+fn print(name: &str, leader: Option<&Leader>, format: Format) -> Result<(), crate::exit::CliError> {
     if format.json {
-        return output::json(&json!({ "name": name, "leader": leader.map(document) }));
+        return output::json(&json!({ "name": name, "leader": leader.map(leader_json) }));
     }
     match leader {
         // Others wrote it: it must not break the line.
@@ -53,13 +53,13 @@ fn print(name: &str, leader: Option<&Leader>, format: Format) -> Result<(), crat
     }
 }
 
-fn document(leader: &Leader) -> Value {
+fn leader_json(leader: &Leader) -> Value {
     json!({
         "value": String::from_utf8_lossy(leader.value()),
         "token": leader.fencing_token().to_string(),
         "host": leader.holder().host,
         "pid": leader.holder().pid,
         "purpose": leader.holder().purpose,
-        "since": moment(leader.since()),
+        "since": format_timestamp(leader.since()),
     })
 }

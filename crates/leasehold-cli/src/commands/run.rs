@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::claim::{Claim, Patience};
-use crate::exit::{End, Outcome};
-use crate::guarded::{self, Limits, duration};
-use crate::place::Place;
+use crate::claim::{AcquireTimeout, LockRequest};
+use crate::exit::{CliResult, Exit};
+use crate::guarded::{self, Limits, parse_duration};
+use crate::place::LockTarget;
 use crate::service::Service;
 use crate::signals::Signals;
-use crate::target::Target;
-use crate::waiting::{Waited, wait};
+use crate::target::ConnectionArgs;
+use crate::waiting::{WaitOutcome, acquire_with_progress};
 
 /// Run a command under a lock
 ///
@@ -31,17 +31,17 @@ use crate::waiting::{Waited, wait};
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    place: Place,
+    lock_target: LockTarget,
     /// Wait no longer than that for the lock, and for a service that is not
     /// reached; without it, as long as the lock takes
-    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "no_wait")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// Do not wait at all
     #[arg(long)]
     no_wait: bool,
     /// How long the service keeps the lock of a process that it does not hear
     /// of; without it the URL's, else 15s
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     /// As a reader of the read/write lock NAME: readers hold it together.
     /// A read/write lock and the lock of the same name are two locks
@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
     #[arg(long, conflicts_with = "permits")]
     exclusive: bool,
     /// Take K of the N permits of the semaphore NAME
-    #[arg(long, value_name = "K/N", value_parser = permits)]
+    #[arg(long, value_name = "K/N", value_parser = parse_permits)]
     permits: Option<(u32, u32)>,
     /// What others read beside the lock; without it, the command's name.
     /// Another program's PATH has no room for it
@@ -64,7 +64,7 @@ pub(crate) struct Arguments {
     command: Vec<OsString>,
 }
 
-fn permits(text: &str) -> Result<(u32, u32), String> {
+fn parse_permits(text: &str) -> Result<(u32, u32), String> {
     let wrong = || "it reads K/N with 1 ≤ K ≤ N, as in 1/3".to_owned();
     let (count, limit) = text.split_once('/').ok_or_else(wrong)?;
     let (count, limit) = (count.parse().map_err(|_| wrong())?, limit.parse().map_err(|_| wrong())?);
@@ -77,33 +77,41 @@ pub(crate) fn purpose_of(command: &[OsString]) -> String {
     program.map(|program| program.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-pub(crate) async fn run(target: &Target, arguments: Arguments) -> Outcome {
-    let claim = match arguments.permits {
-        Some((count, limit)) => Claim::Permits { count, limit },
-        None if arguments.shared => Claim::Shared,
-        None if arguments.exclusive => Claim::Exclusive,
-        None => Claim::Mutex,
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> CliResult {
+    let request = match arguments.permits {
+        Some((count, limit)) => LockRequest::Permits { count, limit },
+        None if arguments.shared => LockRequest::Shared,
+        None if arguments.exclusive => LockRequest::Exclusive,
+        None => LockRequest::Mutex,
     };
-    let patience = match arguments.wait {
-        Some(time) => Patience::For(time),
-        None if arguments.no_wait => Patience::None,
-        None => Patience::Forever,
+    let acquire_timeout = match arguments.wait {
+        Some(time) => AcquireTimeout::After(time),
+        None if arguments.no_wait => AcquireTimeout::Immediate,
+        None => AcquireTimeout::Never,
     };
-    let place = &arguments.place;
-    place.takes(&claim)?;
+    let lock_target = &arguments.lock_target;
+    lock_target.check_supports(&request)?;
     let mut signals = Signals::listen()?;
     let purpose = arguments.purpose.unwrap_or_else(|| purpose_of(&arguments.command));
-    let (service, patience) = tokio::select! {
-        reached = Service::reach(target, place, arguments.ttl, Some(&purpose), patience) => reached?,
-        signal = signals.ending(|| ()) => return Ok(End::Signal(signal)),
+    let (service, acquire_timeout) = tokio::select! {
+        reached = Service::connect_with_retry(connection, lock_target, arguments.ttl, Some(&purpose), acquire_timeout) => reached?,
+        signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
-    let outcome = match wait(&service, place, &claim, patience, &mut signals).await {
-        Ok(Waited::Obtained(holding)) => {
-            guarded::run(place.text(), holding, &arguments.command, &arguments.limits, &mut signals).await
-        }
-        Ok(Waited::Signalled(signal)) => Ok(End::Signal(signal)),
-        Err(failure) => Err(failure),
-    };
-    service.leave().await;
+    let outcome =
+        match acquire_with_progress(&service, lock_target, &request, acquire_timeout, &mut signals).await {
+            Ok(WaitOutcome::Acquired(guard)) => {
+                guarded::run(
+                    lock_target.name_or_path(),
+                    guard,
+                    &arguments.command,
+                    &arguments.limits,
+                    &mut signals,
+                )
+                .await
+            }
+            Ok(WaitOutcome::Signalled(signal)) => Ok(Exit::Signal(signal)),
+            Err(error) => Err(error),
+        };
+    service.shutdown().await;
     outcome
 }

@@ -8,15 +8,15 @@ use leasehold::ContenderInfo;
 use rustix::termios::{Winsize, tcgetwinsize};
 use tokio::time::sleep;
 
-use crate::contender::{self, Kind};
-use crate::exit::{End, Outcome};
-use crate::output::{self, Format, moment};
-use crate::place::Place;
-use crate::status_line::fitted;
-use crate::target::Target;
+use crate::contender::{self, RecipeArg};
+use crate::exit::{CliResult, Exit};
+use crate::output::{self, Format, format_timestamp};
+use crate::place::LockTarget;
+use crate::status_line::truncate_to_width;
+use crate::target::ConnectionArgs;
 
 /// How often the ages on the screen are counted on.
-const TICK: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Show a queue, and every change of it
 ///
@@ -25,58 +25,60 @@ const TICK: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    place: Place,
+    lock_target: LockTarget,
     /// Of which recipe
     #[arg(long, value_enum, value_name = "RECIPE", default_value = "mutex")]
-    recipe: Kind,
+    recipe: RecipeArg,
     #[command(flatten)]
     format: Format,
 }
 
-pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
-    if arguments.place.is_key() {
-        return Err(arguments.place.lacks("a queue that tells of its changes", "look at it with who"));
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    if arguments.lock_target.is_single_key() {
+        return Err(arguments
+            .lock_target
+            .unsupported("a queue that tells of its changes", "look at it with who"));
     }
-    let coordinator = target.connect(None, None).await?;
-    let admin = arguments.place.admin(&coordinator);
-    let mut queue = admin.observe(arguments.recipe.recipe(), arguments.place.text())?;
+    let coordinator = connection.connect(None, None).await?;
+    let admin = arguments.lock_target.admin(&coordinator);
+    let mut queue = admin.observe(arguments.recipe.recipe(), arguments.lock_target.name_or_path())?;
     let live = io::stdout().is_terminal() && !arguments.format.json;
     let mut seen: Option<Vec<ContenderInfo>> = None;
     loop {
         tokio::select! {
             state = queue.next() => match state {
                 Some(state) => seen = Some(state),
-                None => return Ok(End::DONE),
+                None => return Ok(Exit::SUCCESS),
             },
-            () = sleep(TICK), if live => {}
+            () = sleep(REFRESH_INTERVAL), if live => {}
         }
         let Some(contenders) = &mut seen else { continue };
-        age(contenders);
-        let text = text(arguments, contenders);
+        update_ages(contenders);
+        let text = render_queue(arguments, contenders);
         output::write(&if live { frame(&text, tcgetwinsize(io::stdout()).ok()) } else { text })?;
     }
 }
 
 /// Counts the ages on to now.
-fn age(contenders: &mut [ContenderInfo]) {
+fn update_ages(contenders: &mut [ContenderInfo]) {
     for details in contenders.iter_mut().filter_map(|contender| contender.details.as_mut()) {
         details.age = SystemTime::now().duration_since(details.since).unwrap_or_default();
     }
 }
 
-fn text(arguments: &Arguments, contenders: &[ContenderInfo]) -> String {
-    let (kind, name) = (arguments.recipe, arguments.place.text());
+fn render_queue(arguments: &Arguments, contenders: &[ContenderInfo]) -> String {
+    let (kind, name) = (arguments.recipe, arguments.lock_target.name_or_path());
     if arguments.format.json {
-        return format!("{}\n", contender::queue(kind, name, contenders));
+        return format!("{}\n", contender::queue_json(kind, name, contenders));
     }
     let body = if contenders.is_empty() { "nobody\n".to_owned() } else { contender::table(contenders) };
-    format!("{} {name:?} at {}\n{body}", kind.word(), moment(SystemTime::now()))
+    format!("{} {name:?} at {}\n{body}", kind.cli_name(), format_timestamp(SystemTime::now()))
 }
 
 /// A text in the place of the one before, as much of it as the terminal has room for.
 fn frame(text: &str, size: Option<Winsize>) -> String {
     let (rows, columns) = size.map_or((0, 0), |size| (usize::from(size.ws_row), size.ws_col));
-    let mut lines: Vec<_> = text.lines().map(|line| fitted(line, columns)).collect();
+    let mut lines: Vec<_> = text.lines().map(|line| truncate_to_width(line, columns)).collect();
     // The last line is the cursor's.
     if let Some(room) = rows.checked_sub(1).filter(|room| (1..lines.len()).contains(room)) {
         let hidden = lines.len() - room + 1;

@@ -3,11 +3,11 @@
 use clap::Args;
 use leasehold::ContenderInfo;
 
-use crate::contender::{self, Kind};
-use crate::exit::{End, NOBODY_HOLDS, Outcome};
+use crate::contender::{self, RecipeArg};
+use crate::exit::{CliResult, Exit, NO_HOLDER};
 use crate::output::{self, Format};
-use crate::place::Place;
-use crate::target::{Target, leave};
+use crate::place::LockTarget;
+use crate::target::{ConnectionArgs, close_session};
 
 /// Show who holds a name and who waits for it
 ///
@@ -19,24 +19,24 @@ use crate::target::{Target, leave};
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    place: Place,
+    lock_target: LockTarget,
     /// Only that of one recipe
     #[arg(long, value_enum, value_name = "RECIPE")]
-    recipe: Option<Kind>,
+    recipe: Option<RecipeArg>,
     #[command(flatten)]
     format: Format,
 }
 
-pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
-    arguments.place.asks(arguments.recipe)?;
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    arguments.lock_target.check_recipe(arguments.recipe)?;
     #[cfg(feature = "redis")]
-    if arguments.place.is_key() {
-        return at_key(target, arguments).await;
+    if arguments.lock_target.is_single_key() {
+        return show_single_key(connection, arguments).await;
     }
-    let coordinator = target.connect(None, None).await?;
-    let (admin, name) = (arguments.place.admin(&coordinator), arguments.place.text());
+    let coordinator = connection.connect(None, None).await?;
+    let (admin, name) = (arguments.lock_target.admin(&coordinator), arguments.lock_target.name_or_path());
     let (mut nobody, mut is_held) = (true, false);
-    for kind in arguments.place.kinds(arguments.recipe) {
+    for kind in arguments.lock_target.recipes(arguments.recipe) {
         let contenders = admin.contenders(kind.recipe(), name).await?;
         if contenders.is_empty() {
             continue;
@@ -44,32 +44,32 @@ pub(crate) async fn run(target: &Target, arguments: &Arguments) -> Outcome {
         nobody = false;
         is_held |= contenders.iter().any(ContenderInfo::holds);
         if arguments.format.json {
-            output::json(&contender::queue(kind, name, &contenders))?;
+            output::json(&contender::queue_json(kind, name, &contenders))?;
         } else {
-            output::line(&format!("{} {name:?}", kind.word()))?;
+            output::line(&format!("{} {name:?}", kind.cli_name()))?;
             output::write(&contender::table(&contenders))?;
         }
     }
     if nobody && !arguments.format.json {
         output::line(&format!("nobody holds or waits for {name:?}"))?;
     }
-    leave(&coordinator).await;
-    Ok(end(is_held))
+    close_session(&coordinator).await;
+    Ok(exit_for(is_held))
 }
 
-fn end(is_held: bool) -> End {
-    if is_held { End::DONE } else { End::Status(NOBODY_HOLDS) }
+fn exit_for(is_held: bool) -> Exit {
+    if is_held { Exit::SUCCESS } else { Exit::Status(NO_HOLDER) }
 }
 
 #[cfg(feature = "redis")]
-async fn at_key(target: &Target, arguments: &Arguments) -> Outcome {
-    use crate::shared_key::{connect, document, summary};
+async fn show_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    use crate::shared_key::{connect, holder_json, summary};
 
-    let lock = connect(target, &arguments.place, None).await?;
+    let lock = connect(connection, &arguments.lock_target, None).await?;
     let holder = lock.holder().await?;
     if arguments.format.json {
-        output::json(&document(&lock, holder.as_ref()))?;
-        return Ok(end(holder.is_some()));
+        output::json(&holder_json(&lock, holder.as_ref()))?;
+        return Ok(exit_for(holder.is_some()));
     }
     match &holder {
         Some(holder) => {
@@ -82,5 +82,5 @@ async fn at_key(target: &Target, arguments: &Arguments) -> Outcome {
         None => output::line(&format!("nobody holds {:?}", lock.key()))?,
     }
     output::line("a key does not tell who holds it, since when, or whether anybody waits")?;
-    Ok(end(holder.is_some()))
+    Ok(exit_for(holder.is_some()))
 }

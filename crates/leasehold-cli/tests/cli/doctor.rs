@@ -4,10 +4,10 @@ use leasehold_testkit::servers::{EtcdCluster, EtcdServer, RedisServer, ServerOpt
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, output};
+use crate::support::{TEST_TIMEOUT, output};
 
 /// What the doctor says, and its exit status.
-async fn examined(url: &str, more: &[&str]) -> (Vec<Value>, Option<i32>) {
+async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<i32>) {
     let mut arguments = vec!["doctor", "--json"];
     arguments.extend(more);
     let output = output(url, &arguments).await;
@@ -33,7 +33,7 @@ fn count(findings: &[Value], check: &str, severity: &str, words: &str) -> usize 
 }
 
 /// What a service that works has in any case.
-fn is_sound(findings: &[Value], status: Option<i32>, server: &str) {
+fn assert_healthy(findings: &[Value], status: Option<i32>, server: &str) {
     assert_eq!(status, Some(0), "{findings:?}");
     assert_eq!(count(findings, "reach", "ok", "opens a session"), 1, "{findings:?}");
     assert_eq!(count(findings, "server", "ok", server), 1, "{findings:?}");
@@ -44,31 +44,31 @@ fn is_sound(findings: &[Value], status: Option<i32>, server: &str) {
 }
 
 #[tokio::test]
-async fn a_sound_etcd_and_a_member_that_is_gone() {
+async fn reports_healthy_etcd_and_unreachable_member() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (findings, status) = examined(&format!("etcd://{}/doctor", server.endpoint()), &[]).await;
-    is_sound(&findings, status, &format!("{} is etcd 3.", server.endpoint()));
+    let (findings, status) = run_doctor(&format!("etcd://{}/doctor", server.endpoint()), &[]).await;
+    assert_healthy(&findings, status, &format!("{} is etcd 3.", server.endpoint()));
     assert_eq!(count(&findings, "server", "ok", "leader"), 1);
 
     // Port 1 is nobody's.
     let url = format!("etcd://{},127.0.0.1:1/doctor", server.endpoint());
-    let (findings, status) = examined(&url, &[]).await;
+    let (findings, status) = run_doctor(&url, &[]).await;
     assert_eq!(status, Some(70), "{findings:?}");
     assert_eq!(count(&findings, "server", "problem", "127.0.0.1:1: "), 1, "{findings:?}");
     assert_eq!(count(&findings, "server", "ok", &server.endpoint()), 1, "{findings:?}");
 }
 
 #[tokio::test]
-async fn what_keeps_sessions_from_opening_is_named() {
+async fn reports_lost_etcd_quorum_and_unreachable_members() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let url =
         format!("etcd://{}/doctor?connect_timeout=2s&request_timeout=2s", cluster.endpoints().join(","));
     cluster.node(1).kill().await;
     cluster.node(2).pause();
     // The member that is left does not know at once that it has lost the others.
-    let findings = timeout(PATIENCE, async {
+    let findings = timeout(TEST_TIMEOUT, async {
         loop {
-            let (findings, status) = examined(&url, &[]).await;
+            let (findings, status) = run_doctor(&url, &[]).await;
             assert_eq!(status, Some(69), "{findings:?}");
             if count(&findings, "server", "problem", "knows no leader") == 1 {
                 return findings;
@@ -90,16 +90,16 @@ async fn two_clusters_in_one_url_are_named() {
         EtcdServer::start(ServerOptions::default()).await,
     ];
     let url = format!("etcd://{},{}/doctor", servers[0].endpoint(), servers[1].endpoint());
-    let (findings, status) = examined(&url, &[]).await;
+    let (findings, status) = run_doctor(&url, &[]).await;
     assert_eq!(status, Some(64), "{findings:?}");
     assert_eq!(count(&findings, "server", "problem", "not all servers of the URL"), 2, "{findings:?}");
 }
 
 #[tokio::test]
-async fn a_sound_zookeeper() {
+async fn reports_healthy_zookeeper_and_capped_ttl() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url = format!("zookeeper://{}/doctor", server.endpoint());
-    let (findings, status) = examined(&url, &["--ttl", "24h"]).await;
+    let (findings, status) = run_doctor(&url, &["--ttl", "24h"]).await;
     assert_eq!(status, Some(0), "{findings:?}");
     assert_eq!(count(&findings, "server", "ok", &format!("{} is zookeeper 3.", server.endpoint())), 1);
     assert_eq!(count(&findings, "server", "ok", "standalone"), 1, "{findings:?}");
@@ -107,23 +107,23 @@ async fn a_sound_zookeeper() {
 }
 
 #[tokio::test]
-async fn a_redis_that_forgets() {
+async fn warns_about_redis_without_append_only_file() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = format!("redis://{}/doctor", server.endpoint());
-    let (findings, status) = examined(&url, &[]).await;
-    is_sound(&findings, status, "primary");
+    let (findings, status) = run_doctor(&url, &[]).await;
+    assert_healthy(&findings, status, "primary");
     assert_eq!(count(&findings, "promises", "note", ""), 2, "{findings:?}");
     assert_eq!(count(&findings, "clock", "ok", "agrees"), 1, "{findings:?}");
     for (kept, warnings) in [("yes", 0), ("no", 1)] {
         assert_eq!(server.command(&["CONFIG", "SET", "appendonly", kept]).await.text(), "OK");
-        let (findings, status) = examined(&url, &[]).await;
+        let (findings, status) = run_doctor(&url, &[]).await;
         assert_eq!(status, Some(0), "{findings:?}");
         assert_eq!(count(&findings, "server", "warning", "append-only"), warnings, "{findings:?}");
     }
 }
 
 #[tokio::test]
-async fn a_redis_that_cannot_serve_is_told_with_the_remedy() {
+async fn reports_unusable_redis_with_a_remedy() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = format!("redis://{}/doctor", server.endpoint());
     for (setting, what, remedy) in [
@@ -132,7 +132,7 @@ async fn a_redis_that_cannot_serve_is_told_with_the_remedy() {
         (&["REPLICAOF", "127.0.0.1", "1"], "is a replica", "redis+sentinel://"),
     ] {
         server.command(setting).await;
-        let (findings, _) = examined(&url, &[]).await;
+        let (findings, _) = run_doctor(&url, &[]).await;
         let problem = findings.last().unwrap();
         assert_eq!((&problem["check"], &problem["severity"]), (&"reach".into(), &"problem".into()));
         assert!(problem["what"].as_str().unwrap().contains(what), "{problem}");
@@ -141,8 +141,8 @@ async fn a_redis_that_cannot_serve_is_told_with_the_remedy() {
 }
 
 #[tokio::test]
-async fn nobody_answers() {
-    let (findings, status) = examined("etcd://127.0.0.1:1", &[]).await;
+async fn reports_unreachable_service_once_and_exits_69() {
+    let (findings, status) = run_doctor("etcd://127.0.0.1:1", &[]).await;
     assert_eq!(status, Some(69), "{findings:?}");
     assert_eq!(count(&findings, "server", "problem", "127.0.0.1:1: "), 1, "{findings:?}");
     assert_eq!(findings.len(), 1, "it is told once: {findings:?}");
@@ -151,7 +151,7 @@ async fn nobody_answers() {
 }
 
 #[tokio::test]
-async fn a_quick_measurement() {
+async fn bench_reports_latency_and_throughput() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = format!("redis://{}/bench", server.endpoint());
     let output = output(&url, &["bench", "--time", "400ms", "--contenders", "3", "--json"]).await;

@@ -11,21 +11,23 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::support::{
-    BINARY, document, end_of, holder, output, runs, status, talk, text, until_gone, until_queued,
+    BINARY, is_running, json_output, output, spawn_cli, spawn_holder, status, text, wait_for_exit_code,
+    wait_until_exited, wait_until_queued,
 };
 
 /// A command that says when it is asked to end, and goes on.
-const STUBBORN: &str = "trap 'echo asked' TERM; echo pid $$; while :; do sleep 0.05; done";
+const IGNORE_SIGTERM_SCRIPT: &str = "trap 'echo asked' TERM; echo pid $$; while :; do sleep 0.05; done";
 
 /// Starts the stubborn command; its process id.
-async fn stubborn(url: &str, name: &str, more: &[&str]) -> (Worker, u32) {
-    let mut worker = talk(url, &[&["run", name], more, &["--", "sh", "-c", STUBBORN]].concat());
+async fn spawn_ignoring_sigterm(url: &str, name: &str, more: &[&str]) -> (Worker, u32) {
+    let mut worker =
+        spawn_cli(url, &[&["run", name], more, &["--", "sh", "-c", IGNORE_SIGTERM_SCRIPT]].concat());
     let pid = worker.expect("pid ").await.parse().unwrap();
     (worker, pid)
 }
 
 /// The rest of what it says.
-async fn rest(worker: &mut Worker) -> Vec<String> {
+async fn remaining_lines(worker: &mut Worker) -> Vec<String> {
     let mut lines = Vec::new();
     while let Some(line) = worker.line().await {
         lines.push(line);
@@ -33,82 +35,83 @@ async fn rest(worker: &mut Worker) -> Vec<String> {
     lines
 }
 
-fn asked(lines: &[String]) -> usize {
+fn count_sigterms(lines: &[String]) -> usize {
     lines.iter().filter(|line| *line == "asked").count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_lock_ends_the_command_as_was_chosen() {
+async fn on_lost_option_terminates_kills_or_warns() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
     let grace = Duration::from_millis(500);
 
     // Asked first, and killed when the grace is over.
-    let (mut run, child) = stubborn(url, "term", &["--grace", "500ms"]).await;
+    let (mut run, child) = spawn_ignoring_sigterm(url, "term", &["--grace", "500ms"]).await;
     let lost = Instant::now();
     assert_eq!(status(url, &["force-release", "term", "--yes", "--grace", "0s"]).await, Some(0));
-    let said = rest(&mut run).await;
-    assert_eq!((end_of(&mut run).await, asked(&said)), (Some(74), 1), "{said:?}");
+    let said = remaining_lines(&mut run).await;
+    assert_eq!((wait_for_exit_code(&mut run).await, count_sigterms(&said)), (Some(74), 1), "{said:?}");
     assert!(lost.elapsed() >= grace, "{:?}", lost.elapsed());
     assert!(said.iter().any(|line| line.contains("\"term\" was lost")), "{said:?}");
-    until_gone(child).await;
+    wait_until_exited(child).await;
 
     // Killed at once, whatever the grace.
-    let (mut run, child) = stubborn(url, "kill", &["--on-lost", "kill", "--grace", "1h"]).await;
+    let (mut run, child) = spawn_ignoring_sigterm(url, "kill", &["--on-lost", "kill", "--grace", "1h"]).await;
     assert_eq!(status(url, &["force-release", "kill", "--yes", "--grace", "0s"]).await, Some(0));
-    let said = rest(&mut run).await;
-    assert_eq!((end_of(&mut run).await, asked(&said)), (Some(74), 0), "{said:?}");
-    until_gone(child).await;
+    let said = remaining_lines(&mut run).await;
+    assert_eq!((wait_for_exit_code(&mut run).await, count_sigterms(&said)), (Some(74), 0), "{said:?}");
+    wait_until_exited(child).await;
 
     // Told to people, and no more: others have the lock while it goes on, and its status is ours.
     let command = ["--", "sh", "-c", "echo pid $$; read line; exit 7"];
-    let mut run = talk(url, &[&["run", "warn", "--on-lost", "warn"][..], &command].concat());
+    let mut run = spawn_cli(url, &[&["run", "warn", "--on-lost", "warn"][..], &command].concat());
     let child = run.expect("pid ").await.parse().unwrap();
     assert_eq!(status(url, &["force-release", "warn", "--yes", "--grace", "0s"]).await, Some(0));
     run.expect("leasehold: \"warn\" was lost").await;
     assert_eq!(status(url, &["run", "warn", "--no-wait", "--", "true"]).await, Some(0));
-    assert!(runs(child));
+    assert!(is_running(child));
     run.send("end").await;
-    assert_eq!(end_of(&mut run).await, Some(7));
+    assert_eq!(wait_for_exit_code(&mut run).await, Some(7));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_whose_lock_is_asked_for_hears_it_as_was_chosen() {
+async fn on_asked_option_sends_sigterm_or_ignores_the_request() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
     assert_eq!(status(url, &["ask", "term"]).await, Some(1), "nobody holds it");
 
     // The command may end its work.
     let command = "trap 'echo asked; read line; exit 7' TERM; echo pid $$; while :; do sleep 0.05; done";
-    let mut run = talk(url, &["run", "term", "--", "sh", "-c", command]);
+    let mut run = spawn_cli(url, &["run", "term", "--", "sh", "-c", command]);
     run.expect("pid ").await;
-    assert_eq!(document(url, &["ask", "term", "--json"]).await["asked"], 1);
+    assert_eq!(json_output(url, &["ask", "term", "--json"]).await["asked"], 1);
     run.expect("asked").await;
     assert_eq!(status(url, &["run", "term", "--no-wait", "--", "true"]).await, Some(75), "it is still held");
     run.send("end").await;
-    assert_eq!(end_of(&mut run).await, Some(7));
+    assert_eq!(wait_for_exit_code(&mut run).await, Some(7));
 
-    let (mut run, child) = stubborn(url, "ignore", &["--on-asked", "ignore", "--on-lost", "kill"]).await;
+    let (mut run, child) =
+        spawn_ignoring_sigterm(url, "ignore", &["--on-asked", "ignore", "--on-lost", "kill"]).await;
     assert_eq!(status(url, &["ask", "ignore"]).await, Some(0));
     run.expect("leasehold: \"ignore\" is asked for by leasehold ask").await;
     assert_eq!(status(url, &["force-release", "ignore", "--yes", "--grace", "300ms"]).await, Some(0));
-    let said = rest(&mut run).await;
-    assert_eq!((end_of(&mut run).await, asked(&said)), (Some(74), 0), "{said:?}");
-    until_gone(child).await;
+    let said = remaining_lines(&mut run).await;
+    assert_eq!((wait_for_exit_code(&mut run).await, count_sigterms(&said)), (Some(74), 0), "{said:?}");
+    wait_until_exited(child).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_holds_for_too_long_is_ended_and_the_lock_is_free() {
+async fn max_hold_terminates_the_command_and_releases_the_lock() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let url = &format!("etcd://{}/limits", server.endpoint());
     let limits = ["--max-hold", "300ms", "--grace", "200ms"];
     let begun = Instant::now();
-    let (mut run, child) = stubborn(url, "long", &limits).await;
-    let said = rest(&mut run).await;
-    assert_eq!((end_of(&mut run).await, asked(&said)), (Some(74), 1), "{said:?}");
+    let (mut run, child) = spawn_ignoring_sigterm(url, "long", &limits).await;
+    let said = remaining_lines(&mut run).await;
+    assert_eq!((wait_for_exit_code(&mut run).await, count_sigterms(&said)), (Some(74), 1), "{said:?}");
     assert!(begun.elapsed() >= Duration::from_millis(500), "{:?}", begun.elapsed());
     assert!(said.iter().any(|line| line.contains("held for 300ms")), "{said:?}");
-    until_gone(child).await;
+    wait_until_exited(child).await;
     assert_eq!(status(url, &["run", "long", "--no-wait", "--", "true"]).await, Some(0), "it was released");
     // Who ends in time is not ended.
     assert_eq!(status(url, &["run", "long", "--max-hold", "1h", "--", "sh", "-c", "exit 3"]).await, Some(3));
@@ -124,53 +127,53 @@ async fn readers_hold_together_and_a_writer_alone() {
     let now = |how: &'static str| async move {
         status(url, &["run", "table", how, "--no-wait", "--", "true"]).await
     };
-    let (mut one, _) = holder(url, "table", &["--shared"]).await;
-    let (mut two, _) = holder(url, "table", &["--shared"]).await;
+    let (mut one, _) = spawn_holder(url, "table", &["--shared"]).await;
+    let (mut two, _) = spawn_holder(url, "table", &["--shared"]).await;
     assert_eq!((now("--exclusive").await, now("--shared").await), (Some(75), Some(0)));
-    let who = document(url, &["who", "table", "--recipe", "rw-lock", "--json"]).await;
+    let who = json_output(url, &["who", "table", "--recipe", "rw-lock", "--json"]).await;
     let modes: Vec<&Value> = who["queue"].as_array().unwrap().iter().map(|entry| &entry["mode"]).collect();
     assert_eq!(modes, ["shared", "shared"], "{who}");
     // Another lock than the mutex of that name.
     assert_eq!(status(url, &["run", "table", "--no-wait", "--", "true"]).await, Some(0));
     one.kill().await;
     two.terminate();
-    end_of(&mut two).await;
+    wait_for_exit_code(&mut two).await;
 
-    let (mut writer, _) = holder(url, "other", &["--exclusive"]).await;
+    let (mut writer, _) = spawn_holder(url, "other", &["--exclusive"]).await;
     assert_eq!(status(url, &["run", "other", "--shared", "--no-wait", "--", "true"]).await, Some(75));
     writer.terminate();
-    end_of(&mut writer).await;
+    wait_for_exit_code(&mut writer).await;
     assert_eq!(status(url, &["run", "other", "--shared", "--no-wait", "--", "true"]).await, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn permits_are_counted_over_all_and_a_dissenter_is_told() {
+async fn permits_are_shared_and_a_differing_limit_is_refused() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
     let now = |permits: &'static str| async move {
         output(url, &["run", "export", "--permits", permits, "--no-wait", "--", "true"]).await
     };
-    let (mut two, _) = holder(url, "export", &["--permits", "2/3", "--purpose", "the big one"]).await;
-    let who = document(url, &["who", "export", "--json"]).await;
+    let (mut two, _) = spawn_holder(url, "export", &["--permits", "2/3", "--purpose", "the big one"]).await;
+    let who = json_output(url, &["who", "export", "--json"]).await;
     assert_eq!((&who["recipe"], &who["queue"][0]["mode"]), (&"semaphore".into(), &"2/3".into()));
     assert_eq!(who["queue"][0]["purpose"], "the big one");
     assert_eq!(now("1/3").await.status.code(), Some(0));
     assert_eq!(now("2/3").await.status.code(), Some(75));
     let dissenter = now("1/4").await;
-    let told = text(&dissenter.stderr);
-    assert_eq!((dissenter.status.code(), told.lines().count()), (Some(64), 1), "{told}");
+    let message = text(&dissenter.stderr);
+    assert_eq!((dissenter.status.code(), message.lines().count()), (Some(64), 1), "{message}");
     two.terminate();
-    end_of(&mut two).await;
+    wait_for_exit_code(&mut two).await;
     assert_eq!(now("3/3").await.status.code(), Some(0));
 }
 
 /// Killed before the leash knew of the command, or with it: the kernel ends the command.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_without_its_leash_ends_with_us_too() {
+async fn command_dies_with_leasehold_even_without_the_watchdog() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
-    let (mut run, child) = holder(url, "a", &[]).await;
+    let (mut run, child) = spawn_holder(url, "a", &[]).await;
     let words = |pid: u32| fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     assert!(words(child).starts_with("sh\0"), "it has become the command: {:?}", words(child));
     let us = run.pid().expect("it runs");
@@ -179,15 +182,15 @@ async fn a_command_without_its_leash_ends_with_us_too() {
     let leash = children.into_iter().find(|pid| words(*pid).contains("__leash")).expect("a leash");
     let killed = Pid::from_raw(i32::try_from(leash).expect("small")).expect("not zero");
     kill_process(killed, Signal::KILL).expect("it runs");
-    until_gone(leash).await;
-    assert!(runs(child));
+    wait_until_exited(leash).await;
+    assert!(is_running(child));
     run.kill().await;
-    until_gone(child).await;
+    wait_until_exited(child).await;
     // At the first word that it says.
     for round in 0..10 {
-        let (mut run, child) = holder(url, &format!("round {round}"), &[]).await;
+        let (mut run, child) = spawn_holder(url, &format!("round {round}"), &[]).await;
         run.kill().await;
-        until_gone(child).await;
+        wait_until_exited(child).await;
     }
 }
 
@@ -213,9 +216,9 @@ async fn a_command_of_another_user_is_waited_for() {
     run.args(["--reuid=0", "--clear-groups", "sh", "-c", "sleep 4; echo done"]);
     run.uid(NOBODY).gid(NOBODY).env("LEASEHOLD_URL", url).current_dir("/");
     let ended = run.output().await.unwrap();
-    let told = text(&ended.stderr);
-    assert_eq!((ended.status.code(), text(&ended.stdout).trim()), (Some(74), "done"), "{told}");
-    assert!(told.contains("another user"), "{told}");
+    let message = text(&ended.stderr);
+    assert_eq!((ended.status.code(), text(&ended.stdout).trim()), (Some(74), "done"), "{message}");
+    assert!(message.contains("another user"), "{message}");
     assert_eq!(status(url, &["run", "a", "--no-wait", "--", "true"]).await, Some(0));
 }
 
@@ -226,15 +229,15 @@ async fn an_upgrade_of_the_program_does_a_waiting_run_no_harm() {
     let directory = tempfile::tempdir().unwrap();
     let program = directory.path().join("leasehold");
     fs::copy(BINARY, &program).unwrap();
-    let (mut first, _) = holder(url, "a", &[]).await;
+    let (mut first, _) = spawn_holder(url, "a", &[]).await;
     let mut waits = tokio::process::Command::new(&program);
     let waits = waits.args(["run", "a", "--", "echo", "in"]).env("LEASEHOLD_URL", url).output();
     let replaced = async {
-        until_queued(url, "a", 2).await;
+        wait_until_queued(url, "a", 2).await;
         fs::remove_file(&program).unwrap();
         fs::write(&program, "the next version").unwrap();
         first.terminate();
-        end_of(&mut first).await;
+        wait_for_exit_code(&mut first).await;
     };
     let (ended, ()) = tokio::join!(waits, replaced);
     let ended = ended.unwrap();

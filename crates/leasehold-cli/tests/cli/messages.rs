@@ -5,7 +5,7 @@ use leasehold_testkit::servers::{RedisServer, ServerOptions};
 use crate::support::{output, text};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failure_is_one_line_that_names_the_cause_once_and_what_helps() {
+async fn an_error_is_one_line_with_cause_and_remedy() {
     let server = RedisServer::start(ServerOptions::default()).await;
     for (name, rights) in [("reader", "+@read"), ("app", "+@all")] {
         let user =
@@ -74,12 +74,15 @@ async fn a_failure_is_one_line_that_names_the_cause_once_and_what_helps() {
         (call(&["elect", "x"]), 64, "--value", "leasehold elect --help"),
     ] {
         let ended = output(&url, &arguments).await;
-        let told = text(&ended.stderr);
-        let label = format!("{url} {arguments:?}: {told}");
+        let message = text(&ended.stderr);
+        let label = format!("{url} {arguments:?}: {message}");
         assert_eq!(ended.status.code(), Some(status), "{label}");
-        assert!(told.contains(cause) && told.contains(remedy) && told.lines().count() == 1, "{label}");
+        assert!(
+            message.contains(cause) && message.contains(remedy) && message.lines().count() == 1,
+            "{label}"
+        );
         for foreign in ["try_lock", "connect on", "::", "Error", "source:", "code:"] {
-            assert!(!told.contains(foreign), "{foreign}: {label}");
+            assert!(!message.contains(foreign), "{foreign}: {label}");
         }
     }
 }

@@ -6,7 +6,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, output, text};
+use crate::support::{TEST_TIMEOUT, output, text};
 
 const SUBCOMMANDS: [&str; 12] = [
     "run",
@@ -23,13 +23,13 @@ const SUBCOMMANDS: [&str; 12] = [
     "man",
 ];
 
-async fn printed(arguments: &[&str]) -> String {
+async fn stdout_of(arguments: &[&str]) -> String {
     let printed = output("", arguments).await;
     assert_eq!(printed.status.code(), Some(0), "{arguments:?}: {}", text(&printed.stderr));
     text(&printed.stdout)
 }
 
-fn fits(what: &str, text: &str) {
+fn assert_fits_80_columns(what: &str, text: &str) {
     for line in text.lines() {
         assert!(line.chars().count() <= 80, "{what}: {line}");
     }
@@ -38,21 +38,21 @@ fn fits(what: &str, text: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn help_is_there_for_every_subcommand_in_80_columns() {
     for option in ["-h", "--help"] {
-        let help = printed(&[option]).await;
+        let help = stdout_of(&[option]).await;
         assert!(help.contains("Exit status"), "{help}");
-        fits(option, &help);
+        assert_fits_80_columns(option, &help);
         for subcommand in SUBCOMMANDS {
             assert!(help.contains(&format!("\n  {subcommand} ")), "{subcommand}");
-            let own = printed(&[subcommand, option]).await;
+            let own = stdout_of(&[subcommand, option]).await;
             assert!(own.contains(&format!("Usage: leasehold {subcommand}")), "{own}");
-            fits(&format!("{subcommand} {option}"), &own);
+            assert_fits_80_columns(&format!("{subcommand} {option}"), &own);
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_manual_page_is_set_without_a_warning_in_80_columns() {
-    let page = printed(&["man"]).await;
+async fn the_manual_page_renders_without_warnings_in_80_columns() {
+    let page = stdout_of(&["man"]).await;
     let mut groff = Command::new("groff");
     groff.args(["-man", "-Kutf8", "-Tutf8", "-ww", "-rLL=80n", "-P-cbou"]).kill_on_drop(true);
     groff.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -60,12 +60,12 @@ async fn the_manual_page_is_set_without_a_warning_in_80_columns() {
     let mut input = groff.stdin.take().unwrap();
     let (_, set) = tokio::join!(
         async move { input.write_all(page.as_bytes()).await.unwrap() },
-        timeout(PATIENCE, groff.wait_with_output())
+        timeout(TEST_TIMEOUT, groff.wait_with_output())
     );
     let set = set.expect("it ends").unwrap();
     assert_eq!(text(&set.stderr), "");
     let shown = text(&set.stdout);
-    fits("the page", &shown);
+    assert_fits_80_columns("the page", &shown);
     for word in ["EXIT STATUS", "LEASEHOLD_TOKEN", "ENVIRONMENT", "EXAMPLES"] {
         assert!(shown.contains(word), "{word}: {shown}");
     }
@@ -78,7 +78,7 @@ async fn the_manual_page_is_set_without_a_warning_in_80_columns() {
 #[tokio::test(flavor = "multi_thread")]
 async fn completions_load_and_complete() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-        let script = printed(&["completions", shell]).await;
+        let script = stdout_of(&["completions", shell]).await;
         for subcommand in SUBCOMMANDS {
             assert!(script.contains(subcommand), "{shell}: {subcommand}");
         }
@@ -86,7 +86,7 @@ async fn completions_load_and_complete() {
             assert!(!script.contains(hidden), "{shell}: what is hidden is not completed");
         }
     }
-    let script = printed(&["completions", "bash"]).await;
+    let script = stdout_of(&["completions", "bash"]).await;
     let ask = r#"
         set -eu
         COMP_WORDS=(leasehold fo) COMP_CWORD=1
@@ -97,6 +97,6 @@ async fn completions_load_and_complete() {
         printf '%s\n' "${COMPREPLY[@]}""#;
     let mut bash = Command::new("bash");
     bash.args(["-c", &format!("{script}\n{ask}")]).stdin(Stdio::null()).kill_on_drop(true);
-    let told = timeout(PATIENCE, bash.output()).await.expect("it ends").unwrap();
-    assert_eq!(text(&told.stdout), "force-release\nterm\nkill\nwarn\n", "{}", text(&told.stderr));
+    let message = timeout(TEST_TIMEOUT, bash.output()).await.expect("it ends").unwrap();
+    assert_eq!(text(&message.stdout), "force-release\nterm\nkill\nwarn\n", "{}", text(&message.stderr));
 }

@@ -8,7 +8,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 /// Longer than anything that is waited for here takes.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn output(url: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
@@ -18,7 +18,7 @@ async fn output(url: &str, arguments: &[&str]) -> Output {
         .env("APP_PASSWORD", "hunter2-of-the-command")
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    timeout(PATIENCE, command.output()).await.expect("it ends").unwrap()
+    timeout(TEST_TIMEOUT, command.output()).await.expect("it ends").unwrap()
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -51,7 +51,7 @@ async fn a_password_is_in_no_process_list() {
 }
 
 #[tokio::test]
-async fn the_doctor_tells_what_is_wrong_with_a_certificate() {
+async fn doctor_reports_an_untrusted_certificate() {
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let other = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -65,6 +65,6 @@ async fn the_doctor_tells_what_is_wrong_with_a_certificate() {
     assert_eq!(sound.status.code(), Some(0), "{}{}", text(&sound.stdout), text(&sound.stderr));
     let wrong = output(&format!("etcds://{at}?tls_ca={}", stranger.display()), &["doctor"]).await;
     assert_eq!(wrong.status.code(), Some(76), "{}{}", text(&wrong.stdout), text(&wrong.stderr));
-    let told = text(&wrong.stdout);
-    assert!(told.contains("not trusted") && told.contains("tls_ca"), "{told}");
+    let message = text(&wrong.stdout);
+    assert!(message.contains("not trusted") && message.contains("tls_ca"), "{message}");
 }

@@ -8,7 +8,8 @@ use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeep
 use tokio::time::{Instant, timeout};
 
 use crate::support::{
-    BINARY, PATIENCE, document, end_of, holder, output, status, talk, text, until_gone, until_queued,
+    BINARY, TEST_TIMEOUT, json_output, output, spawn_cli, spawn_holder, status, text, wait_for_exit_code,
+    wait_until_exited, wait_until_queued,
 };
 
 /// What the holders ask for that are killed and stopped.
@@ -18,7 +19,7 @@ const TTL: Duration = Duration::from_secs(2);
 const SLACK: Duration = Duration::from_millis(2500);
 
 /// Two that run at once would find each other's directory.
-async fn takes_turns(url: &str, directory: &Path) {
+async fn check_mutual_exclusion(url: &str, directory: &Path) {
     let inside = directory.join("inside");
     let script = format!("mkdir {0} && date && sleep 0.3 && rmdir {0}", inside.display());
     let turn = ["run", "nightly", "--", "sh", "-c", &script];
@@ -34,22 +35,22 @@ async fn takes_turns(url: &str, directory: &Path) {
 }
 
 /// What is the same over every service.
-async fn over(url: &str) {
+async fn check_common_behaviour(url: &str) {
     let directory = tempfile::tempdir().unwrap();
-    takes_turns(url, directory.path()).await;
+    check_mutual_exclusion(url, directory.path()).await;
 
     assert_eq!(status(url, &["run", "status", "--", "sh", "-c", "exit 7"]).await, Some(7));
     assert_eq!(status(url, &["run", "status", "--", "sh", "-c", "kill -9 $$"]).await, Some(137));
     assert_eq!(status(url, &["run", "status", "--", "leasehold-no-such-program"]).await, Some(127));
-    let told = output(url, &["run", "named", "--", "sh", "-c", "echo $LEASEHOLD_NAME $LEASEHOLD_TOKEN"]);
-    let told = text(&told.await.stdout);
-    let token = told.trim().strip_prefix("named ").unwrap();
-    assert!(token.len() == 32 && token.bytes().all(|byte| byte.is_ascii_hexdigit()), "{told}");
+    let message = output(url, &["run", "named", "--", "sh", "-c", "echo $LEASEHOLD_NAME $LEASEHOLD_TOKEN"]);
+    let message = text(&message.await.stdout);
+    let token = message.trim().strip_prefix("named ").unwrap();
+    assert!(token.len() == 32 && token.bytes().all(|byte| byte.is_ascii_hexdigit()), "{message}");
 
-    let (mut first, child) = holder(url, "taken", &["--ttl", "2s"]).await;
+    let (mut first, child) = spawn_holder(url, "taken", &["--ttl", "2s"]).await;
     assert_eq!(status(url, &["run", "taken", "--no-wait", "--", "true"]).await, Some(75));
     assert_eq!(status(url, &["run", "taken", "--wait", "2s", "--", "true"]).await, Some(75));
-    let who = document(url, &["who", "taken", "--json"]).await;
+    let who = json_output(url, &["who", "taken", "--json"]).await;
     assert_eq!((&who["recipe"], &who["name"]), (&"mutex".into(), &"taken".into()));
     let entry = &who["queue"][0];
     assert_eq!((&entry["holds"], &entry["pid"]), (&true.into(), &first.pid().into()));
@@ -58,44 +59,44 @@ async fn over(url: &str) {
     assert!(names.contains("mutex") && names.contains("taken"), "{names}");
 
     // Killed: the command goes with it at once, and the lock is free within the TTL.
-    let mut next = talk(url, &["run", "taken", "--", "echo", "in"]);
-    until_queued(url, "taken", 2).await;
+    let mut next = spawn_cli(url, &["run", "taken", "--", "echo", "in"]);
+    wait_until_queued(url, "taken", 2).await;
     first.kill().await;
     let killed = Instant::now();
-    until_gone(child).await;
+    wait_until_exited(child).await;
     assert!(killed.elapsed() < TTL, "it is not the TTL that ends the command: {:?}", killed.elapsed());
     next.expect("in").await;
     assert!(killed.elapsed() < TTL + SLACK, "{:?}", killed.elapsed());
-    assert_eq!(end_of(&mut next).await, Some(0));
+    assert_eq!(wait_for_exit_code(&mut next).await, Some(0));
 
     // Stopped beyond the TTL: others get the lock, and it hears of that when it goes on.
-    let (mut stopped, child) = holder(url, "stopped", &["--ttl", "2s", "--grace", "1s"]).await;
+    let (mut stopped, child) = spawn_holder(url, "stopped", &["--ttl", "2s", "--grace", "1s"]).await;
     stopped.pause();
     assert_eq!(status(url, &["run", "stopped", "--wait", "25s", "--", "true"]).await, Some(0));
     stopped.resume();
-    assert_eq!(end_of(&mut stopped).await, Some(74));
-    until_gone(child).await;
+    assert_eq!(wait_for_exit_code(&mut stopped).await, Some(74));
+    wait_until_exited(child).await;
 
     // Asked for: the command is sent SIGTERM, and nothing is taken from it.
-    let (mut asked, child) = holder(url, "asked", &[]).await;
-    let released = document(url, &["force-release", "asked", "--yes", "--grace", "1h", "--json"]).await;
+    let (mut asked, child) = spawn_holder(url, "asked", &[]).await;
+    let released = json_output(url, &["force-release", "asked", "--yes", "--grace", "1h", "--json"]).await;
     assert_eq!(released["released"], "by-holder");
-    assert_eq!(timeout(PATIENCE, asked.wait()).await.unwrap().signal(), Some(15));
-    until_gone(child).await;
+    assert_eq!(timeout(TEST_TIMEOUT, asked.wait()).await.unwrap().signal(), Some(15));
+    wait_until_exited(child).await;
 
     // Taken by force.
-    let (mut broken, child) = holder(url, "broken", &[]).await;
-    let forced = document(url, &["force-release", "broken", "--yes", "--grace", "0s", "--json"]).await;
+    let (mut broken, child) = spawn_holder(url, "broken", &[]).await;
+    let forced = json_output(url, &["force-release", "broken", "--yes", "--grace", "0s", "--json"]).await;
     assert_eq!(forced["released"], "by-force");
-    assert_eq!(end_of(&mut broken).await, Some(74));
-    until_gone(child).await;
+    assert_eq!(wait_for_exit_code(&mut broken).await, Some(74));
+    wait_until_exited(child).await;
 
     // A signal is passed on, once, to all that the command has started; who was ended by it ends us by it.
-    let (mut told, child) = holder(url, "told", &[]).await;
-    told.terminate();
-    let ended = timeout(PATIENCE, told.wait()).await.unwrap();
+    let (mut message, child) = spawn_holder(url, "told", &[]).await;
+    message.terminate();
+    let ended = timeout(TEST_TIMEOUT, message.wait()).await.unwrap();
     assert_eq!(ended.signal(), Some(15), "{ended}");
-    until_gone(child).await;
+    wait_until_exited(child).await;
     assert_eq!(status(url, &["run", "told", "--no-wait", "--", "true"]).await, Some(0));
     assert_eq!(status(url, &["who", "told"]).await, Some(1));
 
@@ -105,26 +106,26 @@ async fn over(url: &str) {
     let led =
         output(url, &["elect", "boss", "--value", "a:1", "--", BINARY, "observe", "boss", "--once"]).await;
     assert_eq!(text(&led.stdout).trim(), "a:1", "{}", text(&led.stderr));
-    let nobody = document(url, &["observe", "boss", "--once", "--json"]).await;
+    let nobody = json_output(url, &["observe", "boss", "--once", "--json"]).await;
     assert_eq!(nobody["leader"], serde_json::Value::Null);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn over_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    over(&format!("etcd://{}/cli", server.endpoint())).await;
+    check_common_behaviour(&format!("etcd://{}/cli", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn over_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    over(&format!("zookeeper://{}/cli?tick=500ms", server.endpoint())).await;
+    check_common_behaviour(&format!("zookeeper://{}/cli?tick=500ms", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn over_redis() {
     let server = RedisServer::start(ServerOptions::default()).await;
-    over(&format!("redis://{}/cli", server.endpoint())).await;
+    check_common_behaviour(&format!("redis://{}/cli", server.endpoint())).await;
 }
 
 /// The time that is given covers an outage of the service too.
@@ -135,9 +136,9 @@ async fn a_service_that_comes_back_is_waited_for() {
     server.kill().await;
     assert_eq!(status(&url, &["run", "a", "--", "true"]).await, Some(69));
     assert_eq!(status(&url, &["run", "a", "--wait", "1s", "--", "true"]).await, Some(69));
-    let mut waiting = talk(&url, &["run", "a", "--wait", "10m", "--", "true"]);
+    let mut waiting = spawn_cli(&url, &["run", "a", "--wait", "10m", "--", "true"]);
     // It has been refused by then.
     tokio::time::sleep(Duration::from_secs(1)).await;
     server.restart().await;
-    assert_eq!(end_of(&mut waiting).await, Some(0));
+    assert_eq!(wait_for_exit_code(&mut waiting).await, Some(0));
 }

@@ -5,7 +5,9 @@ use std::os::unix::process::ExitStatusExt;
 
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 
-use crate::support::{document, end_of, holder, output, text, until_gone, until_queued};
+use crate::support::{
+    json_output, output, spawn_holder, text, wait_for_exit_code, wait_until_exited, wait_until_queued,
+};
 use crate::tty::{CTRL_C, CTRL_Z, Shell};
 
 async fn server() -> (RedisServer, String) {
@@ -16,7 +18,7 @@ async fn server() -> (RedisServer, String) {
 
 /// A command that says this and stays. It is one process when it says so: a shell that is about to start another may lose a signal (dash
 /// 0.5.12 does).
-fn staying(word: &str) -> String {
+fn print_and_sleep_command(word: &str) -> String {
     format!(r#"perl -e "print STDERR qq({word}\n); sleep 60""#)
 }
 
@@ -24,10 +26,10 @@ fn staying(word: &str) -> String {
 const READER: &str = r#"sh -c 'echo has-$$-; read line; echo got-$line'"#;
 
 /// Waits until it reads.
-fn it_reads(shell: &mut Shell) {
+fn wait_for_reader(shell: &mut Shell) {
     shell.expect("has-");
     let process = shell.expect("-").parse().expect("a process id");
-    shell.until_it_reads(process);
+    shell.wait_until_reading(process);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,7 +44,7 @@ async fn ctrl_c_reaches_the_command_once_and_its_status_is_ours() {
     let (status, before) = shell.status();
     assert_eq!((status, before.matches("int-2").count()), (5, 0), "once: {before}");
 
-    shell.type_line(&format!("leasehold run a -- {}", staying("has-2")));
+    shell.type_line(&format!("leasehold run a -- {}", print_and_sleep_command("has-2")));
     shell.expect("has-2");
     shell.interrupt();
     assert_eq!(shell.status().0, 130);
@@ -50,10 +52,11 @@ async fn ctrl_c_reaches_the_command_once_and_its_status_is_ours() {
 }
 
 /// A loop that Ctrl-C ends, as it would without us.
-async fn ends_a_loop(start: &str, end: &str) {
+async fn check_ctrl_c_ends_loop(start: &str, end: &str) {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
-    let rounds = format!("for i in 1 2 3; do leasehold run a -- {}; done", staying("round-$i"));
+    let rounds =
+        format!("for i in 1 2 3; do leasehold run a -- {}; done", print_and_sleep_command("round-$i"));
     shell.type_line(&format!("{start}{rounds}{end}"));
     shell.expect("round-1");
     let before = shell.interrupt();
@@ -63,23 +66,23 @@ async fn ends_a_loop(start: &str, end: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_ends_a_loop_in_the_shell() {
-    ends_a_loop("", "").await;
+    check_ctrl_c_ends_loop("", "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_ends_a_loop_in_a_script_of_bash() {
-    ends_a_loop("bash -c '", "'").await;
+    check_ctrl_c_ends_loop("bash -c '", "'").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_ends_a_loop_in_a_script_of_sh() {
-    ends_a_loop("sh -c '", "'").await;
+    check_ctrl_c_ends_loop("sh -c '", "'").await;
 }
 
 /// Ctrl-Z stops it and all around it, `fg` has it all go on, and it reads from the terminal after that.
-fn stops_and_goes_on(shell: &mut Shell, line: &str) {
+fn check_stop_and_resume(shell: &mut Shell, line: &str) {
     shell.type_line(line);
-    it_reads(shell);
+    wait_for_reader(shell);
     shell.type_text(CTRL_Z);
     shell.expect("Stopped");
     shell.type_line("echo shell-$((1+1))");
@@ -90,30 +93,30 @@ fn stops_and_goes_on(shell: &mut Shell, line: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_z_stops_a_job_and_fg_has_it_go_on() {
+async fn ctrl_z_stops_a_job_and_fg_resumes_it() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
-    stops_and_goes_on(&mut shell, &format!("leasehold run a -- {READER}"));
+    check_stop_and_resume(&mut shell, &format!("leasehold run a -- {READER}"));
     assert_eq!(shell.status().0, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_z_stops_a_script_and_fg_has_it_go_on() {
+async fn ctrl_z_stops_a_script_and_fg_resumes_it() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
     let directory = tempfile::tempdir().unwrap();
     let script = directory.path().join("script");
     std::fs::write(&script, format!("leasehold run a -- {READER}\necho after-$?\n")).unwrap();
-    stops_and_goes_on(&mut shell, &format!("sh {}", script.display()));
+    check_stop_and_resume(&mut shell, &format!("sh {}", script.display()));
     shell.expect("after-0");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_stopped_for_longer_than_the_ttl_does_not_go_on() {
+async fn a_command_stopped_beyond_the_ttl_is_terminated_on_fg() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
     shell.type_line(&format!("leasehold run a --ttl 2s -- {READER}"));
-    it_reads(&mut shell);
+    wait_for_reader(&mut shell);
     shell.type_text(CTRL_Z);
     shell.expect("Stopped");
     let next = output(&url, &["run", "a", "--wait", "20s", "--", "echo", "mine"]).await;
@@ -125,7 +128,7 @@ async fn who_is_stopped_for_longer_than_the_ttl_does_not_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pipeline_has_the_terminal_together() {
+async fn a_pipeline_shares_the_terminal() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
     // The command reads what is typed although it is not alone.
@@ -143,7 +146,7 @@ async fn a_pipeline_has_the_terminal_together() {
     shell.expect("answered-yes");
     shell.expect("after-2");
     // Ctrl-C is for all.
-    shell.type_line(&format!("leasehold run a -- {} | cat", staying("has-2")));
+    shell.type_line(&format!("leasehold run a -- {} | cat", print_and_sleep_command("has-2")));
     shell.expect("has-2");
     shell.interrupt();
     shell.type_line("echo ${PIPESTATUS[0]}-pipe");
@@ -168,14 +171,14 @@ async fn a_shell_below_the_lock_has_jobs_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_runs_in_the_background_stops_for_the_terminal_and_has_it_with_fg() {
+async fn a_background_command_stops_on_terminal_read_until_fg() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
-    let (mut first, _) = holder(&url, "a", &[]).await;
+    let (mut first, _) = spawn_holder(&url, "a", &[]).await;
     shell.type_line(&format!("leasehold run a -- {READER} & wait %%; echo waited-$((1+1))"));
-    until_queued(&url, "a", 2).await;
+    wait_until_queued(&url, "a", 2).await;
     first.terminate();
-    end_of(&mut first).await;
+    wait_for_exit_code(&mut first).await;
     let before = shell.expect("has-");
     assert!(!before.contains("waiting for"), "nothing is written into what others type: {before}");
     shell.expect("Stopped");
@@ -190,7 +193,7 @@ async fn who_runs_in_the_background_stops_for_the_terminal_and_has_it_with_fg() 
 async fn waiting_is_shown_and_can_be_stopped_and_ended() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
-    let (mut first, child) = holder(&url, "a", &[]).await;
+    let (mut first, child) = spawn_holder(&url, "a", &[]).await;
     let line = format!(
         "waiting for \"a\", place 2 of 2; held by {} pid {} for ",
         host(&url, "a").await,
@@ -209,37 +212,37 @@ async fn waiting_is_shown_and_can_be_stopped_and_ended() {
         (130, false, true),
         "{before:?}"
     );
-    until_queued(&url, "a", 1).await;
+    wait_until_queued(&url, "a", 1).await;
 
     shell.type_line("leasehold run a -- echo has-$((1+1))");
     shell.expect(&line);
     first.terminate();
-    end_of(&mut first).await;
-    until_gone(child).await;
+    wait_for_exit_code(&mut first).await;
+    wait_until_exited(child).await;
     let before = shell.expect("has-2");
     assert!(before.ends_with("\r\x1b[K"), "the line is gone when the command begins: {before:?}");
     assert_eq!(shell.status().0, 0);
     // Where nobody looks, nothing is shown.
-    let (mut first, _) = holder(&url, "a", &[]).await;
+    let (mut first, _) = spawn_holder(&url, "a", &[]).await;
     shell.type_line("leasehold run a --wait 1500ms -- true 2>&1 | sed s/^/piped:/; echo over-$((1+1))");
     let before = shell.expect("over-2");
     assert!(before.contains("piped:leasehold: \"a\" was not obtained within 1s 500ms"), "{before}");
     assert!(!before.contains("waiting for"), "{before}");
     first.terminate();
-    end_of(&mut first).await;
+    wait_for_exit_code(&mut first).await;
 }
 
 async fn host(url: &str, name: &str) -> String {
-    let who = document(url, &["who", name, "--json"]).await;
+    let who = json_output(url, &["who", name, "--json"]).await;
     who["queue"][0]["host"].as_str().unwrap().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_by_force_is_asked_for() {
+async fn force_release_prompts_for_confirmation() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
-    let (mut first, child) = holder(&url, "a", &["--purpose", "backup"]).await;
-    for (answer, told) in
+    let (mut first, child) = spawn_holder(&url, "a", &["--purpose", "backup"]).await;
+    for (answer, message) in
         [("n", "nothing was released"), ("", "nothing was released"), ("yes", "was released")]
     {
         shell.type_line("leasehold force-release a");
@@ -249,11 +252,11 @@ async fn a_release_by_force_is_asked_for() {
             "{shown}"
         );
         shell.type_line(answer);
-        shell.expect(told);
+        shell.expect(message);
         assert_eq!(shell.status().0, 0);
     }
     assert_eq!(first.wait().await.signal(), Some(15));
-    until_gone(child).await;
+    wait_until_exited(child).await;
     // Where the question would not be seen, it is not asked.
     shell.type_line("leasehold force-release a 2>/dev/null");
     assert_eq!(shell.status().0, 64);
@@ -265,12 +268,12 @@ async fn a_queue_is_watched_live() {
     let mut shell = Shell::start(&url);
     shell.type_line("leasehold watch a");
     shell.expect("nobody");
-    let (mut first, _) = holder(&url, "a", &["--purpose", "backup"]).await;
+    let (mut first, _) = spawn_holder(&url, "a", &["--purpose", "backup"]).await;
     shell.expect("backup");
     // It is counted on without a change.
     shell.expect("3s");
     first.terminate();
-    end_of(&mut first).await;
+    wait_for_exit_code(&mut first).await;
     shell.expect("nobody");
     shell.interrupt();
     assert_eq!(shell.status().0, 130);

@@ -11,7 +11,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcgetpgrp, tcsetwinsize};
 
-use crate::support::{BINARY, PATIENCE};
+use crate::support::{BINARY, TEST_TIMEOUT};
 
 pub(crate) const CTRL_C: &str = "\x03";
 pub(crate) const CTRL_Z: &str = "\x1a";
@@ -20,9 +20,9 @@ pub(crate) const CTRL_Z: &str = "\x1a";
 pub(crate) struct Shell {
     terminal: File,
     shell: Child,
-    seen: Arc<(Mutex<String>, Condvar)>,
+    output: Arc<(Mutex<String>, Condvar)>,
     /// How much of it was looked at.
-    at: usize,
+    read_offset: usize,
 }
 
 impl Shell {
@@ -60,7 +60,7 @@ impl Shell {
                 writer.1.notify_all();
             }
         });
-        let mut shell = Self { terminal, shell, seen, at: 0 };
+        let mut shell = Self { terminal, shell, output: seen, read_offset: 0 };
         shell.type_line("stty -echo; echo quiet-$((1+1))");
         shell.expect("quiet-2");
         shell
@@ -83,24 +83,24 @@ impl Shell {
 
     /// Waits until this is seen, after what was looked at before; answers what stands before it.
     pub(crate) fn expect(&mut self, text: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        let mut seen = self.seen.0.lock().unwrap();
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        let mut seen = self.output.0.lock().unwrap();
         loop {
-            if let Some(found) = seen[self.at..].find(text) {
-                let before = seen[self.at..self.at + found].to_owned();
-                self.at += found + text.len();
+            if let Some(found) = seen[self.read_offset..].find(text) {
+                let before = seen[self.read_offset..self.read_offset + found].to_owned();
+                self.read_offset += found + text.len();
                 return before;
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            assert!(!left.is_zero(), "{text:?} is never seen, but {:?}", &seen[self.at..]);
-            seen = self.seen.1.wait_timeout(seen, left.min(Duration::from_secs(1))).unwrap().0;
+            assert!(!left.is_zero(), "{text:?} is never seen, but {:?}", &seen[self.read_offset..]);
+            seen = self.output.1.wait_timeout(seen, left.min(Duration::from_secs(1))).unwrap().0;
         }
     }
 
     /// Waits until this process reads from the terminal and whoever has given it that waits for it. A Ctrl-Z before that may meet it while it is
     /// stopped for want of the terminal: to be continued undoes a stop that was sent meanwhile, as it does in every shell.
-    pub(crate) fn until_it_reads(&self, process: i32) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn wait_until_reading(&self, process: i32) {
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let reads = || {
             let foreground = tcgetpgrp(&self.terminal).is_ok_and(|group| group.as_raw_pid() == process);
             let (sleeps, parent) = state(process)?;

@@ -8,13 +8,13 @@ use std::process::{Output, Stdio};
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, command, output, text};
+use crate::support::{TEST_TIMEOUT, command, output, text};
 
 /// Nobody listens there.
-const NOWHERE: &str = "redis://127.0.0.1:1";
+const UNREACHABLE_URL: &str = "redis://127.0.0.1:1";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_used_is_told_in_a_line() {
+async fn invalid_urls_and_arguments_exit_64_with_one_line() {
     let cases: &[(&str, &[&str], &str)] = &[
         ("", &["who", "a"], "LEASEHOLD_URL"),
         ("memory:", &["run", "a", "--", "true"], "one process"),
@@ -27,39 +27,39 @@ async fn what_cannot_be_used_is_told_in_a_line() {
         ("redis://127.0.0.1:port", &["who", "a"], "host:port"),
         ("redis://127.0.0.1:1?tll=3s", &["who", "a"], "tll"),
         ("redis://127.0.0.1:1?ttl=soon", &["who", "a"], "15s"),
-        (NOWHERE, &["run", "a", "--wait", "soon", "--", "true"], "30s"),
-        (NOWHERE, &["run", "a", "--ttl", "-1s", "--", "true"], "'-1'"),
-        (NOWHERE, &["run", "a", "--max-hold", "1", "--", "true"], "30s"),
-        (NOWHERE, &["run", "a", "--wait", "1s", "--no-wait", "--", "true"], "cannot be used with"),
-        (NOWHERE, &["run", "a", "--permits", "4/3", "--", "true"], "K/N"),
-        (NOWHERE, &["run", "a", "--permits", "0/3", "--", "true"], "K/N"),
-        (NOWHERE, &["run", "a", "--permits", "1/99999999999", "--", "true"], "K/N"),
-        (NOWHERE, &["run", "a", "--shared", "--permits", "1/3", "--", "true"], "cannot be used with"),
-        (NOWHERE, &["run", "a", "--on-lost", "panic", "--", "true"], "term, kill, warn"),
-        (NOWHERE, &["run", "a"], "CMD"),
-        (NOWHERE, &["run", "a", "echo", "-n"], "leasehold run NAME -- echo"),
-        (NOWHERE, &["run", "--", "true"], "NAME"),
-        (NOWHERE, &["elect", "a"], "--value"),
-        (NOWHERE, &["who", "a", "--recipe", "mutx"], "'mutex'"),
-        (NOWHERE, &["force-release", "a"], "--yes"),
-        (NOWHERE, &["bench", "--contenders", "0"], "1..=256"),
-        (NOWHERE, &["completions", "csh"], "bash"),
-        (NOWHERE, &["whoo", "a"], "'who'"),
-        (NOWHERE, &[], "subcommand"),
+        (UNREACHABLE_URL, &["run", "a", "--wait", "soon", "--", "true"], "30s"),
+        (UNREACHABLE_URL, &["run", "a", "--ttl", "-1s", "--", "true"], "'-1'"),
+        (UNREACHABLE_URL, &["run", "a", "--max-hold", "1", "--", "true"], "30s"),
+        (UNREACHABLE_URL, &["run", "a", "--wait", "1s", "--no-wait", "--", "true"], "cannot be used with"),
+        (UNREACHABLE_URL, &["run", "a", "--permits", "4/3", "--", "true"], "K/N"),
+        (UNREACHABLE_URL, &["run", "a", "--permits", "0/3", "--", "true"], "K/N"),
+        (UNREACHABLE_URL, &["run", "a", "--permits", "1/99999999999", "--", "true"], "K/N"),
+        (UNREACHABLE_URL, &["run", "a", "--shared", "--permits", "1/3", "--", "true"], "cannot be used with"),
+        (UNREACHABLE_URL, &["run", "a", "--on-lost", "panic", "--", "true"], "term, kill, warn"),
+        (UNREACHABLE_URL, &["run", "a"], "CMD"),
+        (UNREACHABLE_URL, &["run", "a", "echo", "-n"], "leasehold run NAME -- echo"),
+        (UNREACHABLE_URL, &["run", "--", "true"], "NAME"),
+        (UNREACHABLE_URL, &["elect", "a"], "--value"),
+        (UNREACHABLE_URL, &["who", "a", "--recipe", "mutx"], "'mutex'"),
+        (UNREACHABLE_URL, &["force-release", "a"], "--yes"),
+        (UNREACHABLE_URL, &["bench", "--contenders", "0"], "1..=256"),
+        (UNREACHABLE_URL, &["completions", "csh"], "bash"),
+        (UNREACHABLE_URL, &["whoo", "a"], "'who'"),
+        (UNREACHABLE_URL, &[], "subcommand"),
     ];
     for (url, arguments, hint) in cases {
         let ended = output(url, arguments).await;
-        let told = text(&ended.stderr);
-        assert_eq!(ended.status.code(), Some(64), "{url} {arguments:?}: {told}");
-        assert!(told.contains(hint) && told.lines().count() == 1, "{url} {arguments:?}: {told}");
+        let message = text(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(64), "{url} {arguments:?}: {message}");
+        assert!(message.contains(hint) && message.lines().count() == 1, "{url} {arguments:?}: {message}");
         assert!(ended.stdout.is_empty(), "{url} {arguments:?}");
     }
-    let nobody = output(NOWHERE, &["who", "a"]).await;
+    let nobody = output(UNREACHABLE_URL, &["who", "a"]).await;
     assert_eq!((nobody.status.code(), text(&nobody.stderr).lines().count()), (Some(69), 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_and_times_that_the_service_cannot_have_are_told_in_a_line() {
+async fn invalid_names_and_ttls_exit_64_with_one_line() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/usage", server.endpoint());
     let (long, empty) = ("x".repeat(256), "");
@@ -72,21 +72,21 @@ async fn names_and_times_that_the_service_cannot_have_are_told_in_a_line() {
         (&["run", "a", "--ttl", "0s", "--", "true"], "TTL"),
     ] {
         let ended = output(url, arguments).await;
-        let told = text(&ended.stderr);
-        assert_eq!(ended.status.code(), Some(64), "{arguments:?}: {told}");
-        assert!(told.contains(hint) && told.lines().count() == 1, "{arguments:?}: {told}");
+        let message = text(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(64), "{arguments:?}: {message}");
+        assert!(message.contains(hint) && message.lines().count() == 1, "{arguments:?}: {message}");
     }
 }
 
 /// With arguments that are no text.
-async fn ended(arguments: &[&OsStr], url: &OsStr) -> Output {
+async fn run_with_os_args(arguments: &[&OsStr], url: &OsStr) -> Output {
     let mut command = command("", &[]);
     command.args(arguments).env("LEASEHOLD_URL", url).env("RUST_BACKTRACE", "1");
-    timeout(PATIENCE, command.output()).await.expect("it ends").unwrap()
+    timeout(TEST_TIMEOUT, command.output()).await.expect("it ends").unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_text_is_refused_where_text_is_needed_and_passed_on_where_not() {
+async fn non_utf8_arguments_are_accepted_only_for_the_command() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = OsString::from(format!("redis://{}/usage", server.endpoint()));
     let (odd, word) = (OsStr::from_bytes(b"a\xffb"), OsStr::new);
@@ -97,17 +97,18 @@ async fn what_is_no_text_is_refused_where_text_is_needed_and_passed_on_where_not
         (&[word("--url"), odd, word("ls")], &url),
         (&[word("ls")], odd),
     ] {
-        let ended = ended(arguments, url).await;
-        let told = String::from_utf8_lossy(&ended.stderr);
-        assert_eq!(ended.status.code(), Some(64), "{arguments:?}: {told}");
-        assert!(told.lines().count() == 1 && !told.contains("panicked"), "{arguments:?}: {told}");
+        let ended = run_with_os_args(arguments, url).await;
+        let message = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(64), "{arguments:?}: {message}");
+        assert!(message.lines().count() == 1 && !message.contains("panicked"), "{arguments:?}: {message}");
     }
-    let passed = ended(&[word("run"), word("a"), word("--"), word("printf"), word("%s"), odd], &url).await;
+    let passed =
+        run_with_os_args(&[word("run"), word("a"), word("--"), word("printf"), word("%s"), odd], &url).await;
     assert_eq!((passed.status.code(), &*passed.stdout), (Some(0), odd.as_bytes()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_command_is_told_with_the_status_of_shells_and_frees_the_lock() {
+async fn unrunnable_command_exits_126_or_127_and_releases_lock() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/usage", server.endpoint());
     let directory = tempfile::tempdir().unwrap();
@@ -120,9 +121,9 @@ async fn what_is_no_command_is_told_with_the_status_of_shells_and_frees_the_lock
         (directory.path().to_str().unwrap(), 126),
     ] {
         let ended = output(url, &["run", "a", "--no-wait", "--", program]).await;
-        let told = text(&ended.stderr);
-        assert_eq!(ended.status.code(), Some(status), "{program}: {told}");
-        assert!(told.contains(program) && told.lines().count() == 1, "{program}: {told}");
+        let message = text(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(status), "{program}: {message}");
+        assert!(message.contains(program) && message.lines().count() == 1, "{program}: {message}");
     }
 }
 
@@ -132,11 +133,11 @@ async fn printing_to(place: Stdio, url: &str, arguments: &[&str]) -> Output {
     let child = command.stdout(place).stderr(Stdio::piped()).spawn().unwrap();
     // Its own end of a pipe is still the command's.
     drop(command);
-    timeout(PATIENCE, child.wait_with_output()).await.expect("it ends").unwrap()
+    timeout(TEST_TIMEOUT, child.wait_with_output()).await.expect("it ends").unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn output_that_nobody_takes_is_no_failure_and_one_that_fails_is() {
+async fn broken_pipe_exits_silently_and_write_error_exits_71() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/usage", server.endpoint());
     for arguments in
@@ -146,10 +147,10 @@ async fn output_that_nobody_takes_is_no_failure_and_one_that_fails_is() {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let ended = printing_to(Stdio::from(writer), url, arguments).await;
-        let told = text(&ended.stderr);
+        let message = text(&ended.stderr);
         // Of no names there is nothing to print.
         let status = if arguments[0] == "ls" { 0 } else { 141 };
-        assert_eq!((ended.status.code(), &*told), (Some(status), ""), "{arguments:?}");
+        assert_eq!((ended.status.code(), &*message), (Some(status), ""), "{arguments:?}");
     }
     // The leadership that nobody heard of is nobody's.
     let free = output(url, &["who", "a"]).await;

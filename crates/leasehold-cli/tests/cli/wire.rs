@@ -7,13 +7,13 @@ use leasehold_testkit::servers::{EtcdServer, ServerOptions};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::support::{BINARY, PATIENCE};
+use crate::support::{BINARY, TEST_TIMEOUT};
 
-const PLACE: [&str; 4] = ["--path", "/app/lock", "--profile", "etcd-v3"];
+const TARGET_ARGS: [&str; 4] = ["--path", "/app/lock", "--profile", "etcd-v3"];
 
-async fn ended(mut command: Command) -> Output {
+async fn run_to_end(mut command: Command) -> Output {
     command.stdin(Stdio::null()).kill_on_drop(true);
-    timeout(PATIENCE, command.output()).await.expect("it ends").unwrap()
+    timeout(TEST_TIMEOUT, command.output()).await.expect("it ends").unwrap()
 }
 
 fn leasehold(server: &EtcdServer, arguments: &[&str]) -> Command {
@@ -35,12 +35,12 @@ async fn etcdctl_and_the_command_keep_each_other_out() {
     // Ours inside theirs: it is taken, and somebody is there.
     let script = format!(
         "{BINARY} run {place} --no-wait -- true; echo $?; {BINARY} who {place} --json",
-        place = PLACE.join(" ")
+        place = TARGET_ARGS.join(" ")
     );
-    let inside = ended(etcdctl(&server, &["lock", "/app/lock", "--", "sh", "-c", &script])).await;
-    let told = String::from_utf8(inside.stdout).unwrap();
-    let (status, shown) = told.split_once('\n').unwrap();
-    assert_eq!(status, "75", "{told}");
+    let inside = run_to_end(etcdctl(&server, &["lock", "/app/lock", "--", "sh", "-c", &script])).await;
+    let message = String::from_utf8(inside.stdout).unwrap();
+    let (status, shown) = message.split_once('\n').unwrap();
+    assert_eq!(status, "75", "{message}");
     let shown: serde_json::Value = serde_json::from_str(shown).unwrap();
     assert_eq!((&shown["name"], &shown["recipe"]), (&"/app/lock".into(), &"mutex".into()));
     assert_eq!(shown["queue"].as_array().map(Vec::len), Some(1), "{shown}");
@@ -49,7 +49,7 @@ async fn etcdctl_and_the_command_keep_each_other_out() {
     // Theirs while ours runs: it waits until that one has ended.
     let mut holding = leasehold(
         &server,
-        &[&["run"], &PLACE[..], &["--", "sh", "-c", "echo in; read line; echo out"]].concat(),
+        &[&["run"], &TARGET_ARGS[..], &["--", "sh", "-c", "echo in; read line; echo out"]].concat(),
     );
     holding.stdin(Stdio::piped());
     let mut holding = Worker::spawn(holding);
@@ -57,10 +57,10 @@ async fn etcdctl_and_the_command_keep_each_other_out() {
     let mut waiting = etcdctl(&server, &["lock", "/app/lock", "echo", "theirs"]);
     waiting.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut waiting = waiting.spawn().unwrap();
-    let two = [&["who"], &PLACE[..], &["--json"]].concat();
-    timeout(PATIENCE, async {
+    let two = [&["who"], &TARGET_ARGS[..], &["--json"]].concat();
+    timeout(TEST_TIMEOUT, async {
         loop {
-            let shown = ended(leasehold(&server, &two)).await;
+            let shown = run_to_end(leasehold(&server, &two)).await;
             let shown: serde_json::Value = serde_json::from_slice(&shown.stdout).unwrap();
             if shown["queue"].as_array().map(Vec::len) == Some(2) {
                 return;
@@ -72,13 +72,13 @@ async fn etcdctl_and_the_command_keep_each_other_out() {
     assert!(waiting.try_wait().unwrap().is_none(), "it waits");
     holding.send("go on").await;
     holding.expect("out").await;
-    let theirs = timeout(PATIENCE, waiting.wait_with_output()).await.expect("it gets its turn").unwrap();
+    let theirs = timeout(TEST_TIMEOUT, waiting.wait_with_output()).await.expect("it gets its turn").unwrap();
     assert_eq!(String::from_utf8_lossy(&theirs.stdout).trim(), "theirs");
-    assert_eq!(timeout(PATIENCE, holding.wait()).await.unwrap().code(), Some(0));
+    assert_eq!(timeout(TEST_TIMEOUT, holding.wait()).await.unwrap().code(), Some(0));
 }
 
 #[tokio::test]
-async fn what_cannot_be_shared_is_refused() {
+async fn invalid_path_and_profile_combinations_are_refused() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     for (place, status, hint) in [
         (&["--path", "/a", "--profile", "zoo"][..], 64, "etcd-v3"),
@@ -88,9 +88,9 @@ async fn what_cannot_be_shared_is_refused() {
         (&["--path", "/a", "--profile", "etcd-v3", "--shared"][..], 70, "read/write lock"),
     ] {
         let arguments = [&["run"], place, &["--no-wait", "--", "true"]].concat();
-        let ended = ended(leasehold(&server, &arguments)).await;
-        let told = String::from_utf8(ended.stderr).unwrap();
-        assert_eq!(ended.status.code(), Some(status), "{place:?}: {told}");
-        assert!(told.contains(hint) && told.lines().count() == 1, "{place:?}: {told}");
+        let ended = run_to_end(leasehold(&server, &arguments)).await;
+        let message = String::from_utf8(ended.stderr).unwrap();
+        assert_eq!(ended.status.code(), Some(status), "{place:?}: {message}");
+        assert!(message.contains(hint) && message.lines().count() == 1, "{place:?}: {message}");
     }
 }

@@ -7,11 +7,11 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use super::standing::Standing;
+use super::standing::ContenderState;
 use crate::backend::Entry;
 use crate::contenders::{AttemptId, Mode};
 use crate::holder::HolderInfo;
-use crate::own_entry::ValueForm;
+use crate::own_entry::ValueFormat;
 use crate::token::FencingToken;
 
 /// Names one entry of a queue, and so one acquisition: never another one, whatever becomes of it.
@@ -54,7 +54,7 @@ pub struct ContenderInfo {
     /// Its entry.
     pub entry: EntryId,
     /// Whether it holds or waits.
-    pub standing: Standing,
+    pub state: ContenderState,
     /// What it asks for.
     pub mode: Mode,
     /// The token that it has or will have, given that it uses the epoch of the coordinator that looked.
@@ -86,24 +86,24 @@ pub struct EntryDetails {
 impl ContenderInfo {
     /// `now` is the time by this host's wall clock, `epoch` that of its tokens.
     pub(super) fn new(
-        form: ValueForm,
+        value_format: ValueFormat,
         entry: Entry,
-        standing: Standing,
+        state: ContenderState,
         epoch: u32,
         now: SystemTime,
     ) -> Self {
-        let value = form.decode(&entry.value);
+        let value = value_format.decode(&entry.value);
         let details = value.map(|value| EntryDetails {
             age: now.duration_since(value.since).unwrap_or_default(),
             holder: Arc::unwrap_or_clone(value.holder),
             since: value.since,
             payload: value.payload,
-            asked_to_release: value.asked,
-            released_by_force: value.broken,
+            asked_to_release: value.release_requested_by,
+            released_by_force: value.force_released_by,
         });
         Self {
             entry: EntryId(entry.attempt),
-            standing,
+            state,
             mode: entry.mode,
             token: FencingToken::new(epoch, entry.order, 0),
             details,
@@ -113,13 +113,13 @@ impl ContenderInfo {
 
     /// Whether it holds.
     pub fn holds(&self) -> bool {
-        self.standing == Standing::Holds
+        self.state == ContenderState::Holding
     }
 }
 
 impl fmt::Display for ContenderInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} ({}), ", self.entry, self.standing, Plainly(self.mode))?;
+        write!(f, "{} {} ({}), ", self.entry, self.state, DisplayMode(self.mode))?;
         let Some(details) = &self.details else {
             return write!(f, "with a value of {} bytes that is not of our making", self.raw_value.len());
         };
@@ -130,20 +130,20 @@ impl fmt::Display for ContenderInfo {
             write!(f, ", {purpose:?}")?;
         }
         write!(f, ", for {:?}", Duration::from_millis(details.age.as_millis() as u64))?;
-        if let Some(who) = &details.asked_to_release {
-            write!(f, ", asked to release by {who:?}")?;
+        if let Some(requester) = &details.asked_to_release {
+            write!(f, ", asked to release by {requester:?}")?;
         }
-        if let Some(who) = &details.released_by_force {
-            write!(f, ", being released by force by {who:?}")?;
+        if let Some(requester) = &details.released_by_force {
+            write!(f, ", being released by force by {requester:?}")?;
         }
         Ok(())
     }
 }
 
 /// A mode in words.
-struct Plainly(Mode);
+struct DisplayMode(Mode);
 
-impl fmt::Display for Plainly {
+impl fmt::Display for DisplayMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Mode::Exclusive => f.write_str("exclusive"),
@@ -160,16 +160,16 @@ mod tests {
     use crate::own_entry::EntryValue;
 
     #[test]
-    fn a_line_says_who_and_cannot_be_broken_by_what_others_wrote() {
+    fn display_names_the_holder_and_escapes_line_breaks() {
         let attempt = AttemptIds::new().unwrap().next();
         let holder = HolderInfo { host: "a\nb".into(), pid: 7, purpose: "x\ny".into() };
         let since = SystemTime::UNIX_EPOCH + Duration::from_secs(100);
         let mut value = EntryValue::new(Arc::new(holder), since, Bytes::from_static(b"payload"));
-        value.asked = Some("ops\n".into());
+        value.release_requested_by = Some("ops\n".into());
         let entry = Entry { attempt, order: 5, mode: Mode::Exclusive, value: value.encode(), version: 9 };
         let info = |entry: &Entry, now: u64| {
             let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now);
-            ContenderInfo::new(ValueForm::Ours, entry.clone(), Standing::Holds, 1, now)
+            ContenderInfo::new(ValueFormat::Native, entry.clone(), ContenderState::Holding, 1, now)
         };
         let found = info(&entry, 103);
         assert_eq!(
@@ -187,7 +187,8 @@ mod tests {
         let found = info(&foreign, 103);
         assert_eq!((found.details.is_none(), &found.raw_value[..]), (true, &b"\xff\n"[..]));
         assert!(found.to_string().ends_with("with a value of 2 bytes that is not of our making"));
-        let elsewhere = ContenderInfo::new(ValueForm::Bare, entry.clone(), Standing::Holds, 1, since);
+        let elsewhere =
+            ContenderInfo::new(ValueFormat::PayloadOnly, entry.clone(), ContenderState::Holding, 1, since);
         assert_eq!(
             (elsewhere.details, elsewhere.raw_value),
             (None, entry.value),

@@ -13,11 +13,11 @@ pub use contender_info::{ContenderInfo, EntryDetails, EntryId, ParseEntryIdError
 pub use queue_admin::Released;
 pub use queue_stream::QueueStream;
 pub use recipe::Recipe;
-pub use standing::Standing;
+pub use standing::ContenderState;
 
-use crate::coordinator::{Coordinator, Named};
+use crate::coordinator::{Coordinator, Resource};
 use crate::error::{Error, ErrorKind};
-use crate::wire::WireProfile;
+use crate::wire::ClientLayout;
 
 /// How long [`Admin::force_release`] waits for the holder to release, by default.
 pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
@@ -50,12 +50,12 @@ pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 pub struct Admin {
     coordinator: Coordinator,
     grace: Duration,
-    profile: Option<WireProfile>,
+    layout: Option<ClientLayout>,
 }
 
 impl Admin {
     pub(crate) fn new(coordinator: Coordinator) -> Self {
-        Self { coordinator, grace: DEFAULT_GRACE, profile: None }
+        Self { coordinator, grace: DEFAULT_GRACE, layout: None }
     }
 
     /// The same, but [`Admin::force_release`] waits this long for the holder to release the lock itself; 10 s if not set. With zero the holder is not
@@ -71,8 +71,8 @@ impl Admin {
     /// There is no list of such [names](Admin::names), and the limit of a semaphore, which decides who holds, is not to be seen there: both
     /// are [`ErrorKind::Unsupported`], and so is asking to release, for which these entries have no room.
     #[must_use]
-    pub fn of_profile(mut self, profile: WireProfile) -> Self {
-        self.profile = Some(profile);
+    pub fn with_layout(mut self, layout: ClientLayout) -> Self {
+        self.layout = Some(layout);
         self
     }
 
@@ -92,7 +92,7 @@ impl Admin {
         recipe: Recipe,
         name: impl AsRef<str>,
     ) -> Result<Vec<ContenderInfo>, Error> {
-        self.named(recipe, name)?.contenders(recipe).await
+        self.resource(recipe, name)?.contenders(recipe).await
     }
 
     /// Follows who is in the queue of that name: the state of now first, then after every change.
@@ -102,9 +102,9 @@ impl Admin {
     /// look, not for programs that lock.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`]; [`ErrorKind::Unsupported`] as [`Admin::of_profile`] says.
+    /// [`ErrorKind::InvalidName`]; [`ErrorKind::Unsupported`] as [`Admin::with_layout`] says.
     pub fn observe(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<QueueStream, Error> {
-        QueueStream::open(&self.named(recipe, name)?, recipe)
+        QueueStream::open(&self.resource(recipe, name)?, recipe)
     }
 
     /// The names of one recipe that begin with `prefix` and have contenders, sorted. A prefix is text: `cache` is one of
@@ -119,12 +119,14 @@ impl Admin {
         let prefix = prefix.as_ref();
         // The name is that of the errors; none is looked up by it.
         let kind = recipe.kind();
-        let named = Named::new(self.coordinator.clone(), kind, prefix);
-        if let Some(profile) = self.profile {
-            let detail = format!("nobody knows all paths of the {profile} profile");
-            return Err(named.error(ErrorKind::Unsupported, "list", &detail));
+        let resource = Resource::new(self.coordinator.clone(), kind, prefix);
+        if let Some(layout) = self.layout {
+            let detail = format!("nobody knows all paths of the {layout} profile");
+            return Err(resource.error(ErrorKind::Unsupported, "list", &detail));
         }
-        let paths = named.ask("list", move |live| async move { live.session.queues(kind).await }).await?;
+        let paths = resource
+            .read_with_retry("list", move |live| async move { live.session.queues(kind).await })
+            .await?;
         let mut names: Vec<_> = paths.iter().map(|path| path.name()).collect();
         names.retain(|name| name.starts_with(prefix));
         names.sort_unstable();
@@ -150,9 +152,9 @@ impl Admin {
         &self,
         recipe: Recipe,
         name: impl AsRef<str>,
-        who: impl AsRef<str>,
+        requester: impl AsRef<str>,
     ) -> Result<usize, Error> {
-        self.named(recipe, name)?.ask_holders(recipe, who.as_ref()).await
+        self.resource(recipe, name)?.ask_holders_to_release(recipe, requester.as_ref()).await
     }
 
     /// Asks the owner of one entry to give up, and answers whether there was such an entry. A waiter hears it once it holds.
@@ -167,9 +169,9 @@ impl Admin {
         recipe: Recipe,
         name: impl AsRef<str>,
         entry: EntryId,
-        who: impl AsRef<str>,
+        requester: impl AsRef<str>,
     ) -> Result<bool, Error> {
-        self.named(recipe, name)?.ask_entry(entry, who.as_ref()).await
+        self.resource(recipe, name)?.ask_entry_to_release(entry, requester.as_ref()).await
     }
 
     /// Asks the present holders to release the lock, and takes it from those that do not.
@@ -198,9 +200,9 @@ impl Admin {
         &self,
         recipe: Recipe,
         name: impl AsRef<str>,
-        who: impl AsRef<str>,
+        requester: impl AsRef<str>,
     ) -> Result<Released, Error> {
-        self.named(recipe, name)?.break_holders(recipe, who.as_ref(), self.grace).await
+        self.resource(recipe, name)?.force_release_holders(recipe, requester.as_ref(), self.grace).await
     }
 
     /// Takes away one entry, of a holder as in [`Admin::force_release`]. One that waits is removed at once, by force: its owner, if it
@@ -216,20 +218,20 @@ impl Admin {
         recipe: Recipe,
         name: impl AsRef<str>,
         entry: EntryId,
-        who: impl AsRef<str>,
+        requester: impl AsRef<str>,
     ) -> Result<Released, Error> {
-        self.named(recipe, name)?.break_entry(recipe, entry, who.as_ref(), self.grace).await
+        self.resource(recipe, name)?.force_release_entry(recipe, entry, requester.as_ref(), self.grace).await
     }
 
-    fn named(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<Named, Error> {
-        let named = || Named::new(self.coordinator.clone(), recipe.kind(), name.as_ref());
-        match self.profile {
-            None => Ok(named()),
-            Some(profile) if recipe == Recipe::Semaphore => {
-                let detail = format!("a semaphore of the {profile} profile does not show its limit");
-                Err(named().error(ErrorKind::Unsupported, "admin", &detail))
+    fn resource(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<Resource, Error> {
+        let resource = || Resource::new(self.coordinator.clone(), recipe.kind(), name.as_ref());
+        match self.layout {
+            None => Ok(resource()),
+            Some(layout) if recipe == Recipe::Semaphore => {
+                let detail = format!("a semaphore of the {layout} profile does not show its limit");
+                Err(resource().error(ErrorKind::Unsupported, "admin", &detail))
             }
-            Some(profile) => self.coordinator.at(profile, name).named(recipe, None),
+            Some(layout) => self.coordinator.at(layout, name).resource(recipe, None),
         }
     }
 }
@@ -239,22 +241,22 @@ impl fmt::Debug for Admin {
         f.debug_struct("Admin")
             .field("coordinator", &self.coordinator)
             .field("grace", &self.grace)
-            .field("profile", &self.profile)
+            .field("profile", &self.layout)
             .finish()
     }
 }
 
 /// Refuses a name of the asker that is too long to be kept beside an entry.
-fn check_who(named: &Named, operation: &'static str, who: &str) -> Result<(), Error> {
-    if who.len() <= crate::name::MAX_NAME_BYTES {
+fn check_requester(resource: &Resource, operation: &'static str, requester: &str) -> Result<(), Error> {
+    if requester.len() <= crate::name::MAX_NAME_BYTES {
         return Ok(());
     }
     let detail = format!(
         "who asks may have at most {} bytes, this one has {}",
         crate::name::MAX_NAME_BYTES,
-        who.len()
+        requester.len()
     );
-    Err(named.error(ErrorKind::InvalidArgument, operation, &detail))
+    Err(resource.error(ErrorKind::InvalidArgument, operation, &detail))
 }
 
 impl Coordinator {

@@ -13,12 +13,12 @@
 //! *A mark* (asked, broken) is merged into the entry's value by compare-and-set: read, add, publish if the version is still that one, again if it
 //! is not. The mode is published as it was read, so it never changes. The holder merges likewise (see [`crate::hold`]): neither overwrites what
 //! the other wrote. A holder that publishes without a pause can keep a mark out for as long; the task gives up
-//! after the request time-out, and [`TRIES`] tries.
+//! after the request time-out, and [`MIN_FLAG_ATTEMPTS`] tries.
 //!
 //! *Breaking* an entry that holds takes up to three steps. Each ends it as soon as the entry is gone, which the service reports.
 //!
 //! 1. Mark the entry as asked for, and wait for the grace. The holder ends its work and releases.
-//! 2. Mark it as broken, and wait for [`NOTICE`]. The holder's task sees the mark by the watch of its own entry, tells its guard, and withdraws.
+//! 2. Mark it as broken, and wait for [`LOSS_NOTICE_PERIOD`]. The holder's task sees the mark by the watch of its own entry, tells its guard, and withdraws.
 //! 3. Withdraw the entry. The holder's task did not run; it tells its guard when it runs again.
 //!
 //! A mark that may not have been written changes none of these times. Only in the layouts of other clients, which have no room for marks, the
@@ -32,25 +32,27 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::check_who;
+use super::check_requester;
 use super::contender_info::{ContenderInfo, EntryId};
 use super::recipe::Recipe;
-use super::standing::{Standing, standings};
-use crate::backend::{Certainty, Entry, Interest, Publish, Published, Queue, Withdrawn};
+use super::standing::{ContenderState, contender_states};
+use crate::backend::{
+    EnqueueStatus, Entry, Queue, UpdateEntry, UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
+};
 use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::AttemptId;
-use crate::coordinator::Named;
+use crate::coordinator::Resource;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind};
 use crate::name::KeyPath;
-use crate::own_entry::{EntryValue, ValueForm, transient_backoff};
-use crate::requests::{Failed, repeatable};
+use crate::own_entry::{EntryValue, ValueFormat, transient_backoff};
+use crate::requests::{RequestError, request_idempotent};
 
 const ASK: &str = "ask_to_release";
 const FORCE: &str = "force_release";
 
 /// How long a holder has to hear of its loss and to withdraw its entry itself. Some holders look once a second.
-const NOTICE: Duration = Duration::from_secs(3);
+const LOSS_NOTICE_PERIOD: Duration = Duration::from_secs(3);
 
 /// How a lock was released by force.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -65,109 +67,115 @@ pub enum Released {
 
 /// What is written into another's entry.
 #[derive(Clone)]
-enum Mark {
-    Asked(Arc<str>),
-    Broken(Arc<str>),
+enum ReleaseFlag {
+    Requested(Arc<str>),
+    Forced(Arc<str>),
 }
 
 /// What came of a mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Marked {
+enum FlagOutcome {
     Written,
     /// The entry is gone.
-    Gone,
+    NotFound,
     /// The value is not of our making, or has no room for it.
     Foreign,
 }
 
 /// What a wait for the end of a marked entry came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Waited {
+enum WaitOutcome {
     /// The entry was gone before the mark.
-    WasGone,
+    NotFound,
     /// The holder withdrew the entry after the mark.
-    Left,
+    Withdrawn,
     /// The entry is still there, as far as is known.
-    InVain,
+    TimedOut,
     /// The owner reads no marks.
-    Deaf,
+    ForeignOwner,
 }
 
-impl Mark {
+impl ReleaseFlag {
     /// Adds it to the value; whether that changes anything.
     fn add_to(&self, value: &mut EntryValue) -> bool {
-        let (field, who) = match self {
-            Mark::Asked(who) => (&mut value.asked, who),
-            Mark::Broken(who) => (&mut value.broken, who),
+        let (field, requester) = match self {
+            ReleaseFlag::Requested(requester) => (&mut value.release_requested_by, requester),
+            ReleaseFlag::Forced(requester) => (&mut value.force_released_by, requester),
         };
         if field.is_some() {
             return false;
         }
-        *field = Some(who.to_string());
+        *field = Some(requester.to_string());
         true
     }
 }
 
 /// The queue that is worked on.
 #[derive(Clone)]
-struct Target {
+struct QueueAdmin {
     engine: Arc<Engine>,
     path: KeyPath,
 }
 
-impl Named {
+impl Resource {
     /// Who is in the queue, in its order.
     pub(crate) async fn contenders(&self, recipe: Recipe) -> Result<Vec<ContenderInfo>, Error> {
         let path = self.path("contenders")?;
-        let form = ValueForm::of(&path);
+        let value_format = ValueFormat::of(&path);
         let entries = self
-            .ask("contenders", move |live| {
+            .read_with_retry("contenders", move |live| {
                 let queue = live.session.queue(&path);
                 async move { queue.entries().await }
             })
             .await?;
         let engine = self.coordinator().engine();
         let (epoch, now) = (engine.epoch, engine.options.clock.wall_time());
-        let standings = standings(recipe, &entries);
-        let infos = entries.into_iter().zip(standings);
-        Ok(infos.map(|(entry, standing)| ContenderInfo::new(form, entry, standing, epoch, now)).collect())
+        let states = contender_states(recipe, &entries);
+        let infos = entries.into_iter().zip(states);
+        Ok(infos.map(|(entry, state)| ContenderInfo::new(value_format, entry, state, epoch, now)).collect())
     }
 
     /// Asks whoever holds to give up; how many were asked.
-    pub(crate) async fn ask_holders(&self, recipe: Recipe, who: &str) -> Result<usize, Error> {
-        let (target, who) = self.target(ASK, who)?;
-        let marked = self
-            .carry_out(ASK, async move {
-                let holders = target.holders(recipe).await?;
-                let asking = holders.into_iter().map(|holder| target.mark(holder, Mark::Asked(who.clone())));
+    pub(crate) async fn ask_holders_to_release(
+        &self,
+        recipe: Recipe,
+        requester: &str,
+    ) -> Result<usize, Error> {
+        let (admin, requester) = self.queue_admin(ASK, requester)?;
+        let outcome = self
+            .run_to_completion(ASK, async move {
+                let holders = admin.holders(recipe).await?;
+                let asking = holders
+                    .into_iter()
+                    .map(|holder| admin.set_flag(holder, ReleaseFlag::Requested(requester.clone())));
                 try_join_all(asking).await
             })
             .await?;
-        self.count_asked(&marked)
+        self.count_asked(&outcome)
     }
 
     /// Asks the owner of one entry to give up; whether there is one.
-    pub(crate) async fn ask_entry(&self, entry: EntryId, who: &str) -> Result<bool, Error> {
-        let (target, who) = self.target(ASK, who)?;
-        let mark = async move { target.mark(entry.0, Mark::Asked(who)).await };
-        let marked = self.carry_out(ASK, mark).await?;
-        Ok(self.count_asked(&[marked])? > 0)
+    pub(crate) async fn ask_entry_to_release(&self, entry: EntryId, requester: &str) -> Result<bool, Error> {
+        let (admin, requester) = self.queue_admin(ASK, requester)?;
+        let flag = async move { admin.set_flag(entry.0, ReleaseFlag::Requested(requester)).await };
+        let outcome = self.run_to_completion(ASK, flag).await?;
+        Ok(self.count_asked(&[outcome])? > 0)
     }
 
     /// Takes the hold from whoever has it.
-    pub(crate) async fn break_holders(
+    pub(crate) async fn force_release_holders(
         &self,
         recipe: Recipe,
-        who: &str,
+        requester: &str,
         grace: Duration,
     ) -> Result<Released, Error> {
-        let (target, who) = self.target(FORCE, who)?;
+        let (admin, requester) = self.queue_admin(FORCE, requester)?;
         // It may take longer than the other handles of the coordinator last.
         let coordinator = self.coordinator().clone();
-        self.carry_out(FORCE, async move {
+        self.run_to_completion(FORCE, async move {
             let _coordinator = coordinator;
-            let holders = target.holders(recipe).await?;
-            let breaking = holders.into_iter().map(|holder| target.break_hold(holder, &who, grace));
+            let holders = admin.holders(recipe).await?;
+            let breaking = holders.into_iter().map(|holder| admin.force_release(holder, &requester, grace));
             let outcomes = try_join_all(breaking).await?;
             Ok(match outcomes.is_empty() {
                 true => Released::WasFree,
@@ -179,154 +187,169 @@ impl Named {
     }
 
     /// Takes away one entry.
-    pub(crate) async fn break_entry(
+    pub(crate) async fn force_release_entry(
         &self,
         recipe: Recipe,
         entry: EntryId,
-        who: &str,
+        requester: &str,
         grace: Duration,
     ) -> Result<Released, Error> {
-        let (target, who) = self.target(FORCE, who)?;
+        let (admin, requester) = self.queue_admin(FORCE, requester)?;
         let coordinator = self.coordinator().clone();
-        self.carry_out(FORCE, async move {
+        self.run_to_completion(FORCE, async move {
             let _coordinator = coordinator;
-            match target.standing_of(recipe, entry.0).await? {
+            match admin.state_of(recipe, entry.0).await? {
                 None => Ok(Released::WasFree),
-                Some(Standing::Holds) => target.break_hold(entry.0, &who, grace).await,
-                Some(Standing::Waits) => target.withdraw(entry.0).await,
+                Some(ContenderState::Holding) => admin.force_release(entry.0, &requester, grace).await,
+                Some(ContenderState::Waiting) => admin.withdraw(entry.0).await,
             }
         })
         .await
     }
 
-    fn target(&self, operation: &'static str, who: &str) -> Result<(Target, Arc<str>), Error> {
+    fn queue_admin(&self, operation: &'static str, requester: &str) -> Result<(QueueAdmin, Arc<str>), Error> {
         let path = self.path(operation)?;
-        check_who(self, operation, who)?;
-        Ok((Target { engine: self.coordinator().engine().clone(), path }, who.into()))
+        check_requester(self, operation, requester)?;
+        Ok((QueueAdmin { engine: self.coordinator().engine().clone(), path }, requester.into()))
     }
 
-    fn count_asked(&self, marked: &[Marked]) -> Result<usize, Error> {
-        if marked.contains(&Marked::Foreign) {
-            if self.path(ASK)?.wire().is_some() {
+    fn count_asked(&self, outcome: &[FlagOutcome]) -> Result<usize, Error> {
+        if outcome.contains(&FlagOutcome::Foreign) {
+            if self.path(ASK)?.foreign_layout().is_some() {
                 let detail = "an entry in another client's layout has no room for it, so nobody would hear";
                 return Err(self.error(ErrorKind::Unsupported, ASK, detail));
             }
             let detail = "the entry's value is not of our making, so nobody would hear";
             return Err(self.error(ErrorKind::Corrupt, ASK, detail));
         }
-        Ok(marked.iter().filter(|marked| **marked == Marked::Written).count())
+        Ok(outcome.iter().filter(|outcome| **outcome == FlagOutcome::Written).count())
     }
 }
 
-impl Target {
+impl QueueAdmin {
     /// Asks something of the queue that may be asked repeatedly.
-    async fn ask<T, F>(&self, ask: impl Fn(Arc<dyn Queue>) -> F) -> Result<T, Failed>
+    async fn request_with_retry<T, F>(&self, ask: impl Fn(Arc<dyn Queue>) -> F) -> Result<T, RequestError>
     where
         F: Future<Output = Result<T, BackendError>>,
     {
-        repeatable(&self.engine, |live| ask(live.session.queue(&self.path))).await
+        request_idempotent(&self.engine, |live| ask(live.session.queue(&self.path))).await
     }
 
-    async fn entries_with_standing(
+    async fn entries_with_state(
         &self,
         recipe: Recipe,
-    ) -> Result<impl Iterator<Item = (Entry, Standing)> + use<>, Failed> {
-        let entries = self.ask(|queue| async move { queue.entries().await }).await;
-        let entries = entries.map_err(Failed::changing_nothing)?;
-        let standings = standings(recipe, &entries);
-        Ok(entries.into_iter().zip(standings))
+    ) -> Result<impl Iterator<Item = (Entry, ContenderState)> + use<>, RequestError> {
+        let entries = self.request_with_retry(|queue| async move { queue.entries().await }).await;
+        let entries = entries.map_err(RequestError::for_read_only)?;
+        let states = contender_states(recipe, &entries);
+        Ok(entries.into_iter().zip(states))
     }
 
-    async fn holders(&self, recipe: Recipe) -> Result<Vec<AttemptId>, Failed> {
-        let entries = self.entries_with_standing(recipe).await?;
-        let holds = entries.filter(|(_, standing)| *standing == Standing::Holds);
+    async fn holders(&self, recipe: Recipe) -> Result<Vec<AttemptId>, RequestError> {
+        let entries = self.entries_with_state(recipe).await?;
+        let holds = entries.filter(|(_, state)| *state == ContenderState::Holding);
         Ok(holds.map(|(entry, _)| entry.attempt).collect())
     }
 
-    async fn standing_of(&self, recipe: Recipe, attempt: AttemptId) -> Result<Option<Standing>, Failed> {
-        let mut entries = self.entries_with_standing(recipe).await?;
-        Ok(entries.find(|(entry, _)| entry.attempt == attempt).map(|(_, standing)| standing))
+    async fn state_of(
+        &self,
+        recipe: Recipe,
+        attempt: AttemptId,
+    ) -> Result<Option<ContenderState>, RequestError> {
+        let mut entries = self.entries_with_state(recipe).await?;
+        Ok(entries.find(|(entry, _)| entry.attempt == attempt).map(|(_, state)| state))
     }
 
-    async fn mark(&self, attempt: AttemptId, mark: Mark) -> Result<Marked, Failed> {
+    async fn set_flag(&self, attempt: AttemptId, flag: ReleaseFlag) -> Result<FlagOutcome, RequestError> {
         let deadline = Instant::now().checked_add(self.engine.request_timeout);
-        let form = ValueForm::of(&self.path);
+        let value_format = ValueFormat::of(&self.path);
         let unanswered = AtomicBool::new(false);
-        self.ask(|queue| {
-            let (mark, unanswered) = (mark.clone(), &unanswered);
+        self.request_with_retry(|queue| {
+            let (flag, unanswered) = (flag.clone(), &unanswered);
             async move {
-                let marked = write_mark(&*queue, form, attempt, &mark, deadline).await;
-                match &marked {
+                let outcome = write_flag(&*queue, value_format, attempt, &flag, deadline).await;
+                match &outcome {
                     // The holder has left because of the mark, as far as anybody can tell.
-                    Ok(Marked::Gone) if unanswered.load(Ordering::Relaxed) => return Ok(Marked::Written),
+                    Ok(FlagOutcome::NotFound) if unanswered.load(Ordering::Relaxed) => {
+                        return Ok(FlagOutcome::Written);
+                    }
                     Err(error) if error.kind() == BackendErrorKind::Indeterminate => {
                         unanswered.store(true, Ordering::Relaxed);
                     }
                     _ => {}
                 }
-                marked
+                outcome
             }
         })
         .await
     }
 
-    async fn break_hold(
+    async fn force_release(
         &self,
         attempt: AttemptId,
-        who: &Arc<str>,
+        requester: &Arc<str>,
         grace: Duration,
-    ) -> Result<Released, Failed> {
-        let ask = Mark::Asked(who.clone());
+    ) -> Result<Released, RequestError> {
+        let ask = ReleaseFlag::Requested(requester.clone());
         if !grace.is_zero()
-            && let Waited::WasGone | Waited::Left = self.mark_and_wait(attempt, ask, grace).await?
+            && let WaitOutcome::NotFound | WaitOutcome::Withdrawn =
+                self.set_flag_and_wait(attempt, ask, grace).await?
         {
             return Ok(Released::ByHolder);
         }
-        match self.mark_and_wait(attempt, Mark::Broken(who.clone()), NOTICE).await? {
-            Waited::WasGone => Ok(Released::ByHolder),
-            Waited::Left => Ok(Released::ByForce),
-            Waited::InVain => {
+        match self
+            .set_flag_and_wait(attempt, ReleaseFlag::Forced(requester.clone()), LOSS_NOTICE_PERIOD)
+            .await?
+        {
+            WaitOutcome::NotFound => Ok(Released::ByHolder),
+            WaitOutcome::Withdrawn => Ok(Released::ByForce),
+            WaitOutcome::TimedOut => {
                 // Whoever withdraws it in the end: the holder may have been told.
                 self.withdraw(attempt).await?;
                 Ok(Released::ByForce)
             }
-            Waited::Deaf => self.withdraw(attempt).await,
+            WaitOutcome::ForeignOwner => self.withdraw(attempt).await,
         }
     }
 
     /// Writes the mark, and waits at most `time` for the entry to go.
-    async fn mark_and_wait(&self, attempt: AttemptId, mark: Mark, time: Duration) -> Result<Waited, Failed> {
-        match self.mark(attempt, mark).await {
-            Ok(Marked::Gone) => return Ok(Waited::WasGone),
-            Ok(Marked::Foreign) => return Ok(Waited::Deaf),
-            Ok(Marked::Written) => {}
-            Err(error) if error.leaves_no_mark() => {}
+    async fn set_flag_and_wait(
+        &self,
+        attempt: AttemptId,
+        flag: ReleaseFlag,
+        time: Duration,
+    ) -> Result<WaitOutcome, RequestError> {
+        match self.set_flag(attempt, flag).await {
+            Ok(FlagOutcome::NotFound) => return Ok(WaitOutcome::NotFound),
+            Ok(FlagOutcome::Foreign) => return Ok(WaitOutcome::ForeignOwner),
+            Ok(FlagOutcome::Written) => {}
+            Err(error) if error.affects_only_flag() => {}
             Err(error) => return Err(error),
         }
-        match timeout(time, self.gone(attempt)).await {
-            Ok(true) => Ok(Waited::Left),
-            Ok(false) | Err(_) => Ok(Waited::InVain),
+        match timeout(time, self.wait_until_deleted(attempt)).await {
+            Ok(true) => Ok(WaitOutcome::Withdrawn),
+            Ok(false) | Err(_) => Ok(WaitOutcome::TimedOut),
         }
     }
 
     /// Resolves when the entry is gone, or with `false` when the coordinator is shut down, and nothing is seen any more.
-    async fn gone(&self, attempt: AttemptId) -> bool {
-        let mut backoff = transient_backoff(&self.engine.entropy);
+    async fn wait_until_deleted(&self, attempt: AttemptId) -> bool {
+        let mut backoff = transient_backoff(&self.engine.random_source);
         while let Ok(live) = self.engine.live_session().await {
             let queue = live.session.queue(&self.path);
             let changed = async {
                 let Some(entry) = queue.entry(attempt).await? else { return Ok(true) };
-                queue.changed(Interest::Entry { attempt, mode: entry.mode, version: None }).await?;
+                queue.changed(WatchTarget::Entry { attempt, mode: entry.mode, version: None }).await?;
                 Ok::<_, BackendError>(false)
             };
             let looked = tokio::select! {
                 looked = changed => looked,
-                _ = live.liveness().seen_lost() => continue,
+                _ = live.liveness().wait_loss_noticed() => continue,
                 () = self.engine.abandon.cancelled() => return false,
             };
             match looked {
                 Ok(true) => return true,
-                Ok(false) => backoff = transient_backoff(&self.engine.entropy),
+                Ok(false) => backoff = transient_backoff(&self.engine.random_source),
                 Err(_) => sleep(backoff.next_delay()).await,
             }
         }
@@ -334,16 +357,18 @@ impl Target {
         false
     }
 
-    async fn withdraw(&self, attempt: AttemptId) -> Result<Released, Failed> {
+    async fn withdraw(&self, attempt: AttemptId) -> Result<Released, RequestError> {
         let unanswered = AtomicBool::new(false);
-        self.ask(|queue| {
+        self.request_with_retry(|queue| {
             let unanswered = &unanswered;
             async move {
-                match queue.withdraw(attempt, Certainty::Placed).await {
-                    Ok(Withdrawn::Removed) => Ok(Released::ByForce),
+                match queue.withdraw(attempt, EnqueueStatus::Confirmed).await {
+                    Ok(WithdrawOutcome::Removed) => Ok(Released::ByForce),
                     // The removal that went unanswered was applied, as far as anybody can tell.
-                    Ok(Withdrawn::WasGone) if unanswered.load(Ordering::Relaxed) => Ok(Released::ByForce),
-                    Ok(Withdrawn::WasGone) => Ok(Released::ByHolder),
+                    Ok(WithdrawOutcome::NotFound) if unanswered.load(Ordering::Relaxed) => {
+                        Ok(Released::ByForce)
+                    }
+                    Ok(WithdrawOutcome::NotFound) => Ok(Released::ByHolder),
                     Err(error) => {
                         let lost = error.kind() == BackendErrorKind::Indeterminate;
                         unanswered.fetch_or(lost, Ordering::Relaxed);
@@ -357,46 +382,52 @@ impl Target {
 }
 
 /// How often at least a mark is tried before somebody else is said to change the entry all the while: what is slow is not that.
-const TRIES: u32 = 16;
+const MIN_FLAG_ATTEMPTS: u32 = 16;
 
 /// Merges the mark into the entry's value.
-async fn write_mark(
+async fn write_flag(
     queue: &dyn Queue,
-    form: ValueForm,
+    value_format: ValueFormat,
     attempt: AttemptId,
-    mark: &Mark,
+    flag: &ReleaseFlag,
     deadline: Option<Instant>,
-) -> Result<Marked, BackendError> {
+) -> Result<FlagOutcome, BackendError> {
     let mut tries = 0;
     loop {
         tries += 1;
-        let Some(entry) = queue.entry(attempt).await? else { return Ok(Marked::Gone) };
-        let Some(mut value) = form.decode(&entry.value) else { return Ok(Marked::Foreign) };
-        if !mark.add_to(&mut value) {
-            return Ok(Marked::Written);
+        let Some(entry) = queue.entry(attempt).await? else { return Ok(FlagOutcome::NotFound) };
+        let Some(mut value) = value_format.decode(&entry.value) else { return Ok(FlagOutcome::Foreign) };
+        if !flag.add_to(&mut value) {
+            return Ok(FlagOutcome::Written);
         }
         let (mode, if_version) = (entry.mode, Some(entry.version));
-        match queue.publish(Publish { attempt, mode, value: form.encode(&value), if_version }).await {
-            Ok(Published::Done { .. }) => return Ok(Marked::Written),
-            Ok(Published::VersionDiffers)
-                if tries < TRIES || deadline.is_none_or(|deadline| Instant::now() < deadline) => {}
-            Ok(Published::VersionDiffers) => {
+        match queue
+            .update_entry(UpdateEntry { attempt, mode, value: value_format.encode(&value), if_version })
+            .await
+        {
+            Ok(UpdateEntryOutcome::Done { .. }) => return Ok(FlagOutcome::Written),
+            Ok(UpdateEntryOutcome::VersionDiffers)
+                if tries < MIN_FLAG_ATTEMPTS || deadline.is_none_or(|deadline| Instant::now() < deadline) => {
+            }
+            Ok(UpdateEntryOutcome::VersionDiffers) => {
                 let message = "the holder changes its entry without a pause";
                 return Err(BackendError::new(BackendErrorKind::Unavailable, message));
             }
-            Err(error) if error.kind() == BackendErrorKind::NoEntry => return Ok(Marked::Gone),
+            Err(error) if error.kind() == BackendErrorKind::NoEntry => return Ok(FlagOutcome::NotFound),
             Err(error) => return Err(error),
         }
     }
 }
 
-impl Failed {
+impl RequestError {
     /// Whether what failed is the mark alone: there was no room or no time for it.
-    fn leaves_no_mark(&self) -> bool {
+    fn affects_only_flag(&self) -> bool {
         match self {
-            Failed::Backend(error) => error.kind() == BackendErrorKind::TooLarge || error.is_transient(),
-            Failed::OutOfTime => true,
-            Failed::Closed | Failed::DriverGone => false,
+            RequestError::Backend(error) => {
+                error.kind() == BackendErrorKind::TooLarge || error.is_transient()
+            }
+            RequestError::TimedOut => true,
+            RequestError::Closed | RequestError::DriverGone => false,
         }
     }
 }

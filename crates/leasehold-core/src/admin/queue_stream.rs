@@ -16,11 +16,11 @@ use futures_util::Stream;
 
 use super::contender_info::ContenderInfo;
 use super::recipe::Recipe;
-use super::standing::standings;
-use crate::coordinator::{Coordinator, Named};
+use super::standing::contender_states;
+use crate::coordinator::{Coordinator, Resource};
 use crate::error::Error;
-use crate::observation::{Focus, States, observe};
-use crate::own_entry::ValueForm;
+use crate::observation::{QueueStates, WatchScope, watch_queue};
+use crate::own_entry::ValueFormat;
 
 /// Who is in a queue, from now on; see [`Admin::observe`](crate::Admin::observe).
 #[must_use = "a stream does nothing unless it is polled"]
@@ -28,17 +28,17 @@ pub struct QueueStream {
     name: Arc<str>,
     coordinator: Coordinator,
     recipe: Recipe,
-    form: ValueForm,
-    states: States,
+    value_format: ValueFormat,
+    states: QueueStates,
 }
 
 impl QueueStream {
-    pub(super) fn open(named: &Named, recipe: Recipe) -> Result<Self, Error> {
-        let path = named.path("observe")?;
-        let form = ValueForm::of(&path);
-        let coordinator = named.coordinator().clone();
-        let states = observe(coordinator.engine(), path, Focus::All);
-        Ok(Self { name: named.name().clone(), coordinator, recipe, form, states })
+    pub(super) fn open(resource: &Resource, recipe: Recipe) -> Result<Self, Error> {
+        let path = resource.path("observe")?;
+        let value_format = ValueFormat::of(&path);
+        let coordinator = resource.coordinator().clone();
+        let states = watch_queue(coordinator.engine(), path, WatchScope::All);
+        Ok(Self { name: resource.name().clone(), coordinator, recipe, value_format, states })
     }
 
     /// The name of the queue, as it was given.
@@ -63,9 +63,9 @@ impl Stream for QueueStream {
         let Some(entries) = ready!(this.states.poll_next(context)) else { return Poll::Ready(None) };
         let engine = this.coordinator.engine();
         let (epoch, now) = (engine.epoch, engine.options.clock.wall_time());
-        let placed = entries.iter().zip(standings(this.recipe, &entries));
+        let placed = entries.iter().zip(contender_states(this.recipe, &entries));
         let contenders = placed
-            .map(|(entry, standing)| ContenderInfo::new(this.form, entry.clone(), standing, epoch, now));
+            .map(|(entry, state)| ContenderInfo::new(this.value_format, entry.clone(), state, epoch, now));
         Poll::Ready(Some(contenders.collect()))
     }
 }

@@ -5,54 +5,54 @@ use std::fmt;
 use super::recipe::Recipe;
 use crate::backend::Entry;
 use crate::contenders::{Contender, Contenders};
-use crate::rule::{Verdict, rule_of};
+use crate::rule::{Decision, rule_of};
 
 /// Whether a contender holds or waits, by its recipe's rule.
 ///
 /// It follows from the queue alone. A contender that has only just become a holder may not know yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Standing {
+pub enum ContenderState {
     /// It holds: the lock, some permits, the leadership, its membership.
-    Holds,
+    Holding,
     /// It waits for its turn.
-    Waits,
+    Waiting,
 }
 
-impl fmt::Display for Standing {
+impl fmt::Display for ContenderState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Standing::Holds => "holds",
-            Standing::Waits => "waits",
+            ContenderState::Holding => "holds",
+            ContenderState::Waiting => "waits",
         })
     }
 }
 
 /// The standing of each entry of a queue, which are in the queue's order: what the recipe's own rule says of it.
-pub(crate) fn standings(recipe: Recipe, entries: &[Entry]) -> Vec<Standing> {
-    let Some(rule) = rule_of(recipe) else { return vec![Standing::Holds; entries.len()] };
+pub(crate) fn contender_states(recipe: Recipe, entries: &[Entry]) -> Vec<ContenderState> {
+    let Some(rule) = rule_of(recipe) else { return vec![ContenderState::Holding; entries.len()] };
     let place = |(position, entry): (usize, &Entry)| Contender {
         attempt: entry.attempt,
         position: position as u64,
         mode: entry.mode,
     };
     let queue: Contenders = entries.iter().enumerate().map(place).collect();
-    let standing = |entry: &Entry| match rule.verdict(&queue, entry.attempt) {
-        Verdict::Granted { .. } => Standing::Holds,
-        _ => Standing::Waits,
+    let state = |entry: &Entry| match rule.decide(&queue, entry.attempt) {
+        Decision::Granted { .. } => ContenderState::Holding,
+        _ => ContenderState::Waiting,
     };
-    entries.iter().map(standing).collect()
+    entries.iter().map(state).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use Standing::{Holds, Waits};
+    use ContenderState::{Holding, Waiting};
     use bytes::Bytes;
 
     use super::*;
     use crate::contenders::AttemptIds;
     use crate::contenders::Mode;
 
-    fn of(recipe: Recipe, modes: &[Mode]) -> Vec<Standing> {
+    fn states_of(recipe: Recipe, modes: &[Mode]) -> Vec<ContenderState> {
         let ids = AttemptIds::new().unwrap();
         let entry = |mode: &Mode| Entry {
             attempt: ids.next(),
@@ -61,28 +61,32 @@ mod tests {
             value: Bytes::new(),
             version: 1,
         };
-        standings(recipe, &modes.iter().map(entry).collect::<Vec<_>>())
+        contender_states(recipe, &modes.iter().map(entry).collect::<Vec<_>>())
     }
 
     #[test]
-    fn whoever_the_rule_grants_holds() {
+    fn contenders_granted_by_the_rule_are_holding() {
         let permits = |count, limit| Mode::Permits { count, limit, granted: false };
         let (x, s) = (Mode::Exclusive, Mode::Shared);
-        assert_eq!(of(Recipe::Mutex, &[x, x]), [Holds, Waits]);
-        assert_eq!(of(Recipe::RwLock, &[s, s, x, s]), [Holds, Holds, Waits, Waits]);
+        assert_eq!(states_of(Recipe::Mutex, &[x, x]), [Holding, Waiting]);
+        assert_eq!(states_of(Recipe::RwLock, &[s, s, x, s]), [Holding, Holding, Waiting, Waiting]);
         assert_eq!(
-            of(Recipe::Semaphore, &[permits(2, 3), permits(2, 3), permits(1, 3)]),
-            [Holds, Waits, Waits],
+            states_of(Recipe::Semaphore, &[permits(2, 3), permits(2, 3), permits(1, 3)]),
+            [Holding, Waiting, Waiting],
             "nobody overtakes"
         );
-        assert_eq!(of(Recipe::Semaphore, &[permits(2, 3), permits(1, 4)]), [Holds, Waits], "who disagrees");
+        assert_eq!(
+            states_of(Recipe::Semaphore, &[permits(2, 3), permits(1, 4)]),
+            [Holding, Waiting],
+            "who disagrees"
+        );
         let most = permits(u32::MAX, u32::MAX);
-        assert_eq!(of(Recipe::Semaphore, &[most, most]), [Holds, Waits], "without an overflow");
+        assert_eq!(states_of(Recipe::Semaphore, &[most, most]), [Holding, Waiting], "without an overflow");
         for recipe in [Recipe::Group, Recipe::DoubleBarrier] {
-            assert_eq!(of(recipe, &[s, s]), [Holds, Holds]);
+            assert_eq!(states_of(recipe, &[s, s]), [Holding, Holding]);
         }
         for recipe in [Recipe::Election, Recipe::Partition, Recipe::Once] {
-            assert_eq!(of(recipe, &[x, x]), [Holds, Waits]);
+            assert_eq!(states_of(recipe, &[x, x]), [Holding, Waiting]);
         }
     }
 }

@@ -47,7 +47,7 @@ impl Cohort {
     }
 
     /// Why nothing can be locked like this.
-    pub(super) fn objection(&self, limits: HoldLimits) -> Option<&'static str> {
+    pub(super) fn invalid_reason(&self, limits: HoldLimits) -> Option<&'static str> {
         if self.max_turns == 0 {
             return Some("a cohort without a turn");
         }

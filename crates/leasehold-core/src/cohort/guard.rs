@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 
-use super::members::Members;
+use super::members::CohortShared;
 use crate::error::{Error, ReleaseError};
 use crate::held::Held;
 use crate::liveness::LossReason;
@@ -26,12 +26,12 @@ guard_methods!(CohortMutexGuard);
 pub(super) struct Turn {
     held: Held,
     /// `None` once the turn is over.
-    members: Option<Arc<Members>>,
+    shared: Option<Arc<CohortShared>>,
 }
 
 impl Turn {
-    pub(super) fn new(held: Held, members: Arc<Members>) -> Self {
-        Self { held, members: Some(members) }
+    pub(super) fn new(held: Held, shared: Arc<CohortShared>) -> Self {
+        Self { held, shared: Some(shared) }
     }
 
     pub(super) fn held(&self) -> &Held {
@@ -39,14 +39,14 @@ impl Turn {
     }
 
     /// Nobody has ever had it: its hold, which somebody else is to end.
-    pub(super) fn forgo(mut self) -> Held {
-        self.members = None;
+    pub(super) fn into_unused_hold(mut self) -> Held {
+        self.shared = None;
         self.held.clone()
     }
 
     pub(super) async fn release(mut self) -> Result<(), ReleaseError> {
         let reason = self.end();
-        let left = self.members.take().and_then(|members| members.turn_ended(&self.held));
+        let left = self.shared.take().and_then(|shared| shared.on_turn_ended(&self.held));
         match (reason, left) {
             (LossReason::Released, Some(entry)) => entry.release().await,
             (LossReason::Released, None) => Ok(()),
@@ -60,7 +60,7 @@ impl Turn {
         F: FnOnce(Held) -> W,
         W: Future,
     {
-        let output = self.held.work(work).await?;
+        let output = self.held.run_work(work).await?;
         match self.release().await {
             Ok(()) | Err(ReleaseError::Unknown(_)) => Ok(output),
             Err(ReleaseError::Lost(error)) => Err(error),
@@ -70,15 +70,15 @@ impl Turn {
     /// Ends the hold: before anybody else gets it. A loss that nobody has noticed yet stays one.
     fn end(&self) -> LossReason {
         let state = self.held.state();
-        state.ended().unwrap_or_else(|| state.end(LossReason::Released))
+        state.end_reason().unwrap_or_else(|| state.end(LossReason::Released))
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        if let Some(members) = self.members.take() {
+        if let Some(shared) = self.shared.take() {
             self.end();
-            drop(members.turn_ended(&self.held));
+            drop(shared.on_turn_ended(&self.held));
         }
     }
 }

@@ -10,35 +10,35 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::members::{Known, Members};
-use super::state::Task;
+use super::members::{CohortShared, WeakShared};
+use super::state::MaintenanceAction;
 use super::watch;
-use crate::budget::Patience;
-use crate::coordinator::{Acquire, HeldGuard};
+use crate::budget::AcquireTimeout;
+use crate::coordinator::{AcquireOptions, HeldGuard};
 use crate::error::{Error, ErrorKind};
 use crate::liveness::LossReason;
 
 /// Starts the keeper.
-pub(super) fn start(members: &Arc<Members>) {
-    let keeper = Keeper { members: Arc::downgrade(members), has_ended: false };
+pub(super) fn start(shared: &Arc<CohortShared>) {
+    let maintenance = CohortMaintenance { shared: Arc::downgrade(shared), has_ended: false };
     // On a runtime that is gone it is dropped at once, which tells those who wait.
-    members.mutex.named().coordinator().engine().driver.spawn(keeper.run());
+    shared.mutex.resource().coordinator().engine().driver.spawn(maintenance.run());
 }
 
-struct Keeper {
-    members: Known,
+struct CohortMaintenance {
+    shared: WeakShared,
     has_ended: bool,
 }
 
-impl Keeper {
+impl CohortMaintenance {
     async fn run(mut self) {
         // Whether those who wait were told of the shutdown.
-        let mut is_told = false;
-        while let Some(members) = self.members.upgrade() {
-            let task = members.state.lock().task();
+        let mut shutdown_handled = false;
+        while let Some(shared) = self.shared.upgrade() {
+            let task = shared.state.lock().next_maintenance_action();
             match task {
-                Task::Acquire { only_if_free } => acquire(&members, only_if_free).await,
-                Task::Leave(entry, turn) => {
+                MaintenanceAction::Acquire { only_if_free } => acquire(&shared, only_if_free).await,
+                MaintenanceAction::Release(entry, turn) => {
                     if let Some(turn) = turn {
                         // It takes over the reason, and is counted.
                         turn.is_held();
@@ -46,27 +46,27 @@ impl Keeper {
                     // Awaited, so that who tries to lock next does not meet it. A release that nobody confirms goes on.
                     let _ = entry.release().await;
                 }
-                Task::Keep { entry, rest } => {
-                    let engine = members.mutex.named().coordinator().engine().clone();
-                    let bell = members.bell.clone();
+                MaintenanceAction::Hold { entry, rest } => {
+                    let engine = shared.mutex.resource().coordinator().engine().clone();
+                    let wake_maintenance = shared.wake_maintenance.clone();
                     // From here on the members may go, and the entry with them.
-                    drop(members);
+                    drop(shared);
                     tokio::select! {
                         biased;
                         _ = entry.lost() => {}
-                        () = bell.notified() => {}
-                        () = engine.draining.cancelled(), if !is_told => {
-                            is_told = true;
+                        () = wake_maintenance.notified() => {}
+                        () = engine.draining.cancelled(), if !shutdown_handled => {
+                            shutdown_handled = true;
                             self.shut_down();
                         }
-                        seen = watch::others(&engine, &entry, rest) => {
-                            if let (Some(seen), Some(members)) = (seen, self.members.upgrade()) {
-                                members.state.lock().seen(&entry, &seen);
+                        seen = watch::watch_contention(&engine, &entry, rest) => {
+                            if let (Some(seen), Some(shared)) = (seen, self.shared.upgrade()) {
+                                shared.state.lock().record_contention(&entry, &seen);
                             }
                         }
                     }
                 }
-                Task::End => {
+                MaintenanceAction::Exit => {
                     self.has_ended = true;
                     return;
                 }
@@ -77,43 +77,45 @@ impl Keeper {
 
     /// The coordinator drains: nobody gets a turn any more.
     fn shut_down(&self) {
-        let Some(members) = self.members.upgrade() else { return };
-        let waiters = members.state.lock().dismiss(false);
-        let named = members.mutex.named();
-        Members::tell(waiters, || {
-            Err(named.error(ErrorKind::Closed, "lock", "the coordinator is shut down"))
+        let Some(shared) = self.shared.upgrade() else { return };
+        let waiters = shared.state.lock().take_waiters(false);
+        let resource = shared.mutex.resource();
+        CohortShared::notify_waiters(waiters, || {
+            Err(resource.error(ErrorKind::Closed, "lock", "the coordinator is shut down"))
         });
     }
 }
 
-impl Drop for Keeper {
+impl Drop for CohortMaintenance {
     fn drop(&mut self) {
         if self.has_ended {
             return;
         }
-        if let Some(members) = self.members.upgrade() {
-            let waiters = members.state.lock().abandoned();
-            let named = members.mutex.named();
+        if let Some(shared) = self.shared.upgrade() {
+            let waiters = shared.state.lock().on_maintenance_dropped();
+            let resource = shared.mutex.resource();
             let detail = LossReason::DriverGone.to_string();
-            Members::tell(waiters, || Err(named.error(ErrorKind::DriverGone, "lock", &detail)));
+            CohortShared::notify_waiters(waiters, || {
+                Err(resource.error(ErrorKind::DriverGone, "lock", &detail))
+            });
         }
     }
 }
 
 /// Acquires an entry for those who wait, as long as somebody does.
-async fn acquire(members: &Arc<Members>, only_if_free: bool) {
-    let (operation, patience) =
-        if only_if_free { ("try_lock", Patience::Try) } else { ("lock", Patience::Forever) };
-    members.others_ahead.store(false, Ordering::Relaxed);
-    let request = members.mutex.request(operation, patience);
-    let request = Acquire { waits: Some(members.others_ahead.clone()), ..request };
-    let mut acquired = pin!(members.mutex.named().acquire_part(request));
+async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
+    let (operation, timeout) =
+        if only_if_free { ("try_lock", AcquireTimeout::Immediate) } else { ("lock", AcquireTimeout::Never) };
+    shared.others_ahead.store(false, Ordering::Relaxed);
+    let request = shared.mutex.acquire_options(operation, timeout);
+    let request = AcquireOptions { waiting_flag: Some(shared.others_ahead.clone()), ..request };
+    let mut acquired = pin!(shared.mutex.resource().acquire_internal(request));
     let acquired: Result<Option<HeldGuard>, Error> = loop {
         tokio::select! {
             biased;
             acquired = &mut acquired => break acquired,
-            () = members.bell.notified() => {
-                if !members.state.lock().is_wanted(only_if_free) {
+            () = shared.wake_maintenance.notified() => {
+                if !shared.state.lock().is_wanted(only_if_free) {
                     // Dropped, it leaves nothing. Who came since is asked for anew.
                     return;
                 }
@@ -122,15 +124,15 @@ async fn acquire(members: &Arc<Members>, only_if_free: bool) {
     };
     let (dismissed, answer) = match acquired {
         Ok(Some(entry)) => {
-            if let Some(entry) = members.granted(entry, only_if_free) {
+            if let Some(entry) = shared.on_granted(entry, only_if_free) {
                 // Awaited for those who came since.
                 let _ = entry.release().await;
             }
             return;
         }
         // Only who does not wait is told that others are there.
-        Ok(None) => (members.state.lock().dismiss(true), Ok(())),
-        Err(error) => (members.state.lock().dismiss(only_if_free), Err(error)),
+        Ok(None) => (shared.state.lock().take_waiters(true), Ok(())),
+        Err(error) => (shared.state.lock().take_waiters(only_if_free), Err(error)),
     };
-    Members::tell(dismissed, || answer.clone().map(|()| None));
+    CohortShared::notify_waiters(dismissed, || answer.clone().map(|()| None));
 }

@@ -5,7 +5,7 @@
 //! One entry at the service stands for all tasks that lock through the clones of one handle: a *cohort*, as in lock cohorting (Dice, Marathe
 //! and Shavit, 2012). The time from the grant of an entry to its end is a *stay*; within it the tasks have *turns*, one after the other.
 //!
-//! **Who owns what.** [`members::Members`] is shared by the handles, the guards and, weakly, the keeper. Its state ([`state`]) owns the entry,
+//! **Who owns what.** [`members::CohortShared`] is shared by the handles, the guards and, weakly, the keeper. Its state ([`state`]) owns the entry,
 //! as the guard that an ordinary acquisition gives, and the channels of those who wait. So the entry is given up by whoever takes it out of the
 //! state and drops it, and at the latest when the last handle and the last guard are gone. A guard owns its turn. The *keeper* ([`keeper`]) is
 //! a task on the driver, one a cohort, that acquires entries and looks after them; there is one as long as there is an entry or somebody waits.
@@ -53,8 +53,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::guard::Turn;
-use self::members::Members;
-use crate::budget::Patience;
+use self::members::CohortShared;
+use crate::budget::AcquireTimeout;
 use crate::error::{Error, ErrorKind};
 use crate::held::Held;
 use crate::mutex::Mutex;
@@ -107,7 +107,7 @@ pub use self::guard::CohortMutexGuard;
 /// Whoever has it is told, as with a [`Mutex`]. Those who wait go on to do so, for a new entry, on their places.
 #[derive(Clone)]
 pub struct CohortMutex {
-    members: Arc<Members>,
+    shared: Arc<CohortShared>,
 }
 
 impl Mutex {
@@ -132,12 +132,12 @@ impl Mutex {
 
 impl CohortMutex {
     pub(crate) fn new(mutex: Mutex, cohort: Cohort) -> Self {
-        Self { members: Arc::new(Members::new(mutex, cohort)) }
+        Self { shared: Arc::new(CohortShared::new(mutex, cohort)) }
     }
 
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.members.mutex.name()
+        self.shared.mutex.name()
     }
 
     /// The mutex that the cohort's entries are of: to see who [holds and waits](Mutex::contenders), to ask for the lock, and to count
@@ -146,13 +146,13 @@ impl CohortMutex {
     /// A [maximum hold](Mutex::max_hold) of it is that of an entry, with all turns, and must be longer than
     /// [`max_time`](Cohort::max_time). A minimum hold is refused.
     pub fn mutex(&self) -> &Mutex {
-        &self.members.mutex
+        &self.shared.mutex
     }
 
     /// What became of the calls to this handle and its clones, and how long the turns were waited for and held. Spans, events and metrics
     /// tell of the entries alone.
     pub fn stats(&self) -> Stats {
-        self.members.stats.snapshot()
+        self.shared.stats.snapshot()
     }
 
     /// Locks, runs `work` for as long as the lock is held, and releases; as [`Mutex::with`].
@@ -181,10 +181,10 @@ impl CohortMutex {
     /// Dropping the future at any point gives up its own place and no one else's. The last who waits takes the entry of the cohort with him,
     /// as in [`Mutex::lock`].
     pub async fn lock(&self) -> Result<CohortMutexGuard, Error> {
-        match self.acquire("lock", Patience::Forever).await? {
+        match self.acquire("lock", AcquireTimeout::Never).await? {
             Some(guard) => Ok(guard),
             // Only a try or a time-out ends without a guard.
-            None => Err(self.members.mutex.named().error(
+            None => Err(self.shared.mutex.resource().error(
                 ErrorKind::Closed,
                 "lock",
                 "the acquisition was given up",
@@ -201,7 +201,7 @@ impl CohortMutex {
     /// # Cancel safety
     /// As [`CohortMutex::lock`].
     pub async fn try_lock(&self) -> Result<Option<CohortMutexGuard>, Error> {
-        self.acquire("try_lock", Patience::Try).await
+        self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
     /// Locks, waiting at most `patience` in all; `Ok(None)` if others had the lock for that long. No patience at all is
@@ -212,16 +212,16 @@ impl CohortMutex {
     ///
     /// # Cancel safety
     /// As [`CohortMutex::lock`].
-    pub async fn try_lock_for(&self, patience: Duration) -> Result<Option<CohortMutexGuard>, Error> {
-        self.acquire("try_lock_for", patience.into()).await
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<CohortMutexGuard>, Error> {
+        self.acquire("try_lock_for", timeout.into()).await
     }
 
     async fn acquire(
         &self,
         operation: &'static str,
-        patience: Patience,
+        timeout: AcquireTimeout,
     ) -> Result<Option<CohortMutexGuard>, Error> {
-        let turn: Option<Turn> = self.members.acquire(operation, patience).await?;
+        let turn: Option<Turn> = self.shared.acquire(operation, timeout).await?;
         Ok(turn.map(|inner| CohortMutexGuard { inner }))
     }
 }

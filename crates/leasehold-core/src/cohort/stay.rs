@@ -6,10 +6,10 @@
 //!
 //! **The bound for others.** Whoever else enqueues waits for `max_turns` turns at most, and for those that begin within `max_time`. So both
 //! are counted from an instant at which it is known that nobody else was in the queue: the grant, before which others had their turn; or a look
-//! at the queue that is as new as the service, if there was no turn since ([`Stay::alone`]). What a process is merely told of the queue comes
+//! at the queue that is as new as the service, if there was no turn since ([`Tenure::uncontended`]). What a process is merely told of the queue comes
 //! later than it happens, and in that time there can be any number of turns: it ends a stay and never prolongs it.
 //!
-//! A stay that may not go on ([`Stay::goes_on`]) while nobody has a turn never may again: turns and time only grow, a hold that is over stays
+//! A stay that may not go on ([`Tenure::allows_next_turn`]) while nobody has a turn never may again: turns and time only grow, a hold that is over stays
 //! so, and nobody takes back that he asked for the lock.
 
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use tokio::time::Instant;
 use super::bounds::Cohort;
 use crate::coordinator::HeldGuard;
 use crate::held::Held;
-use crate::stats::Recorder;
+use crate::stats::StatsRecorder;
 
-pub(super) struct Stay {
+pub(super) struct Tenure {
     pub(super) entry: HeldGuard,
     /// Whose turn it is.
     pub(super) turn: Option<Held>,
@@ -30,18 +30,18 @@ pub(super) struct Stay {
     /// How many of them do not count any more.
     uncounted: u32,
     /// From when on none begins any more; a time that no clock reaches is no limit.
-    until: Option<Instant>,
+    deadline: Option<Instant>,
     /// When the newest turn has ended.
     idle_since: Instant,
     /// Since then the service was asked, and nobody else was in the queue.
-    alone: bool,
+    uncontended: bool,
     /// The keeper watches the queue for others.
     pub(super) watched: bool,
     /// It has seen somebody there.
-    pub(super) wanted: bool,
+    pub(super) contended: bool,
 }
 
-impl Stay {
+impl Tenure {
     pub(super) fn new(entry: HeldGuard, cohort: &Cohort) -> Self {
         let now = Instant::now();
         Self {
@@ -49,19 +49,19 @@ impl Stay {
             turn: None,
             turns: 0,
             uncounted: 0,
-            until: now.checked_add(cohort.max_time),
+            deadline: now.checked_add(cohort.max_time),
             idle_since: now,
-            alone: false,
+            uncontended: false,
             watched: false,
-            wanted: false,
+            contended: false,
         }
     }
 
     /// Whether another turn may begin.
-    pub(super) fn goes_on(&self, cohort: &Cohort, now: Instant) -> bool {
+    pub(super) fn allows_next_turn(&self, cohort: &Cohort, now: Instant) -> bool {
         let entry = self.entry.held();
-        let in_time = self.until.is_none_or(|until| now < until);
-        (self.alone || in_time && self.turns - self.uncounted < cohort.max_turns)
+        let in_time = self.deadline.is_none_or(|until| now < until);
+        (self.uncontended || in_time && self.turns - self.uncounted < cohort.max_turns)
             // The number of a turn is a part of its token.
             && self.turns < u32::MAX
             && !entry.is_asked_to_release()
@@ -71,7 +71,7 @@ impl Stay {
 
     /// Whether the hold of the entry is not over.
     pub(super) fn is_held(&self) -> bool {
-        self.entry.held().state().seems_held()
+        self.entry.held().state().is_held_unchecked()
     }
 
     pub(super) fn is_shut_down(&self) -> bool {
@@ -79,43 +79,43 @@ impl Stay {
     }
 
     /// The next turn.
-    pub(super) fn begin(&mut self, cohort: &Cohort, stats: &Arc<Recorder>) -> Held {
-        if std::mem::take(&mut self.alone) {
+    pub(super) fn begin_turn(&mut self, cohort: &Cohort, stats: &Arc<StatsRecorder>) -> Held {
+        if std::mem::take(&mut self.uncontended) {
             self.uncounted = self.turns;
-            self.until = Instant::now().checked_add(cohort.max_time);
+            self.deadline = Instant::now().checked_add(cohort.max_time);
             // The keeper reckons with a longer rest, and is to be woken when the next one begins.
             self.watched = false;
         }
-        let turn = self.entry.held().turn(self.turns, stats);
+        let turn = self.entry.held().new_turn(self.turns, stats);
         self.turns += 1;
         self.turn = Some(turn.clone());
         turn
     }
 
     /// The turn has ended, and nobody waits for another.
-    pub(super) fn rest(&mut self, now: Instant) {
+    pub(super) fn mark_idle(&mut self, now: Instant) {
         self.idle_since = now;
     }
 
     /// Somebody else is in the queue.
-    pub(super) fn found_others(&mut self) {
-        (self.wanted, self.alone) = (true, false);
+    pub(super) fn mark_contended(&mut self) {
+        (self.contended, self.uncontended) = (true, false);
     }
 
     /// The service was asked when there had been so many turns: nobody else was in the queue.
-    pub(super) fn found_alone(&mut self, turns: u32) {
-        self.alone = self.turn.is_none() && self.turns == turns;
+    pub(super) fn mark_uncontended(&mut self, turns: u32) {
+        self.uncontended = self.turn.is_none() && self.turns == turns;
     }
 
     /// When the entry is to be given up if nobody wants it, and when to ask the service before that, so that it may stay for longer.
-    pub(super) fn lingers(&self, cohort: &Cohort) -> (Option<Instant>, Option<Instant>) {
+    pub(super) fn linger_deadlines(&self, cohort: &Cohort) -> (Option<Instant>, Option<Instant>) {
         let end = self.idle_since.checked_add(cohort.linger);
-        let Some(until) = self.until.filter(|_| !self.alone) else { return (end, None) };
+        let Some(until) = self.deadline.filter(|_| !self.uncontended) else { return (end, None) };
         if end.is_some_and(|end| end <= until) {
             return (end, None);
         }
         // Soon enough for an answer, and not for every short rest.
-        let rest = until.saturating_duration_since(self.idle_since);
-        (Some(until), Some(self.idle_since + rest / 2))
+        let remaining = until.saturating_duration_since(self.idle_since);
+        (Some(until), Some(self.idle_since + remaining / 2))
     }
 }

@@ -7,13 +7,13 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Cohort, CohortMutex};
 use crate::coordinator::Coordinator;
 use crate::error::ErrorKind;
-use crate::fake::Fake;
+use crate::fake::FakeBackend;
 use crate::liveness::LossReason;
 
 const MAX_TIME: Duration = Duration::from_millis(100);
 
-async fn scene(cohort: Cohort) -> (Fake, Coordinator, CohortMutex) {
-    let fake = Fake::new();
+async fn setup(cohort: Cohort) -> (FakeBackend, Coordinator, CohortMutex) {
+    let fake = FakeBackend::new();
     let coordinator = fake.coordinator().await;
     let mutex = coordinator.mutex("one").cohort(cohort);
     (fake, coordinator, mutex)
@@ -24,13 +24,13 @@ fn lingering() -> Cohort {
 }
 
 /// On paused time a sleep ends when everything else is idle.
-async fn everything_settles() {
+async fn run_until_idle() {
     sleep(Duration::from_millis(1)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn turns_share_an_entry_until_there_are_too_many() {
-    let (fake, _, mutex) = scene(lingering().max_turns(3)).await;
+    let (fake, _, mutex) = setup(lingering().max_turns(3)).await;
     let mut tokens = Vec::new();
     for _ in 0..7 {
         tokens.push(mutex.lock().await.unwrap().fencing_token());
@@ -41,13 +41,13 @@ async fn turns_share_an_entry_until_there_are_too_many() {
     assert_eq!((mutex.stats().acquisitions(), mutex.mutex().stats().acquisitions()), (7, 3));
     assert_eq!(mutex.stats().holds.count(), 7);
     drop(mutex);
-    everything_settles().await;
-    assert!(fake.first().is_none(), "it does not linger for members that are gone");
+    run_until_idle().await;
+    assert!(fake.first_entry().is_none(), "it does not linger for members that are gone");
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiting_tasks_have_their_turns_in_order() {
-    let (_fake, _, mutex) = scene(Cohort::new()).await;
+    let (_fake, _, mutex) = setup(Cohort::new()).await;
     let first = mutex.lock().await.unwrap();
     let (sender, mut order) = tokio::sync::mpsc::unbounded_channel();
     for number in 0..10 {
@@ -56,19 +56,19 @@ async fn waiting_tasks_have_their_turns_in_order() {
             let guard = mutex.lock().await.unwrap();
             sender.send((number, guard.fencing_token())).unwrap();
         });
-        everything_settles().await;
+        run_until_idle().await;
     }
     let entry = first.fencing_token().order();
     first.release().await.unwrap();
     for number in 0..10 {
-        let (who, token) = order.recv().await.unwrap();
-        assert_eq!((who, token.order(), token.sub_order()), (number, entry, number + 1));
+        let (requester, token) = order.recv().await.unwrap();
+        assert_eq!((requester, token.order(), token.sub_order()), (number, entry, number + 1));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_work_is_refused() {
-    let (fake, coordinator, _) = scene(Cohort::new()).await;
+async fn invalid_cohort_config_or_name_is_refused() {
+    let (fake, coordinator, _) = setup(Cohort::new()).await;
     let mutex = coordinator.mutex("one");
     for refused in [
         mutex.cohort(Cohort::new().max_turns(0)),
@@ -80,12 +80,12 @@ async fn what_cannot_work_is_refused() {
     }
     let error = coordinator.mutex("").cohort(Cohort::new()).try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidName);
-    assert!(fake.first().is_none());
+    assert!(fake.first_entry().is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_turn_that_is_over_stays_so() {
-    let (_fake, _, mutex) = scene(lingering()).await;
+async fn ended_turn_stays_ended_during_the_next_turn() {
+    let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let (held, lost) = (first.held(), first.lost());
     drop(first);
@@ -99,32 +99,32 @@ async fn a_turn_that_is_over_stays_so() {
 
 #[tokio::test(start_paused = true)]
 async fn an_entry_with_an_open_write_is_not_passed_on() {
-    let (_fake, _, mutex) = scene(lingering()).await;
+    let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let held = first.held();
     // One that is known to be done, and one that is not when the turn is over.
-    held.state().begin_write().unwrap().settled();
+    held.state().begin_write().unwrap().resolve();
     let open = held.state().begin_write().unwrap();
     first.release().await.unwrap();
     assert!(held.state().begin_write().is_none(), "nor does another one begin");
     let second = mutex.lock().await.unwrap();
     assert!(second.fencing_token().order() > held.fencing_token().order());
-    open.settled();
+    open.resolve();
     // Dropped, nobody will ever know.
     drop(second.state().begin_write().unwrap());
     let before = second.fencing_token();
     drop(second);
     let third = mutex.lock().await.unwrap();
     assert!(third.fencing_token().order() > before.order());
-    third.state().begin_write().unwrap().settled();
+    third.state().begin_write().unwrap().resolve();
     let before = third.fencing_token();
     drop(third);
     assert_eq!(mutex.lock().await.unwrap().fencing_token().order(), before.order());
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_lingers_for_its_time_while_nobody_else_is_there() {
-    let (fake, _, mutex) = scene(lingering()).await;
+async fn uncontended_entry_lingers_for_the_configured_time() {
+    let (fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap().fencing_token();
     // Far beyond the time of the turns.
     sleep(Duration::from_secs(9)).await;
@@ -132,16 +132,16 @@ async fn it_lingers_for_its_time_while_nobody_else_is_there() {
     assert_eq!((again.order(), again.sub_order()), (first.order(), 1));
     let since = Instant::now();
     sleep(Duration::from_millis(9_900)).await;
-    assert!(fake.first().is_some());
-    while fake.first().is_some() {
-        everything_settles().await;
+    assert!(fake.first_entry().is_some());
+    while fake.first_entry().is_some() {
+        run_until_idle().await;
     }
     assert!(since.elapsed() < Duration::from_millis(10_100), "{:?}", since.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
 async fn turns_end_when_their_time_is_over() {
-    let (_fake, _, mutex) = scene(lingering()).await;
+    let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let second = tokio::spawn({
         let mutex = mutex.clone();
@@ -155,12 +155,12 @@ async fn turns_end_when_their_time_is_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_comes_or_asks_ends_the_lingering() {
-    let (_fake, coordinator, mutex) = scene(lingering()).await;
+async fn waiter_outside_the_cohort_ends_the_lingering() {
+    let (_fake, coordinator, mutex) = setup(lingering()).await;
     let other = coordinator.mutex("one");
     for _ in 0..3 {
         mutex.lock().await.unwrap().release().await.unwrap();
-        everything_settles().await;
+        run_until_idle().await;
         let before = Instant::now();
         other.lock().await.unwrap().release().await.unwrap();
         assert!(before.elapsed() < Duration::from_millis(20), "{:?}", before.elapsed());
@@ -170,8 +170,8 @@ async fn whoever_comes_or_asks_ends_the_lingering() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guard_that_was_lost_ends_nothing_of_the_next() {
-    let fake = Fake::new();
+async fn dropping_a_lost_guard_does_not_end_the_next_turn() {
+    let fake = FakeBackend::new();
     let mutex = fake.coordinator().await.mutex("one").max_hold(MAX_TIME * 2).cohort(lingering());
     let first = mutex.lock().await.unwrap();
     let next = tokio::spawn({
@@ -187,8 +187,8 @@ async fn a_guard_that_was_lost_ends_nothing_of_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn patience_ends_for_one_and_not_for_the_others() {
-    let (_fake, _, mutex) = scene(Cohort::new().max_time(Duration::from_secs(100))).await;
+async fn timeout_of_one_waiter_does_not_affect_other_waiters() {
+    let (_fake, _, mutex) = setup(Cohort::new().max_time(Duration::from_secs(100))).await;
     let first = mutex.lock().await.unwrap();
     assert!(mutex.try_lock().await.unwrap().is_none());
     let waiting = tokio::spawn({
@@ -207,27 +207,27 @@ async fn patience_ends_for_one_and_not_for_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_try_does_not_take_the_place_of_somebody_who_waited() {
-    let (_fake, coordinator, mutex) = scene(Cohort::new()).await;
+async fn try_lock_does_not_inherit_a_cancelled_wait() {
+    let (_fake, coordinator, mutex) = setup(Cohort::new()).await;
     let held = coordinator.mutex("one").lock().await.unwrap();
     assert!(timeout(Duration::from_secs(1), mutex.lock()).await.is_err());
     // The keeper has not heard yet that he is gone.
     let tried = timeout(Duration::from_secs(1), mutex.try_lock()).await;
     assert!(tried.expect("it waits for nobody").unwrap().is_none());
     held.release().await.unwrap();
-    everything_settles().await;
+    run_until_idle().await;
     assert!(mutex.try_lock().await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_ends_the_waits_and_the_lingering() {
-    let (fake, coordinator, mutex) = scene(lingering()).await;
+    let (fake, coordinator, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let waiting = tokio::spawn({
         let mutex = mutex.clone();
         async move { mutex.lock().await.map(|_| ()).unwrap_err().kind() }
     });
-    everything_settles().await;
+    run_until_idle().await;
     let shutdown = tokio::spawn({
         let coordinator = coordinator.clone();
         async move { coordinator.shutdown(Duration::from_secs(10)).await }
@@ -237,6 +237,6 @@ async fn a_shutdown_ends_the_waits_and_the_lingering() {
     assert_eq!(mutex.lock().await.unwrap_err().kind(), ErrorKind::Closed);
     drop(first);
     shutdown.await.unwrap().unwrap();
-    assert!(fake.first().is_none());
+    assert!(fake.first_entry().is_none());
     assert_eq!(mutex.lock().await.unwrap_err().kind(), ErrorKind::Closed);
 }

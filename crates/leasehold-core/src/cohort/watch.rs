@@ -10,72 +10,78 @@
 
 use tokio::time::sleep;
 
-use super::state::{Rest, Seen};
-use crate::backend::{Interest, Publish, Published, Queue};
+use super::state::{Contention, Idle};
+use crate::backend::{Queue, UpdateEntry, UpdateEntryOutcome, WatchTarget};
 use crate::backend_error::BackendError;
 use crate::contenders::{AttemptId, Contenders};
 use crate::engine::Engine;
-use crate::environment::until;
+use crate::environment::sleep_until_deadline;
 use crate::held::Held;
 use crate::own_entry::transient_backoff;
 
 /// Resolves when something is known of others; with `None` when it is time to look at the state again. Never while somebody has a turn.
-pub(super) async fn others(engine: &Engine, entry: &Held, rest: Option<Rest>) -> Option<Seen> {
-    let Some(Rest { until: end, ask, turns }) = rest else { return std::future::pending().await };
+pub(super) async fn watch_contention(
+    engine: &Engine,
+    entry: &Held,
+    idle: Option<Idle>,
+) -> Option<Contention> {
+    let Some(Idle { until: end, query_service: ask, turns }) = idle else {
+        return std::future::pending().await;
+    };
     let live = match engine.live_session().await {
-        Ok(live) if entry.state().is_in(&live) => live,
+        Ok(live) if entry.state().is_in_session(&live) => live,
         // The hold is over, which is heard elsewhere.
         _ => return std::future::pending().await,
     };
     let (path, attempt) = entry.state().entry();
     let queue = live.session.queue(path);
     tokio::select! {
-        () = somebody_comes(engine, &*queue, attempt) => Some(Seen::Somebody),
+        () = wait_for_contender(engine, &*queue, attempt) => Some(Contention::Contended),
         // Without an answer it is as if somebody were there.
-        alone = is_alone(&*queue, attempt), if ask => match alone {
-            Ok(true) => Some(Seen::Nobody { turns }),
-            Ok(false) | Err(_) => Some(Seen::Somebody),
+        alone = confirm_uncontended(&*queue, attempt), if ask => match alone {
+            Ok(true) => Some(Contention::Uncontended { turns }),
+            Ok(false) | Err(_) => Some(Contention::Contended),
         },
         _ = entry.asked_to_release() => None,
-        () = until(end) => None,
+        () = sleep_until_deadline(end) => None,
     }
 }
 
 /// Resolves when somebody else is seen in the queue.
-async fn somebody_comes(engine: &Engine, queue: &dyn Queue, own: AttemptId) {
-    let mut backoff = transient_backoff(&engine.entropy);
+async fn wait_for_contender(engine: &Engine, queue: &dyn Queue, own: AttemptId) {
+    let mut backoff = transient_backoff(&engine.random_source);
     loop {
-        let changed = match look(queue, own).await {
+        let changed = match read_contention(queue, own).await {
             Ok((true, _)) => return,
-            Ok((false, revision)) => queue.changed(Interest::Queue { revision }).await,
+            Ok((false, revision)) => queue.changed(WatchTarget::Queue { revision }).await,
             Err(error) => Err(error),
         };
         match changed {
-            Ok(()) => backoff = transient_backoff(&engine.entropy),
+            Ok(()) => backoff = transient_backoff(&engine.random_source),
             Err(_) => sleep(backoff.next_delay()).await,
         }
     }
 }
 
 /// Asks the service whether nobody else is in the queue.
-async fn is_alone(queue: &dyn Queue, own: AttemptId) -> Result<bool, BackendError> {
+async fn confirm_uncontended(queue: &dyn Queue, own: AttemptId) -> Result<bool, BackendError> {
     let Some(entry) = queue.entry(own).await? else { return Ok(false) };
     let same =
-        Publish { attempt: own, mode: entry.mode, value: entry.value, if_version: Some(entry.version) };
-    match queue.publish(same).await? {
-        Published::Done { .. } => look(queue, own).await.map(|(others, _)| !others),
+        UpdateEntry { attempt: own, mode: entry.mode, value: entry.value, if_version: Some(entry.version) };
+    match queue.update_entry(same).await? {
+        UpdateEntryOutcome::Done { .. } => read_contention(queue, own).await.map(|(others, _)| !others),
         // Somebody has something to say to the holder.
-        Published::VersionDiffers => Ok(false),
+        UpdateEntryOutcome::VersionDiffers => Ok(false),
     }
 }
 
 /// Whether there are others, and the revision of the queue.
-async fn look(queue: &dyn Queue, own: AttemptId) -> Result<(bool, u64), BackendError> {
+async fn read_contention(queue: &dyn Queue, own: AttemptId) -> Result<(bool, u64), BackendError> {
     let mut seen = (true, 0);
-    let look = &mut |contenders: &Contenders| {
+    let visit = &mut |contenders: &Contenders| {
         let others = contenders.iter().any(|contender| contender.attempt != own);
         seen = (others, contenders.revision());
     };
-    queue.contenders(look).await?;
+    queue.contenders(visit).await?;
     Ok(seen)
 }

@@ -78,16 +78,16 @@ pub(crate) use round::check_double_barrier;
 use std::fmt;
 use std::ops::Deref;
 
-use self::passage::{Enter, Failure, Leave, View, entering, left};
+use self::passage::{BarrierFailure, Enter, Leave, PartyView, entering_mode, leaving_mode};
 use self::round::Round;
-use crate::budget::Patience;
-use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
+use crate::budget::AcquireTimeout;
+use crate::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::error::{Error, ErrorKind};
 use crate::held::Held;
-use crate::hold::Change;
+use crate::hold::EntryPatch;
 use crate::liveness::LossReason;
 use crate::name::{KeyPath, Kind};
-use crate::rule::Everybody;
+use crate::rule::AlwaysGranted;
 
 /// A barrier that a fixed number of parties enter together and leave together: the first to come wait until all have
 /// come, the first to be done wait until all are. It can be passed any number of times.
@@ -99,7 +99,7 @@ use crate::rule::Everybody;
 ///
 /// Exactly as many parties as the number says are let in for each round, in the order in which they came; more than
 /// that wait for the next round, which begins when all of the one before are out. Nobody waits for a party that is
-/// gone: one that dies, gives up waiting, or drops its [`Inside`] without leaving breaks the round, and all others
+/// gone: one that dies, gives up waiting, or drops its [`DoubleBarrierGuard`] without leaving breaks the round, and all others
 /// of the round are told by [`PeerLost`](ErrorKind::PeerLost), at the latest when the session of the lost one has
 /// ended. They may enter again at once.
 ///
@@ -121,8 +121,8 @@ use crate::rule::Everybody;
 /// ```
 #[derive(Clone)]
 pub struct DoubleBarrier {
-    named: Named,
-    rounds: Named,
+    resource: Resource,
+    rounds: Resource,
     parties: u32,
 }
 
@@ -130,15 +130,15 @@ impl Coordinator {
     /// The double barrier of that name, for so many parties. It costs nothing; what cannot be used is reported when it is entered.
     pub fn double_barrier(&self, name: impl AsRef<str>, parties: u32) -> DoubleBarrier {
         let name = name.as_ref();
-        let rounds = Named::new(self.clone(), Kind::DoubleBarrierRound, name);
-        DoubleBarrier { named: Named::new(self.clone(), Kind::DoubleBarrier, name), rounds, parties }
+        let rounds = Resource::new(self.clone(), Kind::DoubleBarrierRound, name);
+        DoubleBarrier { resource: Resource::new(self.clone(), Kind::DoubleBarrier, name), rounds, parties }
     }
 }
 
 impl DoubleBarrier {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// How many parties it takes.
@@ -162,51 +162,52 @@ impl DoubleBarrier {
     /// # Cancel safety
     /// Dropping the future takes this party out: its entry is removed in the background within about a round trip,
     /// at the latest with the session. To the others it is a party that is gone, so their round is broken.
-    pub async fn enter(&self) -> Result<Inside, Error> {
+    pub async fn enter(&self) -> Result<DoubleBarrierGuard, Error> {
         const ENTER: &str = "enter";
         if self.parties == 0 {
-            return Err(self.named.error(
+            return Err(self.resource.error(
                 ErrorKind::InvalidArgument,
                 ENTER,
                 "there must be a party at least",
             ));
         }
-        let (queue, register) = (self.named.path(ENTER)?, self.rounds.path(ENTER)?);
-        let acquire = Acquire::new(ENTER, &Everybody, entering(self.parties), Patience::Forever);
-        let guard = self.named.acquire_patiently(acquire).await?;
+        let (queue, register) = (self.resource.path(ENTER)?, self.rounds.path(ENTER)?);
+        let options =
+            AcquireOptions::new(ENTER, &AlwaysGranted, entering_mode(self.parties), AcquireTimeout::Never);
+        let guard = self.resource.acquire_without_timeout(options).await?;
         let view = self.view(&guard, queue, register);
         let entered = tokio::select! {
             biased;
-            entered = self.named.until(ENTER, Enter::new(view.clone())) => entered?,
-            _ = guard.held().lost() => Err(Failure::Lost),
+            entered = self.resource.wait_for(ENTER, Enter::new(view.clone())) => entered?,
+            _ = guard.held().lost() => Err(BarrierFailure::Lost),
         };
         match entered {
-            Ok(round) => Ok(Inside { barrier: self.clone(), guard, view, round }),
+            Ok(round) => Ok(DoubleBarrierGuard { barrier: self.clone(), guard, view, round }),
             Err(failure) => Err(self.error(ENTER, guard.held(), failure)),
         }
     }
 
-    fn view(&self, guard: &HeldGuard, queue: KeyPath, register: KeyPath) -> View {
-        View::new(queue, register, guard.held().state().entry().1, self.parties)
+    fn view(&self, guard: &HeldGuard, queue: KeyPath, register: KeyPath) -> PartyView {
+        PartyView::new(queue, register, guard.held().state().entry().1, self.parties)
     }
 
-    fn driver_gone(&self, operation: &'static str) -> Error {
-        self.named.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())
+    fn driver_gone_error(&self, operation: &'static str) -> Error {
+        self.resource.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())
     }
 
-    fn error(&self, operation: &'static str, held: &Held, failure: Failure) -> Error {
+    fn error(&self, operation: &'static str, held: &Held, failure: BarrierFailure) -> Error {
         match failure {
-            Failure::PeerLost => {
-                self.named.error(ErrorKind::PeerLost, operation, "a party is gone without having left")
+            BarrierFailure::PeerLost => {
+                self.resource.error(ErrorKind::PeerLost, operation, "a party is gone without having left")
             }
-            Failure::Mismatch(others) => {
+            BarrierFailure::Mismatch(others) => {
                 let detail = format!("this one counts {} parties, another {others}", self.parties);
-                self.named.error(ErrorKind::Mismatch, operation, &detail)
+                self.resource.error(ErrorKind::Mismatch, operation, &detail)
             }
-            Failure::Lost => {
+            BarrierFailure::Lost => {
                 let state = held.state();
-                match state.ended().unwrap_or(LossReason::EntryRemoved) {
-                    LossReason::DriverGone => self.driver_gone(operation),
+                match state.end_reason().unwrap_or(LossReason::EntryRemoved) {
+                    LossReason::DriverGone => self.driver_gone_error(operation),
                     reason => state.error(operation, reason),
                 }
             }
@@ -217,7 +218,7 @@ impl DoubleBarrier {
 impl fmt::Debug for DoubleBarrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DoubleBarrier")
-            .field("name", &self.named)
+            .field("name", &self.resource)
             .field("parties", &self.parties)
             .finish_non_exhaustive()
     }
@@ -225,17 +226,17 @@ impl fmt::Debug for DoubleBarrier {
 
 /// To be inside of a [`DoubleBarrier`]: all parties have come.
 ///
-/// Dropping it without [leaving](Inside::leave) breaks the round for the others, as dying does. What a party knows
+/// Dropping it without [leaving](DoubleBarrierGuard::leave) breaks the round for the others, as dying does. What a party knows
 /// of its session while it is inside are the methods of [`Held`].
 #[must_use = "dropping it without leaving breaks the round for the others"]
-pub struct Inside {
+pub struct DoubleBarrierGuard {
     barrier: DoubleBarrier,
     guard: HeldGuard,
-    view: View,
+    view: PartyView,
     round: Round,
 }
 
-impl Inside {
+impl DoubleBarrierGuard {
     /// The number of the round, the same for all parties of it; it rises from round to round, not always by one.
     pub fn round(&self) -> u64 {
         self.round.number
@@ -259,19 +260,19 @@ impl Inside {
     /// shutdown of the coordinator ends that.
     pub async fn leave(self) -> Result<(), Error> {
         let barrier = self.barrier.clone();
-        let driver = barrier.named.coordinator().engine().driver.clone();
+        let driver = barrier.resource.coordinator().engine().driver.clone();
         // An error is that the task is gone with its runtime.
-        driver.spawn(self.leave_now()).await.unwrap_or_else(|_| Err(barrier.driver_gone(LEAVE)))
+        driver.spawn(self.leave_now()).await.unwrap_or_else(|_| Err(barrier.driver_gone_error(LEAVE)))
     }
 
     async fn leave_now(self) -> Result<(), Error> {
         let Self { barrier, guard, view, round } = self;
-        let change = Change { mode: Some(left(barrier.parties)), ..Change::default() };
+        let change = EntryPatch { mode: Some(leaving_mode(barrier.parties)), ..EntryPatch::default() };
         guard.change(LEAVE, change).await?;
         let outcome = tokio::select! {
             biased;
-            outcome = barrier.named.until(LEAVE, Leave::new(view, round)) => outcome?,
-            _ = guard.held().lost() => Err(Failure::Lost),
+            outcome = barrier.resource.wait_for(LEAVE, Leave::new(view, round)) => outcome?,
+            _ = guard.held().lost() => Err(BarrierFailure::Lost),
         };
         let outcome = outcome.map_err(|failure| barrier.error(LEAVE, guard.held(), failure));
         // The round is over for this party, whatever the service says of the entry.
@@ -282,7 +283,7 @@ impl Inside {
 
 const LEAVE: &str = "leave";
 
-impl Deref for Inside {
+impl Deref for DoubleBarrierGuard {
     type Target = Held;
 
     fn deref(&self) -> &Held {
@@ -290,8 +291,11 @@ impl Deref for Inside {
     }
 }
 
-impl fmt::Debug for Inside {
+impl fmt::Debug for DoubleBarrierGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Inside").field("round", &self.round.number).field("held", &self.guard).finish()
+        f.debug_struct("DoubleBarrierGuard")
+            .field("round", &self.round.number)
+            .field("held", &self.guard)
+            .finish()
     }
 }

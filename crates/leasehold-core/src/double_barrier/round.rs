@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::backend::Versioned;
+use crate::backend::VersionedValue;
 use crate::backend_error::{BackendError, BackendErrorKind};
 use crate::contenders::AttemptId;
 
@@ -11,13 +11,13 @@ use crate::contenders::AttemptId;
 pub(super) struct Round {
     /// Counts from 1; 0 is the round before the first.
     pub(super) number: u64,
-    pub(super) phase: Phase,
+    pub(super) phase: RoundPhase,
     /// Whom it concerns.
     pub(super) parties: Vec<AttemptId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Phase {
+pub(super) enum RoundPhase {
     /// All parties have come, and may be inside.
     Open,
     /// All parties have left.
@@ -27,18 +27,18 @@ pub(super) enum Phase {
     Broken,
 }
 
-impl Phase {
+impl RoundPhase {
     fn text(self) -> &'static str {
         match self {
-            Phase::Open => "open",
-            Phase::Done => "done",
-            Phase::Broken => "broken",
+            RoundPhase::Open => "open",
+            RoundPhase::Done => "done",
+            RoundPhase::Broken => "broken",
         }
     }
 }
 
 impl Round {
-    pub(super) fn concerns(&self, attempt: AttemptId) -> bool {
+    pub(super) fn includes(&self, attempt: AttemptId) -> bool {
         self.parties.contains(&attempt)
     }
 
@@ -49,7 +49,7 @@ impl Round {
     }
 
     /// Reads the register; one that is absent is that of a barrier which nobody has passed.
-    pub(super) fn read(register: Option<&Versioned>) -> Result<Self, BackendError> {
+    pub(super) fn read(register: Option<&VersionedValue>) -> Result<Self, BackendError> {
         match register {
             None => Ok(Self::default()),
             Some(register) => Self::decode(&register.value).ok_or_else(|| {
@@ -63,8 +63,9 @@ impl Round {
         let text = std::str::from_utf8(value).ok()?;
         let field = |name: &str| text.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
         let phase = field("phase")?;
-        let phase =
-            [Phase::Open, Phase::Done, Phase::Broken].into_iter().find(|known| known.text() == phase)?;
+        let phase = [RoundPhase::Open, RoundPhase::Done, RoundPhase::Broken]
+            .into_iter()
+            .find(|known| known.text() == phase)?;
         let parties = field("parties")?;
         let parties = match parties {
             "" => Vec::new(),
@@ -91,10 +92,10 @@ mod tests {
     use crate::contenders::AttemptIds;
 
     #[test]
-    fn what_is_written_reads_back_and_nothing_else_is_accepted() {
+    fn round_decodes_after_encoding_and_foreign_values_are_rejected() {
         let ids = AttemptIds::new().unwrap();
-        let register = |value: Bytes| Versioned { value, version: 1 };
-        for phase in [Phase::Open, Phase::Done, Phase::Broken] {
+        let register = |value: Bytes| VersionedValue { value, version: 1 };
+        for phase in [RoundPhase::Open, RoundPhase::Done, RoundPhase::Broken] {
             for parties in [vec![], vec![ids.next()], vec![ids.next(), ids.next()]] {
                 let round = Round { number: u64::MAX - 1, phase, parties };
                 assert_eq!(Round::read(Some(&register(round.encode()))).unwrap(), round);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::coordinator::HeldGuard;
 use crate::error::{Error, ReleaseError};
-use crate::hold::Change;
+use crate::hold::EntryPatch;
 use crate::shared_guard::guard_methods;
 
 /// The leadership of an [`Election`](crate::Election). Owned: it can be kept anywhere and moved to other tasks.
@@ -37,7 +37,7 @@ impl Leadership {
     /// # Cancel safety
     /// Once polled, the value is published whether or not the future is, unless the leadership ends first.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
-        let change = Change { payload: Some(value.into()), ..Change::default() };
+        let change = EntryPatch { payload: Some(value.into()), ..EntryPatch::default() };
         self.inner.change("proclaim", change).await
     }
 

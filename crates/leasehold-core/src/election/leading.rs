@@ -58,12 +58,12 @@ impl Election {
             };
             let held = leadership.held();
             let (outcome, is_last) = {
-                let mut working = pin!(held.work(&mut work));
+                let mut working = pin!(held.run_work(&mut work));
                 tokio::select! {
                     biased;
                     outcome = &mut working => (outcome, false),
                     _ = &mut shutdown => {
-                        held.state().ask_to_stop();
+                        held.state().request_stop();
                         (working.await, true)
                     }
                 }

@@ -22,14 +22,14 @@ pub use leadership::Leadership;
 pub use observing::{Candidate, Leader, LeaderStream};
 
 use crate::admin::Recipe;
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, Coordinator, Named};
+use crate::coordinator::{AcquireOptions, Coordinator, Resource};
 use crate::error::Error;
 use crate::name::Kind;
-use crate::rule::FirstInLine;
+use crate::rule::FifoRule;
 use crate::stats::Stats;
-use crate::wire_path::WirePath;
+use crate::wire_path::ForeignPath;
 
 /// A leader election.
 ///
@@ -60,35 +60,35 @@ use crate::wire_path::WirePath;
 /// [fencing token](crate::FencingToken) to whatever the leader writes to, and let that reject lower ones.
 #[derive(Clone)]
 pub struct Election {
-    named: Named,
+    resource: Resource,
     value: Bytes,
 }
 
 impl Coordinator {
     /// The election of that name. It costs nothing; a name that cannot be used is reported when it is used.
     pub fn election(&self, name: impl AsRef<str>) -> Election {
-        Election::of(Named::new(self.clone(), Kind::Election, name.as_ref()))
+        Election::from_resource(Resource::new(self.clone(), Kind::Election, name.as_ref()))
     }
 }
 
-impl WirePath {
+impl ForeignPath {
     /// The election of that path. What is proclaimed is the entry's value, as the other client has it.
     ///
     /// # Errors
-    /// As [`WirePath::mutex`].
+    /// As [`ForeignPath::mutex`].
     pub fn election(&self) -> Result<Election, Error> {
-        Ok(Election::of(self.named(Recipe::Election, None)?))
+        Ok(Election::from_resource(self.resource(Recipe::Election, None)?))
     }
 }
 
 impl Election {
-    fn of(named: Named) -> Self {
-        Self { named, value: Bytes::new() }
+    fn from_resource(resource: Resource) -> Self {
+        Self { resource, value: Bytes::new() }
     }
 
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// The same election, in which [`Election::lead`] through this handle proclaims `value`; empty if not set.
@@ -100,7 +100,7 @@ impl Election {
 
     /// Returns the outcomes of the candidacies through this handle and its clones, and how long they waited and led.
     pub fn stats(&self) -> Stats {
-        self.named.stats()
+        self.resource.stats()
     }
 
     /// Stands for election with `value`, and waits as long as it takes to lead.
@@ -119,8 +119,8 @@ impl Election {
     /// creates later, is removed in the background within about a round trip, at the latest with the session. The place in
     /// the queue is lost.
     pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, Error> {
-        let acquire = self.candidacy("campaign", value.into(), Patience::Forever);
-        Ok(Leadership::new(self.named.acquire_patiently(acquire).await?))
+        let options = self.candidacy("campaign", value.into(), AcquireTimeout::Never);
+        Ok(Leadership::new(self.resource.acquire_without_timeout(options).await?))
     }
 
     /// Leads if nobody leads or stands; `Ok(None)` if somebody does.
@@ -134,8 +134,8 @@ impl Election {
     /// # Cancel safety
     /// As [`Election::campaign`].
     pub async fn try_campaign(&self, value: impl Into<Bytes>) -> Result<Option<Leadership>, Error> {
-        let acquire = self.candidacy("try_campaign", value.into(), Patience::Try);
-        Ok(self.named.acquire(acquire).await?.map(Leadership::new))
+        let options = self.candidacy("try_campaign", value.into(), AcquireTimeout::Immediate);
+        Ok(self.resource.acquire_within(options).await?.map(Leadership::new))
     }
 
     /// Stands for election for at most `patience` in all, the service's answers included; `Ok(None)` if others led for that long.
@@ -149,19 +149,22 @@ impl Election {
     pub async fn try_campaign_for(
         &self,
         value: impl Into<Bytes>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<Leadership>, Error> {
-        let acquire = self.candidacy("try_campaign_for", value.into(), patience.into());
-        Ok(self.named.acquire(acquire).await?.map(Leadership::new))
+        let options = self.candidacy("try_campaign_for", value.into(), timeout.into());
+        Ok(self.resource.acquire_within(options).await?.map(Leadership::new))
     }
 
-    fn candidacy(&self, operation: &'static str, value: Bytes, patience: Patience) -> Acquire {
-        Acquire { payload: value, ..Acquire::new(operation, &FirstInLine, Mode::Exclusive, patience) }
+    fn candidacy(&self, operation: &'static str, value: Bytes, timeout: AcquireTimeout) -> AcquireOptions {
+        AcquireOptions {
+            payload: value,
+            ..AcquireOptions::new(operation, &FifoRule, Mode::Exclusive, timeout)
+        }
     }
 }
 
 impl fmt::Debug for Election {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Election").field("name", &self.named).finish_non_exhaustive()
+        f.debug_struct("Election").field("name", &self.resource).finish_non_exhaustive()
     }
 }

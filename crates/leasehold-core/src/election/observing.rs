@@ -22,8 +22,8 @@ use crate::backend::Entry;
 use crate::coordinator::Coordinator;
 use crate::error::Error;
 use crate::holder::HolderInfo;
-use crate::observation::{Focus, States, observe};
-use crate::own_entry::{EntryValue, ValueForm};
+use crate::observation::{QueueStates, WatchScope, watch_queue};
+use crate::own_entry::{EntryValue, ValueFormat};
 use crate::token::FencingToken;
 
 /// Somebody who stands for election.
@@ -39,8 +39,8 @@ pub struct Candidate {
 pub type Leader = Candidate;
 
 impl Candidate {
-    fn new(form: ValueForm, epoch: u32, entry: &Entry) -> Self {
-        let value = form.decode(&entry.value).unwrap_or_else(|| {
+    fn new(value_format: ValueFormat, epoch: u32, entry: &Entry) -> Self {
+        let value = value_format.decode(&entry.value).unwrap_or_else(|| {
             // Another program's: all that is known of it is what it wrote.
             let nobody = HolderInfo { host: String::new(), pid: 0, purpose: String::new() };
             EntryValue::new(Arc::new(nobody), UNIX_EPOCH, entry.value.clone())
@@ -85,9 +85,9 @@ impl Election {
     /// Dropping it changes nothing.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
         const OPERATION: &str = "leader";
-        let path = self.named.path(OPERATION)?;
-        let form = ValueForm::of(&path);
-        let first = self.named.ask(OPERATION, move |live| {
+        let path = self.resource.path(OPERATION)?;
+        let value_format = ValueFormat::of(&path);
+        let first = self.resource.read_with_retry(OPERATION, move |live| {
             let queue = live.session.queue(&path);
             async move {
                 let mut first = None;
@@ -100,8 +100,8 @@ impl Election {
                 }
             }
         });
-        let epoch = self.named.coordinator().engine().epoch;
-        Ok(first.await?.map(|entry| Leader::new(form, epoch, &entry)))
+        let epoch = self.resource.coordinator().engine().epoch;
+        Ok(first.await?.map(|entry| Leader::new(value_format, epoch, &entry)))
     }
 
     /// Everybody who stands for election, in order: the first leads.
@@ -115,14 +115,14 @@ impl Election {
     /// Dropping it changes nothing.
     pub async fn candidates(&self) -> Result<Vec<Candidate>, Error> {
         const OPERATION: &str = "candidates";
-        let path = self.named.path(OPERATION)?;
-        let form = ValueForm::of(&path);
-        let entries = self.named.ask(OPERATION, move |live| {
+        let path = self.resource.path(OPERATION)?;
+        let value_format = ValueFormat::of(&path);
+        let entries = self.resource.read_with_retry(OPERATION, move |live| {
             let queue = live.session.queue(&path);
             async move { queue.entries().await }
         });
-        let epoch = self.named.coordinator().engine().epoch;
-        Ok(entries.await?.iter().map(|entry| Candidate::new(form, epoch, entry)).collect())
+        let epoch = self.resource.coordinator().engine().epoch;
+        Ok(entries.await?.iter().map(|entry| Candidate::new(value_format, epoch, entry)).collect())
     }
 
     /// Follows who leads and with which value: the state of now first, then every change; `None` while nobody leads, so that an
@@ -136,12 +136,12 @@ impl Election {
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName).
     pub fn observe(&self) -> Result<LeaderStream, Error> {
-        let path = self.named.path("observe")?;
-        let form = ValueForm::of(&path);
-        let coordinator = self.named.coordinator().clone();
-        let states = observe(coordinator.engine(), path, Focus::First);
-        let name = self.named.name().clone();
-        Ok(LeaderStream { name, form, coordinator, states, last: None })
+        let path = self.resource.path("observe")?;
+        let value_format = ValueFormat::of(&path);
+        let coordinator = self.resource.coordinator().clone();
+        let states = watch_queue(coordinator.engine(), path, WatchScope::First);
+        let name = self.resource.name().clone();
+        Ok(LeaderStream { name, value_format, coordinator, states, last: None })
     }
 }
 
@@ -149,9 +149,9 @@ impl Election {
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct LeaderStream {
     name: Arc<str>,
-    form: ValueForm,
+    value_format: ValueFormat,
     coordinator: Coordinator,
-    states: States,
+    states: QueueStates,
     /// What was delivered last.
     last: Option<Option<Leader>>,
 }
@@ -179,7 +179,7 @@ impl Stream for LeaderStream {
         loop {
             let Some(entries) = ready!(this.states.poll_next(context)) else { return Poll::Ready(None) };
             let epoch = this.coordinator.engine().epoch;
-            let leader = entries.first().map(|entry| Leader::new(this.form, epoch, entry));
+            let leader = entries.first().map(|entry| Leader::new(this.value_format, epoch, entry));
             if this.last.as_ref() != Some(&leader) {
                 this.last = Some(leader.clone());
                 return Poll::Ready(Some(leader));

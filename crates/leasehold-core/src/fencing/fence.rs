@@ -36,7 +36,7 @@ use crate::token::FencingToken;
 ///
 /// let stored = fence.to_string();
 /// assert_eq!(stored.parse(), Ok(fence));
-/// # Ok::<(), leasehold::fencing::Stale>(())
+/// # Ok::<(), leasehold::fencing::StaleToken>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Fence {
@@ -62,8 +62,8 @@ impl Fence {
     /// Lets an access under an exclusive hold pass, or rejects it.
     ///
     /// # Errors
-    /// [`Stale`] if a higher token, exclusive or shared, has passed before.
-    pub fn check_exclusive(&mut self, token: FencingToken) -> Result<(), Stale> {
+    /// [`StaleToken`] if a higher token, exclusive or shared, has passed before.
+    pub fn check_exclusive(&mut self, token: FencingToken) -> Result<(), StaleToken> {
         admit(token, self.exclusive.max(self.shared))?;
         self.exclusive = token;
         Ok(())
@@ -72,8 +72,8 @@ impl Fence {
     /// Lets an access under a shared hold pass, or rejects it.
     ///
     /// # Errors
-    /// [`Stale`] if a higher exclusive token has passed before.
-    pub fn check_shared(&mut self, token: FencingToken) -> Result<(), Stale> {
+    /// [`StaleToken`] if a higher exclusive token has passed before.
+    pub fn check_shared(&mut self, token: FencingToken) -> Result<(), StaleToken> {
         admit(token, self.exclusive)?;
         self.shared = self.shared.max(token);
         Ok(())
@@ -84,8 +84,8 @@ impl Fence {
     /// nothing of the first lock's passes any more.
     ///
     /// # Errors
-    /// [`Stale`] if a higher token than `from`, or than `to`, has passed before; then nothing is changed.
-    pub fn hand_over(&mut self, from: FencingToken, to: FencingToken) -> Result<(), Stale> {
+    /// [`StaleToken`] if a higher token than `from`, or than `to`, has passed before; then nothing is changed.
+    pub fn hand_over(&mut self, from: FencingToken, to: FencingToken) -> Result<(), StaleToken> {
         admit(from, self.exclusive.max(self.shared))?;
         self.check_exclusive(to)
     }
@@ -118,8 +118,8 @@ impl Fence {
     }
 }
 
-fn admit(token: FencingToken, highest: FencingToken) -> Result<(), Stale> {
-    if token < highest { Err(Stale { token, highest }) } else { Ok(()) }
+fn admit(token: FencingToken, highest: FencingToken) -> Result<(), StaleToken> {
+    if token < highest { Err(StaleToken { token, highest }) } else { Ok(()) }
 }
 
 impl Default for Fence {
@@ -165,7 +165,7 @@ impl TryFrom<&[u8]> for Fence {
 /// It is final: this token will not pass again. Stop, or lock anew and begin with a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("stale fencing token: {token} is lower than {highest}, which the resource has seen")]
-pub struct Stale {
+pub struct StaleToken {
     /// The token of the access.
     pub token: FencingToken,
     /// The highest token that the resource has seen, of those that shut this one out.

@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use crate::fencing::{Fence, Stale};
+use crate::fencing::{Fence, StaleToken};
 use crate::sync::Mutex;
 use crate::token::FencingToken;
 
@@ -40,11 +40,11 @@ use crate::token::FencingToken;
 /// ```
 #[derive(Default)]
 pub struct FencedRegister<T> {
-    inside: Mutex<Inside<T>>,
+    inner: Mutex<FencedValue<T>>,
 }
 
 #[derive(Default)]
-struct Inside<T> {
+struct FencedValue<T> {
     fence: Fence,
     value: T,
 }
@@ -52,14 +52,14 @@ struct Inside<T> {
 impl<T> FencedRegister<T> {
     /// A register that has seen no token.
     pub const fn new(value: T) -> Self {
-        Self { inside: Mutex::new(Inside { fence: Fence::new(), value }) }
+        Self { inner: Mutex::new(FencedValue { fence: Fence::new(), value }) }
     }
 
     /// A copy of the value, under an exclusive hold.
     ///
     /// # Errors
-    /// [`Stale`]
-    pub fn read(&self, token: FencingToken) -> Result<T, Stale>
+    /// [`StaleToken`]
+    pub fn read(&self, token: FencingToken) -> Result<T, StaleToken>
     where
         T: Clone,
     {
@@ -69,21 +69,21 @@ impl<T> FencedRegister<T> {
     /// A copy of the value, under a shared hold, side by side with others.
     ///
     /// # Errors
-    /// [`Stale`] if a later exclusive holder was here.
-    pub fn read_shared(&self, token: FencingToken) -> Result<T, Stale>
+    /// [`StaleToken`] if a later exclusive holder was here.
+    pub fn read_shared(&self, token: FencingToken) -> Result<T, StaleToken>
     where
         T: Clone,
     {
-        let mut inside = self.inside.lock();
-        inside.fence.check_shared(token)?;
-        Ok(inside.value.clone())
+        let mut inner = self.inner.lock();
+        inner.fence.check_shared(token)?;
+        Ok(inner.value.clone())
     }
 
     /// Replaces the value, under an exclusive hold.
     ///
     /// # Errors
-    /// [`Stale`]; the value stays as it is.
-    pub fn write(&self, token: FencingToken, value: T) -> Result<(), Stale> {
+    /// [`StaleToken`]; the value stays as it is.
+    pub fn write(&self, token: FencingToken, value: T) -> Result<(), StaleToken> {
         self.update(token, |old| *old = value)
     }
 
@@ -93,29 +93,29 @@ impl<T> FencedRegister<T> {
     /// If `change` panics, what it has done by then stays done.
     ///
     /// # Errors
-    /// [`Stale`]; then `change` is not called.
-    pub fn update<R>(&self, token: FencingToken, change: impl FnOnce(&mut T) -> R) -> Result<R, Stale> {
-        let mut inside = self.inside.lock();
-        inside.fence.check_exclusive(token)?;
-        Ok(change(&mut inside.value))
+    /// [`StaleToken`]; then `change` is not called.
+    pub fn update<R>(&self, token: FencingToken, change: impl FnOnce(&mut T) -> R) -> Result<R, StaleToken> {
+        let mut inner = self.inner.lock();
+        inner.fence.check_exclusive(token)?;
+        Ok(change(&mut inner.value))
     }
 
     /// Passes from one lock to another, under an exclusive hold of both: see [`Fence::hand_over`].
     ///
     /// # Errors
-    /// [`Stale`]; then nothing is changed.
-    pub fn hand_over(&self, from: FencingToken, to: FencingToken) -> Result<(), Stale> {
-        self.inside.lock().fence.hand_over(from, to)
+    /// [`StaleToken`]; then nothing is changed.
+    pub fn hand_over(&self, from: FencingToken, to: FencingToken) -> Result<(), StaleToken> {
+        self.inner.lock().fence.hand_over(from, to)
     }
 
     /// The marks as they are now.
     pub fn fence(&self) -> Fence {
-        self.inside.lock().fence
+        self.inner.lock().fence
     }
 
     /// The value, without a token, for whoever owns the register alone.
     pub fn into_inner(self) -> T {
-        self.inside.into_inner().value
+        self.inner.into_inner().value
     }
 }
 
@@ -172,12 +172,12 @@ mod tests {
         let register = FencedRegister::new("old");
         assert_eq!(register.read_shared(token(6)), Ok("old"));
         assert_eq!(register.read_shared(token(5)), Ok("old"));
-        let rejected = Err(Stale { token: token(4), highest: token(6) });
+        let rejected = Err(StaleToken { token: token(4), highest: token(6) });
         assert_eq!(register.write(token(4), "late"), rejected);
-        assert_eq!(register.read(token(4)), Err(Stale { token: token(4), highest: token(6) }));
+        assert_eq!(register.read(token(4)), Err(StaleToken { token: token(4), highest: token(6) }));
         assert_eq!(register.update(token(4), |_| unreachable!("it was rejected")), rejected);
         assert_eq!(register.write(token(7), "new"), Ok(()));
-        assert_eq!(register.read_shared(token(6)), Err(Stale { token: token(6), highest: token(7) }));
+        assert_eq!(register.read_shared(token(6)), Err(StaleToken { token: token(6), highest: token(7) }));
         assert_eq!(register.read(token(7)), Ok("new"));
     }
 
@@ -187,8 +187,11 @@ mod tests {
         let register = FencedRegister::new("value");
         assert_eq!(register.read(token(6)), Ok("value"));
         let stale = register.hand_over(token(5), other(2));
-        assert_eq!(stale, Err(Stale { token: token(5), highest: token(6) }), "not by a stale one");
-        assert_eq!(register.hand_over(token(7), token(3)), Err(Stale { token: token(3), highest: token(6) }));
+        assert_eq!(stale, Err(StaleToken { token: token(5), highest: token(6) }), "not by a stale one");
+        assert_eq!(
+            register.hand_over(token(7), token(3)),
+            Err(StaleToken { token: token(3), highest: token(6) })
+        );
         assert_eq!(register.fence().exclusive(), token(6), "nothing was changed");
         assert_eq!(register.hand_over(token(7), other(3)), Ok(()));
         assert!(register.read(token(8)).is_err(), "nothing of the first lock's passes any more");
@@ -205,7 +208,7 @@ mod tests {
         };
         let panicked = catch_unwind(AssertUnwindSafe(|| register.update(token(2), change)));
         assert!(panicked.is_err());
-        assert_eq!(register.read(token(1)), Err(Stale { token: token(1), highest: token(2) }));
+        assert_eq!(register.read(token(1)), Err(StaleToken { token: token(1), highest: token(2) }));
         assert_eq!(register.read(token(2)), Ok(2));
         assert!(!format!("{register:?}").contains("value"));
     }

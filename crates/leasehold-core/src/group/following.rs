@@ -18,32 +18,32 @@ use std::task::{Context, Poll, ready};
 use futures_util::stream::{Stream, StreamExt};
 
 use super::member::{Member, members};
-use crate::coordinator::Named;
+use crate::coordinator::Resource;
 use crate::error::Error;
-use crate::observation::{Focus, States, observe};
+use crate::observation::{QueueStates, WatchScope, watch_queue};
 
 /// The members of a group as they are, again after every change; see [`Group::watch`](crate::Group::watch).
 ///
 /// It ends when its coordinator shuts down, and never before: while the service is not reached it is silent.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct MemberStream {
-    states: States,
+    states: QueueStates,
     /// Keeps the session alive, and says which group it is.
-    named: Named,
+    resource: Resource,
     /// What was delivered last.
     last: Option<Vec<Member>>,
 }
 
 impl MemberStream {
-    pub(super) fn new(named: Named, operation: &'static str) -> Result<Self, Error> {
-        let path = named.path(operation)?;
-        let states = observe(named.coordinator().engine(), path, Focus::All);
-        Ok(Self { states, named, last: None })
+    pub(super) fn new(resource: Resource, operation: &'static str) -> Result<Self, Error> {
+        let path = resource.path(operation)?;
+        let states = watch_queue(resource.coordinator().engine(), path, WatchScope::All);
+        Ok(Self { states, resource, last: None })
     }
 
     /// The name of the group, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// The newest state, once there is one that was not seen yet; `None` when the coordinator is shut down.
@@ -61,7 +61,7 @@ impl Stream for MemberStream {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Vec<Member>>> {
         loop {
             let Some(entries) = ready!(self.states.poll_next(context)) else { return Poll::Ready(None) };
-            let state = members(&entries, self.named.coordinator().engine().epoch);
+            let state = members(&entries, self.resource.coordinator().engine().epoch);
             // What changed may be nothing of a member's.
             if self.last.as_ref() != Some(&state) {
                 self.last = Some(state.clone());
@@ -73,7 +73,7 @@ impl Stream for MemberStream {
 
 impl fmt::Debug for MemberStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemberStream").field("group", &self.named).finish_non_exhaustive()
+        f.debug_struct("MemberStream").field("group", &self.resource).finish_non_exhaustive()
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
     fn a_difference_leads_from_one_state_to_the_other() {
         let ids = AttemptIds::new().unwrap();
         let member = |order: u64| Member {
-            id: MemberId::of(ids.next()),
+            id: MemberId::from_attempt(ids.next()),
             value: "a".into(),
             holder: HolderInfo::this_process(),
             since: UNIX_EPOCH,

@@ -18,7 +18,7 @@ use crate::token::FencingToken;
 pub struct MemberId(AttemptId);
 
 impl MemberId {
-    pub(crate) fn of(attempt: AttemptId) -> Self {
+    pub(crate) fn from_attempt(attempt: AttemptId) -> Self {
         Self(attempt)
     }
 }
@@ -54,18 +54,18 @@ pub struct Member {
 }
 
 /// What the entry of a member that takes items asks for.
-pub(crate) const TAKES_ITEMS: Mode = Mode::Exclusive;
+pub(crate) const PARTITION_MEMBER_MODE: Mode = Mode::Exclusive;
 /// And that of one that is a member and no more.
-pub(super) const TAKES_NONE: Mode = Mode::Shared;
+pub(super) const PLAIN_MEMBER_MODE: Mode = Mode::Shared;
 
 /// The members, in the order in which they joined. An entry that no member has written is none.
 pub(crate) fn members(entries: &[Entry], epoch: u32) -> Vec<Member> {
     let member = |entry: &Entry| {
         let value = EntryValue::decode(&entry.value)?;
         Some(Member {
-            id: MemberId::of(entry.attempt),
+            id: MemberId::from_attempt(entry.attempt),
             token: FencingToken::new(epoch, entry.order, 0),
-            takes_items: entry.mode == TAKES_ITEMS,
+            takes_items: entry.mode == PARTITION_MEMBER_MODE,
             value: value.payload,
             holder: Arc::unwrap_or_clone(value.holder),
             since: value.since,

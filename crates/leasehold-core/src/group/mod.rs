@@ -19,26 +19,26 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, Coordinator, HeldGuard, Named};
+use crate::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::error::Error;
-use crate::hold::Change;
+use crate::hold::EntryPatch;
 use crate::name::Kind;
-use crate::rule::Everybody;
+use crate::rule::AlwaysGranted;
 use crate::shared_guard::guard_methods;
 use crate::stats::Stats;
 
 pub use following::{GroupEvent, MemberEvents, MemberStream};
-pub(crate) use member::TAKES_ITEMS;
+pub(crate) use member::PARTITION_MEMBER_MODE;
 pub use member::{Member, MemberId};
-pub(crate) use staying::Standing;
-pub use staying::Staying;
+pub(crate) use staying::MembershipState;
+pub use staying::PersistentMembership;
 
 /// A group: who is there, with a value each, seen by everybody.
 ///
 /// A `Group` is a name and a [`Coordinator`]; making one costs nothing and touches no service. Members join with
-/// [`Group::join`] and [`Group::stay`]; anybody, member or not, lists and follows them.
+/// [`Group::join`] and [`Group::join_persistent`]; anybody, member or not, lists and follows them.
 ///
 /// # What it promises, and what it cannot
 ///
@@ -60,31 +60,31 @@ pub use staying::Staying;
 /// ```
 #[derive(Clone)]
 pub struct Group {
-    named: Named,
+    resource: Resource,
 }
 
 impl Coordinator {
     /// The group of that name. It costs nothing; a name that cannot be used is reported by the first operation.
     pub fn group(&self, name: impl AsRef<str>) -> Group {
-        Group { named: Named::new(self.clone(), Kind::Group, name.as_ref()) }
+        Group { resource: Resource::new(self.clone(), Kind::Group, name.as_ref()) }
     }
 }
 
 impl Group {
     /// The name, as it was given.
     pub fn name(&self) -> &str {
-        self.named.name()
+        self.resource.name()
     }
 
     /// What became of the memberships through this handle and its clones: how long the service took, and how long they
-    /// lasted. One that is [stayed](Group::stay) in counts each time that it is taken.
+    /// lasted. One that is [stayed](Group::join_persistent) in counts each time that it is taken.
     pub fn stats(&self) -> Stats {
-        self.named.stats()
+        self.resource.stats()
     }
 
     /// Joins, with a value that everybody sees. It waits for the service and for nobody else.
     ///
-    /// Each call is a membership of its own. It ends with the session; [`Group::stay`] takes it again.
+    /// Each call is a membership of its own. It ends with the session; [`Group::join_persistent`] takes it again.
     ///
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName), [`Closed`](crate::ErrorKind::Closed) if the coordinator is
@@ -99,19 +99,19 @@ impl Group {
     /// creates later, is removed in the background within about a round trip, at the latest with the session. Others
     /// may have seen it.
     pub async fn join(&self, value: impl Into<Bytes>) -> Result<Membership, Error> {
-        self.join_as("join", member::TAKES_NONE, value.into()).await
+        self.join_as("join", member::PLAIN_MEMBER_MODE, value.into()).await
     }
 
     /// Joins, and joins again whenever the membership is lost, until what is answered is dropped or
-    /// [left](Staying::leave), or the coordinator is shut down, which need not wait for it.
+    /// [left](PersistentMembership::leave), or the coordinator is shut down, which need not wait for it.
     ///
     /// # Errors
     /// As [`Group::join`].
     ///
     /// # Cancel safety
     /// As [`Group::join`].
-    pub async fn stay(&self, value: impl Into<Bytes>) -> Result<Staying, Error> {
-        Staying::begin(self, "stay", member::TAKES_NONE, value.into()).await
+    pub async fn join_persistent(&self, value: impl Into<Bytes>) -> Result<PersistentMembership, Error> {
+        PersistentMembership::join(self, "stay", member::PLAIN_MEMBER_MODE, value.into()).await
     }
 
     /// The members, in the order in which they joined: as the service shows them to this coordinator's session,
@@ -125,12 +125,12 @@ impl Group {
     /// # Cancel safety
     /// Dropping the future changes nothing.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        let path = self.named.path("members")?;
-        let entries = self.named.ask("members", move |live| {
+        let path = self.resource.path("members")?;
+        let entries = self.resource.read_with_retry("members", move |live| {
             let queue = live.session.queue(&path);
             async move { queue.entries().await }
         });
-        Ok(member::members(&entries.await?, self.named.coordinator().engine().epoch))
+        Ok(member::members(&entries.await?, self.resource.coordinator().engine().epoch))
     }
 
     /// Follows the members: the first item is the members as they are, each further one as they are after something
@@ -140,7 +140,7 @@ impl Group {
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName)
     pub fn watch(&self) -> Result<MemberStream, Error> {
-        MemberStream::new(self.named.clone(), "watch")
+        MemberStream::new(self.resource.clone(), "watch")
     }
 
     /// Follows what happens: the differences between the states that [`Group::watch`] goes through, beginning with a
@@ -152,20 +152,20 @@ impl Group {
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName)
     pub fn events(&self) -> Result<MemberEvents, Error> {
-        Ok(MemberEvents::new(MemberStream::new(self.named.clone(), "events")?))
+        Ok(MemberEvents::new(MemberStream::new(self.resource.clone(), "events")?))
     }
 
-    pub(crate) fn named(&self) -> &Named {
-        &self.named
+    pub(crate) fn resource(&self) -> &Resource {
+        &self.resource
     }
 
     /// Joins, and takes items.
-    pub(crate) async fn stay_for_items(
+    pub(crate) async fn join_for_partition(
         &self,
         operation: &'static str,
         value: Bytes,
-    ) -> Result<Staying, Error> {
-        Staying::begin(self, operation, TAKES_ITEMS, value).await
+    ) -> Result<PersistentMembership, Error> {
+        PersistentMembership::join(self, operation, PARTITION_MEMBER_MODE, value).await
     }
 
     async fn join_as(
@@ -174,15 +174,15 @@ impl Group {
         mode: Mode,
         payload: Bytes,
     ) -> Result<Membership, Error> {
-        let acquire = Acquire::new(operation, &Everybody, mode, Patience::Forever);
-        let inner = self.named.acquire_patiently(Acquire { payload, ..acquire }).await?;
+        let options = AcquireOptions::new(operation, &AlwaysGranted, mode, AcquireTimeout::Never);
+        let inner = self.resource.acquire_without_timeout(AcquireOptions { payload, ..options }).await?;
         Ok(Membership { inner })
     }
 }
 
 impl fmt::Debug for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Group").field("name", &self.named).finish_non_exhaustive()
+        f.debug_struct("Group").field("name", &self.resource).finish_non_exhaustive()
     }
 }
 
@@ -201,7 +201,7 @@ guard_methods!(Membership);
 impl Membership {
     /// What everybody knows this membership by.
     pub fn id(&self) -> MemberId {
-        MemberId::of(self.inner.held().state().entry().1)
+        MemberId::from_attempt(self.inner.held().state().entry().1)
     }
 
     /// Publishes another value in the place of the one before. The order of the members stays.
@@ -214,7 +214,7 @@ impl Membership {
     /// # Cancel safety
     /// Once polled, the change goes on whether or not the future is.
     pub async fn set_value(&self, value: impl Into<Bytes>) -> Result<(), Error> {
-        let change = Change { payload: Some(value.into()), ..Change::default() };
+        let change = EntryPatch { payload: Some(value.into()), ..EntryPatch::default() };
         self.inner.change("set_value", change).await
     }
 }

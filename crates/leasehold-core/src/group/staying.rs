@@ -10,7 +10,7 @@
 //! ```
 //!
 //! It publishes them in a `watch` channel and is its only writer. It is woken by the loss of the membership, by a
-//! new value, by the drain, and by its [`Staying`]: a request to leave travels in a channel, whose closing is the
+//! new value, by the drain, and by its [`PersistentMembership`]: a request to leave travels in a channel, whose closing is the
 //! drop of the handle. In every state it listens to that one first, so a handle that is dropped while it joins again
 //! drops the join, which leaves nothing.
 //!
@@ -32,40 +32,40 @@ use crate::contenders::Mode;
 use crate::error::{Error, ErrorKind, ReleaseError};
 use crate::liveness::LossReason;
 
-/// A place in a group that is taken again whenever it is lost; see [`Group::stay`].
+/// A place in a group that is taken again whenever it is lost; see [`Group::join_persistent`].
 ///
 /// Dropping it leaves the group, in the background. Each time the place is taken again it is another
 /// [membership](MemberId), at the end of the order, and in between it is none: the group sees that it was away.
 #[must_use = "dropping it leaves the group"]
-pub struct Staying {
+pub struct PersistentMembership {
     group: Group,
     value: watch::Sender<Bytes>,
-    standing: watch::Receiver<Standing>,
-    leave: oneshot::Sender<Leave>,
+    state: watch::Receiver<MembershipState>,
+    leave: oneshot::Sender<LeaveReply>,
 }
 
-type Leave = oneshot::Sender<Result<(), ReleaseError>>;
+type LeaveReply = oneshot::Sender<Result<(), ReleaseError>>;
 
 /// How it stands with the membership.
 #[derive(Clone)]
-pub(crate) enum Standing {
+pub(crate) enum MembershipState {
     Member(MemberId),
-    Between,
+    Rejoining,
     Ended(Error),
 }
 
-impl Standing {
+impl MembershipState {
     pub(crate) fn id(&self) -> Option<MemberId> {
         match self {
-            Standing::Member(id) => Some(*id),
-            Standing::Between | Standing::Ended(_) => None,
+            MembershipState::Member(id) => Some(*id),
+            MembershipState::Rejoining | MembershipState::Ended(_) => None,
         }
     }
 }
 
-impl Staying {
+impl PersistentMembership {
     /// Joins, and stays from then on.
-    pub(super) async fn begin(
+    pub(super) async fn join(
         group: &Group,
         operation: &'static str,
         mode: Mode,
@@ -73,20 +73,20 @@ impl Staying {
     ) -> Result<Self, Error> {
         let membership = group.join_as(operation, mode, value.clone()).await?;
         let (value, values) = watch::channel(value);
-        let (leave, asked) = oneshot::channel();
-        let (sender, standing) = watch::channel(Standing::Member(membership.id()));
-        let stay = Stay { group: group.clone(), operation, mode, values, standing: sender };
-        group.named.coordinator().engine().driver.spawn(stay.run(membership, asked));
-        Ok(Self { group: group.clone(), value, standing, leave })
+        let (leave, leave_request) = oneshot::channel();
+        let (sender, state) = watch::channel(MembershipState::Member(membership.id()));
+        let task = RejoinTask { group: group.clone(), operation, mode, values, state: sender };
+        group.resource.coordinator().engine().driver.spawn(task.run(membership, leave_request));
+        Ok(Self { group: group.clone(), value, state, leave })
     }
 
     /// The membership of the moment; `None` while it is lost and not yet taken again.
     pub fn id(&self) -> Option<MemberId> {
-        self.standing.borrow().id()
+        self.state.borrow().id()
     }
 
     /// Publishes another value, as soon as the service is reached; also in every later membership. One that the service
-    /// refuses, since it is too large, [ends](Staying::ended) the stay.
+    /// refuses, since it is too large, [ends](PersistentMembership::ended) the stay.
     pub fn set_value(&self, value: impl Into<Bytes>) {
         self.value.send_replace(value.into());
     }
@@ -98,11 +98,11 @@ impl Staying {
     /// # Cancel safety
     /// Dropping it changes nothing.
     pub fn ended(&self) -> impl Future<Output = Error> + Send + 'static {
-        let (group, mut standing) = (self.group.clone(), self.standing.clone());
+        let (group, mut state) = (self.group.clone(), self.state.clone());
         async move {
-            match standing.wait_for(|standing| matches!(standing, Standing::Ended(_))).await.as_deref() {
-                Ok(Standing::Ended(error)) => error.clone(),
-                _ => gone(&group),
+            match state.wait_for(|state| matches!(state, MembershipState::Ended(_))).await.as_deref() {
+                Ok(MembershipState::Ended(error)) => error.clone(),
+                _ => driver_gone_error(&group),
             }
         }
     }
@@ -120,61 +120,61 @@ impl Staying {
         match left {
             Some(left) => left,
             // It was given up before, which the standing told.
-            None if matches!(*self.standing.borrow(), Standing::Ended(_)) => Ok(()),
-            None => Err(ReleaseError::Unknown(gone(&self.group))),
+            None if matches!(*self.state.borrow(), MembershipState::Ended(_)) => Ok(()),
+            None => Err(ReleaseError::Unknown(driver_gone_error(&self.group))),
         }
     }
 
-    pub(crate) fn standing(&self) -> watch::Receiver<Standing> {
-        self.standing.clone()
+    pub(crate) fn state(&self) -> watch::Receiver<MembershipState> {
+        self.state.clone()
     }
 }
 
-impl fmt::Debug for Staying {
+impl fmt::Debug for PersistentMembership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Staying").field("group", &self.group).field("id", &self.id()).finish()
+        f.debug_struct("PersistentMembership").field("group", &self.group).field("id", &self.id()).finish()
     }
 }
 
 /// The error of one whose task is gone with its runtime.
-fn gone(group: &Group) -> Error {
-    group.named.error(ErrorKind::DriverGone, "stay", &LossReason::DriverGone.to_string())
+fn driver_gone_error(group: &Group) -> Error {
+    group.resource.error(ErrorKind::DriverGone, "stay", &LossReason::DriverGone.to_string())
 }
 
 /// The task's side.
-struct Stay {
+struct RejoinTask {
     group: Group,
     operation: &'static str,
     mode: Mode,
     values: watch::Receiver<Bytes>,
-    standing: watch::Sender<Standing>,
+    state: watch::Sender<MembershipState>,
 }
 
 /// How a membership ended.
-enum End {
+enum MembershipEnd {
     Lost,
     /// Asked to leave, or nobody is left to ask.
-    Leave(Option<Leave>),
+    Leave(Option<LeaveReply>),
     Error(Error),
 }
 
-impl Stay {
-    async fn run(mut self, mut membership: Membership, mut asked: oneshot::Receiver<Leave>) {
+impl RejoinTask {
+    async fn run(mut self, mut membership: Membership, mut leave_request: oneshot::Receiver<LeaveReply>) {
         loop {
-            self.standing.send_replace(Standing::Member(membership.id()));
-            match self.keep(&membership, &mut asked).await {
-                End::Lost => {}
-                End::Leave(reply) => {
+            self.state.send_replace(MembershipState::Member(membership.id()));
+            match self.maintain_membership(&membership, &mut leave_request).await {
+                MembershipEnd::Lost => {}
+                MembershipEnd::Leave(reply) => {
                     let left = membership.release().await;
-                    return self.left(reply, left);
+                    return self.report_left(reply, left);
                 }
-                End::Error(error) => return self.end(error),
+                MembershipEnd::Error(error) => return self.end(error),
             }
-            self.standing.send_replace(Standing::Between);
+            self.state.send_replace(MembershipState::Rejoining);
             let value = self.values.borrow_and_update().clone();
             let joined = tokio::select! {
                 biased;
-                reply = &mut asked => return self.left(reply.ok(), Ok(())),
+                reply = &mut leave_request => return self.report_left(reply.ok(), Ok(())),
                 joined = self.group.join_as(self.operation, self.mode, value) => joined,
             };
             membership = match joined {
@@ -185,8 +185,12 @@ impl Stay {
     }
 
     /// Keeps a membership up to date until it ends.
-    async fn keep(&mut self, membership: &Membership, asked: &mut oneshot::Receiver<Leave>) -> End {
-        let engine = self.group.named.coordinator().engine().clone();
+    async fn maintain_membership(
+        &mut self,
+        membership: &Membership,
+        leave_request: &mut oneshot::Receiver<LeaveReply>,
+    ) -> MembershipEnd {
+        let engine = self.group.resource.coordinator().engine().clone();
         let mut change = None;
         loop {
             let publish = async {
@@ -197,16 +201,16 @@ impl Stay {
             };
             tokio::select! {
                 biased;
-                reply = &mut *asked => return End::Leave(reply.ok()),
-                _ = membership.lost() => return End::Lost,
+                reply = &mut *leave_request => return MembershipEnd::Leave(reply.ok()),
+                _ = membership.lost() => return MembershipEnd::Lost,
                 () = engine.draining.cancelled() => {
-                    let closed = self.group.named.error(ErrorKind::Closed, "stay", "the coordinator is shut down");
-                    return End::Error(closed);
+                    let closed = self.group.resource.error(ErrorKind::Closed, "stay", "the coordinator is shut down");
+                    return MembershipEnd::Error(closed);
                 }
                 published = publish => match published {
                     Ok(()) => change = None,
-                    Err(error) if error.kind() == ErrorKind::Lost => return End::Lost,
-                    Err(error) => return End::Error(error),
+                    Err(error) if error.kind() == ErrorKind::Lost => return MembershipEnd::Lost,
+                    Err(error) => return MembershipEnd::Error(error),
                 },
                 // The sender goes with the handle, which `asked` tells first.
                 Ok(()) = self.values.changed() => change = Some(self.values.borrow_and_update().clone()),
@@ -215,8 +219,8 @@ impl Stay {
     }
 
     /// Tells those who listen, and then the one who asked for it, if somebody did.
-    fn left(&self, reply: Option<Leave>, outcome: Result<(), ReleaseError>) {
-        self.end(self.group.named.with_name(Error::lost("stay", LossReason::Released)));
+    fn report_left(&self, reply: Option<LeaveReply>, outcome: Result<(), ReleaseError>) {
+        self.end(self.group.resource.add_context(Error::lost("stay", LossReason::Released)));
         if let Some(reply) = reply {
             // Whoever asked may be gone.
             let _ = reply.send(outcome);
@@ -224,6 +228,6 @@ impl Stay {
     }
 
     fn end(&self, error: Error) {
-        self.standing.send_replace(Standing::Ended(error));
+        self.state.send_replace(MembershipState::Ended(error));
     }
 }

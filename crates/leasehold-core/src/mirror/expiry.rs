@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::{ByPath, Mirror, Source};
+use super::{PathCache, ReplicaSource, ReplicaTask};
 use crate::backend_error::BackendError;
 use crate::environment::Backoff;
 use crate::sync::Mutex;
@@ -22,18 +22,18 @@ use crate::sync::Mutex;
 const MARGIN: Duration = Duration::from_millis(5);
 
 /// The shortest time between two sweeps: a session that is about to expire may be found alive a few times.
-const LEAST: Duration = Duration::from_millis(10);
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Calls a backend's sweep in time, for a service that does not tell when a session has expired.
 #[derive(Debug)]
 pub struct ExpirySweeper {
     due: Mutex<Instant>,
-    nearer: Notify,
+    rescheduled: Notify,
 }
 
 impl Default for ExpirySweeper {
     fn default() -> Self {
-        Self { due: Mutex::new(Instant::now()), nearer: Notify::new() }
+        Self { due: Mutex::new(Instant::now()), rescheduled: Notify::new() }
     }
 }
 
@@ -45,7 +45,7 @@ impl ExpirySweeper {
         let mut due = self.due.lock();
         if at < *due {
             *due = at;
-            self.nearer.notify_one();
+            self.rescheduled.notify_one();
         }
     }
 
@@ -57,15 +57,15 @@ impl ExpirySweeper {
     where
         S: Future<Output = Result<Option<Duration>, BackendError>>,
     {
-        let period = (ttl / 3).max(LEAST);
-        let new_backoff = || Backoff::new(LEAST * 2, period.max(LEAST * 2));
+        let period = (ttl / 3).max(MIN_SWEEP_INTERVAL);
+        let new_backoff = || Backoff::new(MIN_SWEEP_INTERVAL * 2, period.max(MIN_SWEEP_INTERVAL * 2));
         let mut backoff = new_backoff();
         loop {
-            self.until_due(period).await;
+            self.wait_until_due(period).await;
             let next = match sweep().await {
                 Ok(next) => {
                     backoff = new_backoff();
-                    next.map_or(period, |next| next.clamp(LEAST, period))
+                    next.map_or(period, |next| next.clamp(MIN_SWEEP_INTERVAL, period))
                 }
                 Err(_) => backoff.next_delay(),
             };
@@ -74,9 +74,9 @@ impl ExpirySweeper {
     }
 
     /// Waits until a sweep is due. The next one is due a period later, if nothing moves it nearer.
-    async fn until_due(&self, period: Duration) {
+    async fn wait_until_due(&self, period: Duration) {
         loop {
-            let nearer = self.nearer.notified();
+            let rescheduled = self.rescheduled.notified();
             let at = {
                 let mut due = self.due.lock();
                 let now = Instant::now();
@@ -88,16 +88,16 @@ impl ExpirySweeper {
             };
             tokio::select! {
                 () = sleep_until(at) => {}
-                () = nearer => {}
+                () = rescheduled => {}
             }
         }
     }
 }
 
-impl<S: Source> ByPath<Mirror<S>> {
+impl<S: ReplicaSource> PathCache<ReplicaTask<S>> {
     /// Returns the mirrors that are kept up to date at the moment.
-    pub fn followed(&self) -> Vec<Arc<Mirror<S>>> {
-        self.all().into_iter().filter(|mirror| mirror.is_followed()).collect()
+    pub fn running(&self) -> Vec<Arc<ReplicaTask<S>>> {
+        self.all().into_iter().filter(|task| task.is_running()).collect()
     }
 }
 

@@ -2,9 +2,9 @@
 //!
 //! # Implementation
 //!
-//! A [`Mirror`] owns a replica and, while it is used, one task that feeds it from its source. Users hold a
-//! [`Using`]. The first one starts the task; the task ends by itself when there has been no user for [`LINGER`], so
-//! that a hot lock does not pay the opening again and again, or when it is [dismissed](Mirror::dismiss) and there is none.
+//! A [`ReplicaTask`] owns a replica and, while it is used, one task that feeds it from its source. Users hold a
+//! [`ReplicaHandle`]. The first one starts the task; the task ends by itself when there has been no user for [`LINGER`], so
+//! that a hot lock does not pay the opening again and again, or when it is [dismissed](ReplicaTask::stop_if_unused) and there is none.
 //!
 //! The task opens the watch, and at each opening (also after breaks) loads anew what is there; what the watch tells
 //! meanwhile waits in the stream. `running` and the replica's beginning and end change together under the lock of
@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::{FeedEvent, Replica, Source};
+use super::{Replica, ReplicaSource, WatchEvent};
 use crate::backend_error::BackendError;
 use crate::environment::Backoff;
 use crate::sync::Mutex;
@@ -32,13 +32,13 @@ use crate::sync::Mutex;
 /// How long a copy is kept up to date without a user.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// A copy of what a [`Source`] shows, kept up to date while it is used and some seconds longer.
-pub struct Mirror<S: Source> {
+/// A copy of what a [`ReplicaSource`] shows, kept up to date while it is used and some seconds longer.
+pub struct ReplicaTask<S: ReplicaSource> {
     source: S,
     replica: S::Replica,
     closing: CancellationToken,
     usage: Mutex<Usage>,
-    dismissal: Notify,
+    stop_signal: Notify,
 }
 
 #[derive(Debug)]
@@ -47,14 +47,14 @@ struct Usage {
     last_used: Instant,
     running: bool,
     /// Nobody has used it since it was dismissed.
-    dismissed: bool,
+    stop_requested: bool,
 }
 
 /// Keeps a mirror up to date while it exists, and gives access to its copy.
 #[must_use]
-pub struct Using<'a, S: Source>(&'a Mirror<S>);
+pub struct ReplicaHandle<'a, S: ReplicaSource>(&'a ReplicaTask<S>);
 
-impl<S: Source> Deref for Using<'_, S> {
+impl<S: ReplicaSource> Deref for ReplicaHandle<'_, S> {
     type Target = S::Replica;
 
     fn deref(&self) -> &S::Replica {
@@ -62,7 +62,7 @@ impl<S: Source> Deref for Using<'_, S> {
     }
 }
 
-impl<S: Source> Drop for Using<'_, S> {
+impl<S: ReplicaSource> Drop for ReplicaHandle<'_, S> {
     fn drop(&mut self) {
         let mut usage = self.0.usage.lock();
         usage.users -= 1;
@@ -70,12 +70,12 @@ impl<S: Source> Drop for Using<'_, S> {
     }
 }
 
-impl<S: Source> Mirror<S> {
+impl<S: ReplicaSource> ReplicaTask<S> {
     /// A mirror that nobody uses yet. Once `closing` is cancelled, whoever waits is told that the session is over.
     pub fn new(source: S, closing: CancellationToken) -> Self {
-        let usage = Usage { users: 0, last_used: Instant::now(), running: false, dismissed: false };
-        let (replica, dismissal) = (S::Replica::default(), Notify::new());
-        Self { source, replica, closing, usage: Mutex::new(usage), dismissal }
+        let usage = Usage { users: 0, last_used: Instant::now(), running: false, stop_requested: false };
+        let (replica, stop_signal) = (S::Replica::default(), Notify::new());
+        Self { source, replica, closing, usage: Mutex::new(usage), stop_signal }
     }
 
     /// Where the copy comes from.
@@ -84,7 +84,7 @@ impl<S: Source> Mirror<S> {
     }
 
     /// The copy as it is, up to date or not: to tell it what is known by other means. To look or to wait, use
-    /// [`Mirror::using`].
+    /// [`ReplicaTask::handle`].
     pub fn replica(&self) -> &S::Replica {
         &self.replica
     }
@@ -93,38 +93,38 @@ impl<S: Source> Mirror<S> {
     ///
     /// # Panics
     /// Outside of a runtime, if it is not kept up to date already.
-    pub fn using(self: &Arc<Self>) -> Using<'_, S> {
+    pub fn handle(self: &Arc<Self>) -> ReplicaHandle<'_, S> {
         let mut usage = self.usage.lock();
         usage.users += 1;
-        usage.dismissed = false;
+        usage.stop_requested = false;
         if !usage.running {
             usage.running = true;
-            self.replica.begin();
-            tokio::spawn(self.clone().follow());
+            self.replica.reset();
+            tokio::spawn(self.clone().run());
         }
-        Using(self)
+        ReplicaHandle(self)
     }
 
     /// Says that nobody is about to use it: unless somebody does, it is not kept up to date any longer.
-    pub fn dismiss(&self) {
+    pub fn stop_if_unused(&self) {
         let mut usage = self.usage.lock();
         if usage.running && usage.users == 0 {
-            usage.dismissed = true;
-            self.dismissal.notify_one();
+            usage.stop_requested = true;
+            self.stop_signal.notify_one();
         }
     }
 
     /// Whether it is kept up to date.
-    pub fn is_followed(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.usage.lock().running
     }
 
-    async fn follow(self: Arc<Self>) {
+    async fn run(self: Arc<Self>) {
         let failure = tokio::select! {
             biased;
-            () = self.closing.cancelled() => BackendError::session_over("watch"),
-            failure = self.feed() => failure,
-            () = self.unused() => return,
+            () = self.closing.cancelled() => BackendError::session_ended("watch"),
+            failure = self.apply_events() => failure,
+            () = self.wait_until_unused() => return,
         };
         let mut usage = self.usage.lock();
         usage.running = false;
@@ -132,18 +132,18 @@ impl<S: Source> Mirror<S> {
     }
 
     /// Feeds the replica until that is in vain.
-    async fn feed(&self) -> BackendError {
-        let mut feed = pin!(self.source.watch());
+    async fn apply_events(&self) -> BackendError {
+        let mut events = pin!(self.source.watch());
         loop {
-            match feed.next().await {
-                Some(FeedEvent::Opened) => {
+            match events.next().await {
+                Some(WatchEvent::Resync) => {
                     if let Err(error) = self.load().await {
                         return error;
                     }
                 }
-                Some(FeedEvent::Changed(change)) => self.replica.apply(change),
-                Some(FeedEvent::Refused(error)) => return error,
-                None => return BackendError::session_over("watch"),
+                Some(WatchEvent::Changed(change)) => self.replica.apply(change),
+                Some(WatchEvent::Denied(error)) => return error,
+                None => return BackendError::session_ended("watch"),
             }
         }
     }
@@ -151,7 +151,7 @@ impl<S: Source> Mirror<S> {
     async fn load(&self) -> Result<(), BackendError> {
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
         loop {
-            let known = self.replica.known();
+            let known = self.replica.known_revision();
             match self.source.load().await {
                 Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
                 loaded => return loaded.map(|snapshot| self.replica.load(known, snapshot)),
@@ -160,13 +160,13 @@ impl<S: Source> Mirror<S> {
     }
 
     /// Resolves when there has been no user for some time, and the task is no longer counted on.
-    async fn unused(&self) {
+    async fn wait_until_unused(&self) {
         loop {
-            let look_at = {
+            let recheck_at = {
                 let mut usage = self.usage.lock();
                 let now = Instant::now();
                 match usage.users {
-                    0 if usage.dismissed || now >= usage.last_used + LINGER => {
+                    0 if usage.stop_requested || now >= usage.last_used + LINGER => {
                         usage.running = false;
                         return;
                     }
@@ -175,7 +175,7 @@ impl<S: Source> Mirror<S> {
                 }
             };
             // Whichever it was shows in the next round.
-            let _ = timeout_at(look_at, self.dismissal.notified()).await;
+            let _ = timeout_at(recheck_at, self.stop_signal.notified()).await;
         }
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! [`Queue::contenders`](crate::Queue::contenders) and [`Queue::changed`](crate::Queue::changed) are answered from a copy of the queue that all
 //! waiters of a session share: a handoff costs the service one event a process and wakes those alone whom it concerns, however
-//! long the queue is. A backend whose service tells of changes (a watch, a subscription) gives a [`Source`] of them, and has the rest from here:
+//! long the queue is. A backend whose service tells of changes (a watch, a subscription) gives a [`ReplicaSource`] of them, and has the rest from here:
 //!
 //! | | |
 //! |---|---|
-//! | [`Source`] | the backend's part: opens a watch, and lists what is there |
+//! | [`ReplicaSource`] | the backend's part: opens a watch, and lists what is there |
 //! | [`QueueReplica`], [`RegisterReplica`] | the copy: what is known, how far, and who waits for what |
-//! | [`Mirror`] | one source and its copy, followed while somebody uses it |
-//! | [`ByPath`] | the table in which the handles of one path find what they share |
+//! | [`ReplicaTask`] | one source and its copy, followed while somebody uses it |
+//! | [`PathCache`] | the table in which the handles of one path find what they share |
 //! | [`Subscriptions`] | all watches of a session over one connection, for a service that publishes changes on channels |
 //! | [`ExpirySweeper`] | a timer for a service that does not tell when a session has expired |
 //! | [`Waiters`] | the table of waiters by itself, for state of another shape |
@@ -23,8 +23,8 @@
 //! use std::sync::{Arc, Mutex};
 //!
 //! use futures_util::{Stream, StreamExt, stream};
-//! use leasehold_core::mirror::{EntryChange, FeedEvent, Listed, Mirror, QueueReplica, QueueSnapshot, Source};
-//! use leasehold_core::{AttemptIds, BackendError, Contender, Contenders, Interest, Mode};
+//! use leasehold_core::mirror::{EntryChange, WatchEvent, ListedEntry, ReplicaTask, QueueReplica, QueueSnapshot, ReplicaSource};
+//! use leasehold_core::{AttemptIds, BackendError, Contender, Contenders, WatchTarget, Mode};
 //! use tokio::sync::broadcast::{self, error::RecvError};
 //! use tokio_util::sync::CancellationToken;
 //!
@@ -47,20 +47,20 @@
 //! /// Where the copy comes from.
 //! struct Entries(Arc<Service>);
 //!
-//! impl Source for Entries {
+//! impl ReplicaSource for Entries {
 //!     type Replica = QueueReplica;
 //!
-//!     fn watch(&self) -> impl Stream<Item = FeedEvent<Vec<EntryChange>>> + Send {
+//!     fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
 //!         let changes = stream::unfold(self.0.changes.subscribe(), async |mut changes| {
 //!             let event = match changes.recv().await {
-//!                 Ok(change) => FeedEvent::Changed(vec![change]),
+//!                 Ok(change) => WatchEvent::Changed(vec![change]),
 //!                 // What was missed shows in a new listing.
-//!                 Err(RecvError::Lagged(_)) => FeedEvent::Opened,
+//!                 Err(RecvError::Lagged(_)) => WatchEvent::Resync,
 //!                 Err(RecvError::Closed) => return None,
 //!             };
 //!             Some((event, changes))
 //!         });
-//!         stream::once(ready(FeedEvent::Opened)).chain(changes)
+//!         stream::once(ready(WatchEvent::Resync)).chain(changes)
 //!     }
 //!
 //!     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
@@ -73,7 +73,7 @@
 //! let ids = AttemptIds::new()?;
 //! let entry = |position| {
 //!     let contender = Contender { attempt: ids.next(), position, mode: Mode::Exclusive };
-//!     Listed { contender, version: position }
+//!     ListedEntry { contender, version: position }
 //! };
 //! let entries = vec![entry(1), entry(2)];
 //! let first = entries[0].contender;
@@ -84,12 +84,12 @@
 //!
 //! // In the backend's queue handle; `closing` is the session's.
 //! let closing = CancellationToken::new();
-//! let mirror = Arc::new(Mirror::new(Entries(service.clone()), closing.clone()));
+//! let mirror = Arc::new(ReplicaTask::new(Entries(service.clone()), closing.clone()));
 //! let copy = mirror.using();
-//! let interest = Interest::Entry { attempt: first.attempt, mode: first.mode, version: None };
+//! let interest = WatchTarget::Entry { attempt: first.attempt, mode: first.mode, version: None };
 //! let (gone, ()) = tokio::join!(copy.changed(interest), async {
 //!     // What the session does itself is shown by every later look.
-//!     copy.at_least(service.remove_first());
+//!     copy.require_revision(service.remove_first());
 //! });
 //! gone?;
 //! let mut look = |contenders: &Contenders| assert_eq!(contenders.len(), 1);
@@ -97,7 +97,7 @@
 //!
 //! // Whoever still waits when the session ends is told so.
 //! closing.cancel();
-//! let interest = Interest::Queue { revision: 3 };
+//! let interest = WatchTarget::Queue { revision: 3 };
 //! assert!(copy.changed(interest).await.is_err());
 //! # Ok(()) }
 //! ```
@@ -123,28 +123,28 @@ use crate::name::KeyPath;
 use crate::sync::Mutex;
 
 pub use expiry::ExpirySweeper;
-pub use followed::{Mirror, Using};
-pub use queue::{EntryChange, Listed, QueueReplica, QueueSnapshot};
+pub use followed::{ReplicaHandle, ReplicaTask};
+pub use queue::{EntryChange, ListedEntry, QueueReplica, QueueSnapshot};
 pub use register::{RegisterReplica, RegisterState};
-pub use subscriptions::{Heard, Subscriber, Subscription, Subscriptions};
+pub use subscriptions::{Subscriber, SubscriberEvent, Subscription, Subscriptions};
 
 /// The service's side of one mirror: where the queue or the register is, and how to hear of it.
 ///
 /// # Contract
 ///
-/// 1. Every change after [`FeedEvent::Opened`] is told, in order, until the next `Opened` or the end of the stream. After
-///    a gap, say because a connection broke, there is an `Opened` again.
-/// 2. A snapshot that is asked for after an `Opened` was read holds everything that happened before that `Opened`. It may hold some of what is told
+/// 1. Every change after [`WatchEvent::Resync`] is told, in order, until the next `Resync` or the end of the stream. After
+///    a gap, say because a connection broke, there is an `Resync` again.
+/// 2. A snapshot that is asked for after an `Resync` was read holds everything that happened before that `Resync`. It may hold some of what is told
 ///    after it, too: changes up to the snapshot's revision are passed over.
 /// 3. Revisions and versions are numbers of one sequence, which rises with every change of the queue or register. A snapshot
 ///    shows an earlier one than was known only if the service has forgotten what it knew.
 /// 4. Data that is not of the backend's making is left out, of snapshots and of changes.
-pub trait Source: Send + Sync + 'static {
+pub trait ReplicaSource: Send + Sync + 'static {
     /// What is kept of it: a [`QueueReplica`] or a [`RegisterReplica`].
     type Replica: Replica;
 
     /// Opens a watch. Dropping the stream closes it; the stream ends only when the session is over.
-    fn watch(&self) -> impl Stream<Item = FeedEvent<Change<Self>>> + Send;
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Change<Self>>> + Send;
 
     /// Asks the service what is there now.
     ///
@@ -157,34 +157,34 @@ pub trait Source: Send + Sync + 'static {
 }
 
 /// What a source's stream tells the changes in.
-pub type Change<S> = <<S as Source>::Replica as Replica>::Change;
+pub type Change<S> = <<S as ReplicaSource>::Replica as Replica>::Change;
 
 /// What a source loads.
-pub type Snapshot<S> = <<S as Source>::Replica as Replica>::Snapshot;
+pub type Snapshot<S> = <<S as ReplicaSource>::Replica as Replica>::Snapshot;
 
 /// What a watch tells.
 #[derive(Debug)]
-pub enum FeedEvent<T> {
+pub enum WatchEvent<T> {
     /// It is open: everything after this moment will be told. What was told before may have a gap behind it.
-    Opened,
+    Resync,
     /// Something changed.
     Changed(T),
     /// The service refuses it. Nothing follows.
-    Refused(BackendError),
+    Denied(BackendError),
 }
 
-impl<T> FeedEvent<T> {
+impl<T> WatchEvent<T> {
     /// The same event with its changes read.
-    pub fn map<U>(self, read: impl FnOnce(T) -> U) -> FeedEvent<U> {
+    pub fn map<U>(self, read: impl FnOnce(T) -> U) -> WatchEvent<U> {
         match self {
-            Self::Opened => FeedEvent::Opened,
-            Self::Changed(changed) => FeedEvent::Changed(read(changed)),
-            Self::Refused(error) => FeedEvent::Refused(error),
+            Self::Resync => WatchEvent::Resync,
+            Self::Changed(changed) => WatchEvent::Changed(read(changed)),
+            Self::Denied(error) => WatchEvent::Denied(error),
         }
     }
 }
 
-/// A copy that can be waited for. A [`Mirror`] calls these methods, in the order `begin`, `load`, (`apply` | `load`)…,
+/// A copy that can be waited for. A [`ReplicaTask`] calls these methods, in the order `begin`, `load`, (`apply` | `load`)…,
 /// `fail`, `begin`…, and none of them at the same time as another.
 pub trait Replica: Default + Send + Sync + 'static {
     /// The whole of it at one time.
@@ -193,12 +193,12 @@ pub trait Replica: Default + Send + Sync + 'static {
     type Change: Send;
 
     /// A watch is about to be opened; there is nothing yet.
-    fn begin(&self);
+    fn reset(&self);
 
     /// The newest revision that this session knows of by other means. It is looked at before a snapshot is asked for.
-    fn known(&self) -> u64;
+    fn known_revision(&self) -> u64;
 
-    /// Takes over a snapshot that was asked for when [`Replica::known`] was `known`.
+    /// Takes over a snapshot that was asked for when [`Replica::known_revision`] was `known`.
     fn load(&self, known: u64, snapshot: Self::Snapshot);
 
     /// Takes over a change, which may be older than what was loaded.
@@ -213,7 +213,7 @@ pub trait Replica: Default + Send + Sync + 'static {
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
 /// use std::sync::Mutex;
-/// use leasehold_core::mirror::{Waiters, Woken};
+/// use leasehold_core::mirror::{Waiters, WakeList};
 ///
 /// let state = Mutex::new((1, Waiters::default()));
 /// // A waiter looks, and registers before it lets go of the lock.
@@ -223,7 +223,7 @@ pub trait Replica: Default + Send + Sync + 'static {
 ///     waiters.register("value")
 /// };
 /// // A change wakes after it has let go of the lock.
-/// let mut woken = Woken::default();
+/// let mut woken = WakeList::default();
 /// {
 ///     let (value, waiters) = &mut *state.lock().unwrap();
 ///     *value = 2;
@@ -236,10 +236,10 @@ pub trait Replica: Default + Send + Sync + 'static {
 /// # })
 /// ```
 #[derive(Debug)]
-pub struct Waiters<K>(BTreeMap<K, Waiting>);
+pub struct Waiters<K>(BTreeMap<K, TopicWaiters>);
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct TopicWaiters {
     notify: Arc<Notify>,
     waiters: usize,
 }
@@ -255,9 +255,9 @@ pub struct Registration<K> {
 /// Those to be woken once the lock is released.
 #[derive(Debug, Default)]
 #[must_use]
-pub struct Woken(Vec<Arc<Notify>>);
+pub struct WakeList(Vec<Arc<Notify>>);
 
-impl Woken {
+impl WakeList {
     /// Wakes them.
     pub fn wake(self) {
         self.0.iter().for_each(|notify| notify.notify_waiters());
@@ -293,14 +293,14 @@ impl<K: Ord + Clone> Waiters<K> {
     }
 
     /// Whoever waits for `topic` is to be woken.
-    pub fn changed(&mut self, topic: &K, woken: &mut Woken) {
-        woken.0.extend(self.0.remove(topic).map(|waiting| waiting.notify));
+    pub fn mark_changed(&mut self, topic: &K, wake_list: &mut WakeList) {
+        wake_list.0.extend(self.0.remove(topic).map(|waiting| waiting.notify));
     }
 
     /// Whoever waits for one of the topics in `range` is to be woken.
-    pub fn changed_within(&mut self, range: impl RangeBounds<K> + Clone, woken: &mut Woken) {
+    pub fn mark_range_changed(&mut self, range: impl RangeBounds<K> + Clone, wake_list: &mut WakeList) {
         while let Some(topic) = self.0.range(range.clone()).next().map(|(topic, _)| topic.clone()) {
-            self.changed(&topic, woken);
+            self.mark_changed(&topic, wake_list);
         }
     }
 
@@ -317,10 +317,10 @@ impl<K: Ord + Clone> Waiters<K> {
 
 /// One `T` a path, found as long as somebody holds it: how the [queue handles](crate::Session::queue) of one path share what they
 /// learn of it.
-pub struct ByPath<T>(Mutex<Table<T>>);
+pub struct PathCache<T>(Mutex<PathTable<T>>);
 
-struct Table<T> {
-    kept: HashMap<KeyPath, Weak<T>>,
+struct PathTable<T> {
+    entries: HashMap<KeyPath, Weak<T>>,
     /// Beyond that many, those that nobody holds any more are thrown out.
     sweep_at: usize,
 }
@@ -330,43 +330,43 @@ fn next_sweep(kept: usize) -> usize {
     kept * 2 + 64
 }
 
-impl<T> Default for ByPath<T> {
+impl<T> Default for PathCache<T> {
     fn default() -> Self {
-        Self(Mutex::new(Table { kept: HashMap::new(), sweep_at: next_sweep(0) }))
+        Self(Mutex::new(PathTable { entries: HashMap::new(), sweep_at: next_sweep(0) }))
     }
 }
 
-impl<T> fmt::Debug for ByPath<T> {
+impl<T> fmt::Debug for PathCache<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ByPath").finish_non_exhaustive()
+        f.debug_struct("PathCache").finish_non_exhaustive()
     }
 }
 
-impl<T> ByPath<T> {
+impl<T> PathCache<T> {
     /// That of `path`, made if there is none.
-    pub fn get(&self, path: &KeyPath, make: impl FnOnce() -> T) -> Arc<T> {
+    pub fn get_or_insert_with(&self, path: &KeyPath, make: impl FnOnce() -> T) -> Arc<T> {
         let mut table = self.0.lock();
-        if let Some(found) = table.kept.get(path).and_then(Weak::upgrade) {
+        if let Some(found) = table.entries.get(path).and_then(Weak::upgrade) {
             return found;
         }
         let made = Arc::new(make());
-        table.kept.insert(path.clone(), Arc::downgrade(&made));
-        if table.kept.len() > table.sweep_at {
-            table.kept.retain(|_, kept| kept.strong_count() > 0);
-            table.sweep_at = next_sweep(table.kept.len());
+        table.entries.insert(path.clone(), Arc::downgrade(&made));
+        if table.entries.len() > table.sweep_at {
+            table.entries.retain(|_, kept| kept.strong_count() > 0);
+            table.sweep_at = next_sweep(table.entries.len());
         }
         made
     }
 
     /// That of `path`, if there is one.
     pub fn find(&self, path: &KeyPath) -> Option<Arc<T>> {
-        self.0.lock().kept.get(path)?.upgrade()
+        self.0.lock().entries.get(path)?.upgrade()
     }
 
     /// Those that somebody holds at the moment.
     pub fn all(&self) -> Vec<Arc<T>> {
         let table = self.0.lock();
-        table.kept.values().filter_map(Weak::upgrade).collect()
+        table.entries.values().filter_map(Weak::upgrade).collect()
     }
 }
 
@@ -389,22 +389,22 @@ mod tests {
     }
 
     #[test]
-    fn a_change_wakes_those_whom_it_concerns_and_nobody_else() {
+    fn change_wakes_only_the_waiters_of_its_topic() {
         let mut waiters = Waiters::default();
         let (_registrations, futures): (Vec<_>, Vec<_>) =
             [1, 1, 2, 5, 6, 7].map(|topic| waiters.register(topic)).into_iter().unzip();
-        let mut woken = Woken::default();
-        waiters.changed(&1, &mut woken);
-        waiters.changed(&3, &mut woken);
-        waiters.changed_within(5..=6, &mut woken);
-        woken.wake();
-        let woken: Vec<bool> = futures.into_iter().map(is_woken).collect();
-        assert_eq!(woken, [true, true, false, true, true, false]);
+        let mut wake_list = WakeList::default();
+        waiters.mark_changed(&1, &mut wake_list);
+        waiters.mark_changed(&3, &mut wake_list);
+        waiters.mark_range_changed(5..=6, &mut wake_list);
+        wake_list.wake();
+        let wake_list: Vec<bool> = futures.into_iter().map(is_woken).collect();
+        assert_eq!(wake_list, [true, true, false, true, true, false]);
         assert!(waiters.topics().eq(&[2, 7]));
     }
 
     #[test]
-    fn nothing_is_left_of_waiters_that_gave_up() {
+    fn unregistered_waiters_leave_no_topic_behind() {
         let mut waiters = Waiters::default();
         let [(first, _), (second, _)] = [waiters.register('a'), waiters.register('a')];
         waiters.unregister(&first);
@@ -413,7 +413,7 @@ mod tests {
         assert!(waiters.is_empty());
         // A registration that a change has ended does not count against those who came after it.
         let (stale, _) = waiters.register('a');
-        waiters.changed(&'a', &mut Woken::default());
+        waiters.mark_changed(&'a', &mut WakeList::default());
         let (later, _) = waiters.register('a');
         waiters.unregister(&stale);
         assert!(!waiters.is_empty());
@@ -426,24 +426,24 @@ mod tests {
     }
 
     #[test]
-    fn one_a_path_as_long_as_it_is_held() {
-        let by_path = ByPath::default();
-        let one = by_path.get(&path(1), || 'a');
-        assert_eq!(*by_path.get(&path(1), || 'b'), 'a');
-        assert_eq!(*by_path.get(&path(2), || 'c'), 'c');
-        assert!(by_path.all().iter().eq([&one]), "nobody holds the other one");
+    fn path_cache_shares_one_value_per_path_while_referenced() {
+        let cache = PathCache::default();
+        let one = cache.get_or_insert_with(&path(1), || 'a');
+        assert_eq!(*cache.get_or_insert_with(&path(1), || 'b'), 'a');
+        assert_eq!(*cache.get_or_insert_with(&path(2), || 'c'), 'c');
+        assert!(cache.all().iter().eq([&one]), "nobody holds the other one");
         drop(one);
-        assert_eq!(*by_path.get(&path(1), || 'd'), 'd');
+        assert_eq!(*cache.get_or_insert_with(&path(1), || 'd'), 'd');
     }
 
     #[test]
-    fn what_nobody_holds_is_not_kept_for_ever() {
-        let by_path = ByPath::default();
-        let held: Vec<_> = (0..10).map(|number| by_path.get(&path(number), || number)).collect();
+    fn path_cache_evicts_unreferenced_values() {
+        let cache = PathCache::default();
+        let held: Vec<_> = (0..10).map(|number| cache.get_or_insert_with(&path(number), || number)).collect();
         for number in 10..10_000 {
-            by_path.get(&path(number), || number);
+            cache.get_or_insert_with(&path(number), || number);
         }
-        assert!(by_path.0.lock().kept.len() <= 1 + next_sweep(held.len()));
-        assert_eq!(by_path.all().len(), held.len());
+        assert!(cache.0.lock().entries.len() <= 1 + next_sweep(held.len()));
+        assert_eq!(cache.all().len(), held.len());
     }
 }

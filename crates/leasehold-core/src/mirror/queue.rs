@@ -26,27 +26,27 @@ use std::collections::HashMap;
 
 use tokio::sync::futures::OwnedNotified;
 
-use super::{Registration, Replica, Waiters, Woken};
-use crate::backend::{Interest, Look};
+use super::{Registration, Replica, Waiters, WakeList};
+use crate::backend::{VisitContenders, WatchTarget};
 use crate::backend_error::BackendError;
 use crate::contenders::{AttemptId, Contender, Contenders};
 use crate::sync::Mutex;
 
 /// How many entries of a queue are asked for at most because they are waited for, and because they come first.
-const MOST_WAITED_FOR: usize = 1_000;
-const FIRST_WATCHED: usize = 64;
+const MAX_AWAITED_ENTRIES: usize = 1_000;
+const MAX_HEAD_ENTRIES: usize = 64;
 
 /// The contenders of a queue, and how to wait for a change of them.
 ///
 /// It answers [`Queue::contenders`](crate::Queue::contenders) and [`Queue::changed`](crate::Queue::changed). For what they promise it must be
-/// told of whatever the session learns by other means: of its own changes ([`QueueReplica::at_least`]), of entries that it reads (the same,
-/// with their version) and of those that turn out not to exist ([`QueueReplica::is_gone`]).
+/// told of whatever the session learns by other means: of its own changes ([`QueueReplica::require_revision`]), of entries that it reads (the same,
+/// with their version) and of those that turn out not to exist ([`QueueReplica::remove_entry`]).
 #[derive(Debug, Default)]
-pub struct QueueReplica(Mutex<State>);
+pub struct QueueReplica(Mutex<QueueReplicaState>);
 
 /// One entry as a listing or an event shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedEntry {
     /// The entry.
     pub contender: Contender,
     /// The revision of its last change, of mode or value: [`Entry::version`](crate::Entry::version).
@@ -59,14 +59,14 @@ pub struct QueueSnapshot {
     /// The revision that it shows.
     pub revision: u64,
     /// The entries, in any order.
-    pub entries: Vec<Listed>,
+    pub entries: Vec<ListedEntry>,
 }
 
 /// A change of one entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntryChange {
     /// It was created, or has another mode or value. Its version is the revision of that.
-    Put(Listed),
+    Put(ListedEntry),
     /// It was removed.
     Removed {
         /// Whose entry.
@@ -74,13 +74,13 @@ pub enum EntryChange {
         /// The revision of the removal.
         revision: u64,
     },
-    /// Which entry is next ahead of another one, for a copy that [does not show all](crate::Queue::near). Whatever the copy shows
+    /// Which entry is next ahead of another one, for a copy that [does not show all](crate::Queue::predecessor). Whatever the copy shows
     /// between the two, or ahead of the other one if there is none, is there no longer.
-    Ahead {
+    Predecessor {
         /// Of whose entry; nothing is concluded if the copy does not show that.
         of: AttemptId,
         /// The one next ahead of it.
-        ahead: Option<Listed>,
+        ahead: Option<ListedEntry>,
         /// The revision as of which it is so.
         revision: u64,
     },
@@ -90,13 +90,13 @@ impl EntryChange {
     fn revision(&self) -> u64 {
         match self {
             Self::Put(listed) => listed.version,
-            Self::Removed { revision, .. } | Self::Ahead { revision, .. } => *revision,
+            Self::Removed { revision, .. } | Self::Predecessor { revision, .. } => *revision,
         }
     }
 }
 
 #[derive(Debug, Default)]
-enum Phase {
+enum SyncPhase {
     #[default]
     Opening,
     Synced,
@@ -115,44 +115,44 @@ enum Topic {
 }
 
 #[derive(Debug, Default)]
-struct State {
-    phase: Phase,
+struct QueueReplicaState {
+    phase: SyncPhase,
     contenders: Contenders,
     /// The modification of each entry that is known.
     versions: HashMap<AttemptId, u64>,
     /// Events up to here are part of what was loaded.
-    loaded: u64,
+    loaded_revision: u64,
     revision: u64,
-    floor: u64,
+    min_revision: u64,
     waiters: Waiters<Topic>,
 }
 
 /// What a look at the state decides.
-enum Step {
+enum CheckOutcome {
     Done,
     Wait(Topic),
 }
 
 impl QueueReplica {
     /// From now on nobody is shown a state older than `revision`, at which an entry of this queue changed.
-    pub fn at_least(&self, revision: u64) {
+    pub fn require_revision(&self, revision: u64) {
         let mut state = self.0.lock();
-        state.floor = state.floor.max(revision);
+        state.min_revision = state.min_revision.max(revision);
     }
 
     /// The service says that this attempt has no entry. If the copy still shows one, the copy is older than that, and
     /// later than the removal it cannot show it: the attempt has one entry at most.
-    pub fn is_gone(&self, attempt: AttemptId) {
-        self.change(|state, woken| state.remove(attempt, 0, woken));
+    pub fn remove_entry(&self, attempt: AttemptId) {
+        self.update_and_wake(|state, wake_list| state.remove(attempt, 0, wake_list));
     }
 
     /// Takes over what was listed apart from the watch, where the service does not tell of every removal; not if the copy goes further by
-    /// now. Unlike [`QueueReplica::is_gone`] it also serves a copy that [does not show all](crate::Queue::near), which cannot know
+    /// now. Unlike [`QueueReplica::remove_entry`] it also serves a copy that [does not show all](crate::Queue::predecessor), which cannot know
     /// by itself who is ahead when an entry is gone.
     pub fn refresh(&self, snapshot: QueueSnapshot) {
-        self.change(|state, woken| {
-            if matches!(state.phase, Phase::Synced) && snapshot.revision >= state.revision {
-                state.load(0, snapshot, woken);
+        self.update_and_wake(|state, wake_list| {
+            if matches!(state.phase, SyncPhase::Synced) && snapshot.revision >= state.revision {
+                state.load(0, snapshot, wake_list);
             }
         });
     }
@@ -160,7 +160,7 @@ impl QueueReplica {
     /// Returns the entries to ask for, where the service does not tell of every removal: those that are waited for, and the first ones of the
     /// queue.
     pub fn watched(&self) -> Vec<AttemptId> {
-        self.watched_up_to(MOST_WAITED_FOR, FIRST_WATCHED)
+        self.watched_up_to(MAX_AWAITED_ENTRIES, MAX_HEAD_ENTRIES)
     }
 
     pub(super) fn watched_up_to(&self, waited_for: usize, first: usize) -> Vec<AttemptId> {
@@ -184,11 +184,11 @@ impl QueueReplica {
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing behind. `look` was called if and only if it answered `Ok`.
-    pub async fn look(&self, look: Look<'_>) -> Result<(), BackendError> {
-        let floor = self.0.lock().floor;
-        self.until(floor, |state| {
-            look(&state.contenders);
-            Step::Done
+    pub async fn visit_contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        let min_revision = self.0.lock().min_revision;
+        self.wait_until(min_revision, |state| {
+            visit(&state.contenders);
+            CheckOutcome::Done
         })
         .await
     }
@@ -196,92 +196,102 @@ impl QueueReplica {
     /// Resolves once what the caller is interested in is no longer as it saw it.
     ///
     /// # Errors
-    /// As [`QueueReplica::look`].
+    /// As [`QueueReplica::visit_contenders`].
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing behind.
-    pub async fn changed(&self, interest: Interest) -> Result<(), BackendError> {
-        let floor = self.0.lock().floor;
-        self.until(floor, |state| match interest {
-            Interest::Entry { attempt, mode, version } => match state.contenders.get(attempt) {
+    pub async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        let min_revision = self.0.lock().min_revision;
+        self.wait_until(min_revision, |state| match target {
+            WatchTarget::Entry { attempt, mode, version } => match state.contenders.get(attempt) {
                 Some(entry)
                     if entry.mode == mode
                         && version.is_none_or(|seen| state.versions.get(&attempt) == Some(&seen)) =>
                 {
-                    Step::Wait(Topic::Entry(attempt))
+                    CheckOutcome::Wait(Topic::Entry(attempt))
                 }
-                _ => Step::Done,
+                _ => CheckOutcome::Done,
             },
-            Interest::Queue { revision } if state.contenders.revision() == revision => {
-                Step::Wait(Topic::Queue)
+            WatchTarget::Queue { revision } if state.contenders.revision() == revision => {
+                CheckOutcome::Wait(Topic::Queue)
             }
-            Interest::Queue { .. } => Step::Done,
+            WatchTarget::Queue { .. } => CheckOutcome::Done,
         })
         .await
     }
 
     /// Looks at every state from `floor` on that is worth a look, until `check` is done. If the floor goes back meanwhile, so does this one.
-    async fn until(&self, mut floor: u64, mut check: impl FnMut(&State) -> Step) -> Result<(), BackendError> {
+    async fn wait_until(
+        &self,
+        mut min_revision: u64,
+        mut check: impl FnMut(&QueueReplicaState) -> CheckOutcome,
+    ) -> Result<(), BackendError> {
         // Without it, whoever looks in a loop at what is there already would keep the feed from being read.
         tokio::task::coop::consume_budget().await;
         loop {
             let (_registered, changed) = {
                 let mut state = self.0.lock();
-                floor = floor.min(state.floor);
+                min_revision = min_revision.min(state.min_revision);
                 let step = match &state.phase {
-                    Phase::Failed(failure) => return Err(failure.duplicate()),
-                    Phase::Synced if state.revision >= floor => check(&state),
-                    Phase::Synced | Phase::Opening => Step::Wait(Topic::Revision(floor)),
+                    SyncPhase::Failed(failure) => return Err(failure.duplicate()),
+                    SyncPhase::Synced if state.revision >= min_revision => check(&state),
+                    SyncPhase::Synced | SyncPhase::Opening => {
+                        CheckOutcome::Wait(Topic::Revision(min_revision))
+                    }
                 };
                 match step {
-                    Step::Done => return Ok(()),
-                    Step::Wait(topic) => self.register(&mut state, topic),
+                    CheckOutcome::Done => return Ok(()),
+                    CheckOutcome::Wait(topic) => self.register(&mut state, topic),
                 }
             };
             changed.await;
         }
     }
 
-    fn register(&self, state: &mut State, topic: Topic) -> (Registered<'_>, OwnedNotified) {
+    fn register(
+        &self,
+        state: &mut QueueReplicaState,
+        topic: Topic,
+    ) -> (RegistrationGuard<'_>, OwnedNotified) {
         let (registration, changed) = state.waiters.register(topic);
-        (Registered { replica: self, registration }, changed)
+        (RegistrationGuard { replica: self, registration }, changed)
     }
 
     /// Changes the state, then wakes those whom it concerns.
-    fn change(&self, change: impl FnOnce(&mut State, &mut Woken)) {
-        let mut woken = Woken::default();
-        change(&mut self.0.lock(), &mut woken);
-        woken.wake();
+    fn update_and_wake(&self, change: impl FnOnce(&mut QueueReplicaState, &mut WakeList)) {
+        let mut wake_list = WakeList::default();
+        change(&mut self.0.lock(), &mut wake_list);
+        wake_list.wake();
     }
 }
 
 /// A registered waiter.
-struct Registered<'a> {
+struct RegistrationGuard<'a> {
     replica: &'a QueueReplica,
     registration: Registration<Topic>,
 }
 
-impl Drop for Registered<'_> {
+impl Drop for RegistrationGuard<'_> {
     fn drop(&mut self) {
         self.replica.0.lock().waiters.unregister(&self.registration);
     }
 }
 
-impl State {
-    fn apply(&mut self, change: EntryChange, woken: &mut Woken) {
+impl QueueReplicaState {
+    fn apply(&mut self, change: EntryChange, wake_list: &mut WakeList) {
         let revision = change.revision();
-        if revision <= self.loaded {
+        if revision <= self.loaded_revision {
             return;
         }
         self.revision = self.revision.max(revision);
         match change {
-            EntryChange::Put(listed) => self.put(listed, woken),
-            EntryChange::Removed { attempt, revision } => self.remove(attempt, revision, woken),
-            EntryChange::Ahead { of, ahead, revision } => {
+            EntryChange::Put(listed) => self.put(listed, wake_list),
+            EntryChange::Removed { attempt, revision } => self.remove(attempt, revision, wake_list),
+            EntryChange::Predecessor { of, ahead, revision } => {
                 let from = ahead.map_or(0, |listed| listed.contender.position);
                 let between = self.contenders.ahead_of(of).take_while(|shown| shown.position > from);
                 let gone: Vec<AttemptId> = between.map(|shown| shown.attempt).collect();
-                gone.into_iter().for_each(|attempt| self.remove(attempt, revision, woken));
+                gone.into_iter().for_each(|attempt| self.remove(attempt, revision, wake_list));
                 if let Some(listed) = ahead
                     && self.contenders.get(of).is_some()
                     && self
@@ -289,48 +299,48 @@ impl State {
                         .get(&listed.contender.attempt)
                         .is_none_or(|known| *known < listed.version)
                 {
-                    self.put(listed, woken);
+                    self.put(listed, wake_list);
                 }
             }
         }
     }
 
-    fn put(&mut self, listed: Listed, woken: &mut Woken) {
-        let Listed { contender, version } = listed;
+    fn put(&mut self, listed: ListedEntry, wake_list: &mut WakeList) {
+        let ListedEntry { contender, version } = listed;
         self.versions.insert(contender.attempt, version);
         if self.contenders.get(contender.attempt) != Some(contender) {
             self.contenders.insert(contender);
-            self.advance(version, woken);
+            self.advance_revision(version, wake_list);
         }
-        self.waiters.changed(&Topic::Entry(contender.attempt), woken);
+        self.waiters.mark_changed(&Topic::Entry(contender.attempt), wake_list);
     }
 
-    fn remove(&mut self, attempt: AttemptId, revision: u64, woken: &mut Woken) {
+    fn remove(&mut self, attempt: AttemptId, revision: u64, wake_list: &mut WakeList) {
         self.versions.remove(&attempt);
         if self.contenders.remove(attempt) {
-            self.advance(revision, woken);
-            self.waiters.changed(&Topic::Entry(attempt), woken);
+            self.advance_revision(revision, wake_list);
+            self.waiters.mark_changed(&Topic::Entry(attempt), wake_list);
         }
     }
 
     /// Membership or modes changed at `revision`, or at an unknown one. No two states have the same number.
-    fn advance(&mut self, revision: u64, woken: &mut Woken) {
+    fn advance_revision(&mut self, revision: u64, wake_list: &mut WakeList) {
         let next = self.contenders.revision() + 1;
         self.contenders.set_revision(revision.max(next));
-        self.waiters.changed(&Topic::Queue, woken);
+        self.waiters.mark_changed(&Topic::Queue, wake_list);
     }
 
     /// How far the copy goes now; whoever waits for less is woken.
-    fn reached(&mut self, woken: &mut Woken) {
-        self.waiters.changed_within(Topic::Revision(0)..=Topic::Revision(self.revision), woken);
+    fn wake_revision_waiters(&mut self, wake_list: &mut WakeList) {
+        self.waiters.mark_range_changed(Topic::Revision(0)..=Topic::Revision(self.revision), wake_list);
     }
 
     /// Takes over what was listed after `known` had been the floor, and wakes those for whom it differs from what was known.
-    fn load(&mut self, known: u64, snapshot: QueueSnapshot, woken: &mut Woken) {
+    fn load(&mut self, known: u64, snapshot: QueueSnapshot, wake_list: &mut WakeList) {
         let QueueSnapshot { revision, entries } = snapshot;
-        if revision < known && self.floor == known {
-            self.floor = revision;
-            self.waiters.changed_within(Topic::Revision(0)..=Topic::Revision(known), woken);
+        if revision < known && self.min_revision == known {
+            self.min_revision = revision;
+            self.waiters.mark_range_changed(Topic::Revision(0)..=Topic::Revision(known), wake_list);
         }
         let before = std::mem::take(&mut self.contenders);
         let versions = std::mem::take(&mut self.versions);
@@ -338,18 +348,18 @@ impl State {
         self.versions = entries.iter().map(|listed| (listed.contender.attempt, listed.version)).collect();
         for (attempt, version) in versions {
             if self.versions.get(&attempt) != Some(&version) {
-                self.waiters.changed(&Topic::Entry(attempt), woken);
+                self.waiters.mark_changed(&Topic::Entry(attempt), wake_list);
             }
         }
         self.contenders.set_revision(before.revision());
-        let is_first = !matches!(self.phase, Phase::Synced);
+        let is_first = !matches!(self.phase, SyncPhase::Synced);
         if is_first || !before.iter().eq(self.contenders.iter()) {
-            self.advance(revision, woken);
+            self.advance_revision(revision, wake_list);
         }
-        self.phase = Phase::Synced;
-        self.loaded = revision;
+        self.phase = SyncPhase::Synced;
+        self.loaded_revision = revision;
         self.revision = revision;
-        self.reached(woken);
+        self.wake_revision_waiters(wake_list);
     }
 }
 
@@ -357,34 +367,34 @@ impl Replica for QueueReplica {
     type Snapshot = QueueSnapshot;
     type Change = Vec<EntryChange>;
 
-    fn begin(&self) {
+    fn reset(&self) {
         let mut state = self.0.lock();
-        state.phase = Phase::Opening;
+        state.phase = SyncPhase::Opening;
         let revision = state.contenders.revision();
         state.contenders = Contenders::default();
         state.contenders.set_revision(revision);
         state.versions = HashMap::new();
     }
 
-    fn known(&self) -> u64 {
-        self.0.lock().floor
+    fn known_revision(&self) -> u64 {
+        self.0.lock().min_revision
     }
 
     fn load(&self, known: u64, snapshot: QueueSnapshot) {
-        self.change(|state, woken| state.load(known, snapshot, woken));
+        self.update_and_wake(|state, wake_list| state.load(known, snapshot, wake_list));
     }
 
     fn apply(&self, change: Vec<EntryChange>) {
-        self.change(|state, woken| {
-            change.into_iter().for_each(|change| state.apply(change, woken));
-            state.reached(woken);
+        self.update_and_wake(|state, wake_list| {
+            change.into_iter().for_each(|change| state.apply(change, wake_list));
+            state.wake_revision_waiters(wake_list);
         });
     }
 
     fn fail(&self, error: &BackendError) {
-        self.change(|state, woken| {
-            state.phase = Phase::Failed(error.duplicate());
-            state.waiters.changed_within(.., woken);
+        self.update_and_wake(|state, wake_list| {
+            state.phase = SyncPhase::Failed(error.duplicate());
+            state.waiters.mark_range_changed(.., wake_list);
         });
     }
 }

@@ -15,7 +15,7 @@ use crate::backend_error::BackendError;
 
 /// The version of a register, and how to wait for another one.
 #[derive(Debug)]
-pub struct RegisterReplica(watch::Sender<Copied>);
+pub struct RegisterReplica(watch::Sender<RegisterReplicaState>);
 
 /// What a register was found to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,25 +27,25 @@ pub struct RegisterState {
 }
 
 #[derive(Debug, Default)]
-struct Copied {
-    state: State,
+struct RegisterReplicaState {
+    phase: RegisterSyncPhase,
     /// The newest revision that was loaded, told, or seen by a waiter.
-    newest: u64,
+    newest_revision: u64,
     /// How often a load has gone back.
-    restored: u64,
+    restore_count: u64,
 }
 
 #[derive(Debug, Default)]
-enum State {
+enum RegisterSyncPhase {
     #[default]
     Opening,
-    Known(RegisterState),
+    Synced(RegisterState),
     Failed(BackendError),
 }
 
 impl Default for RegisterReplica {
     fn default() -> Self {
-        Self(watch::Sender::new(Copied::default()))
+        Self(watch::Sender::new(RegisterReplicaState::default()))
     }
 }
 
@@ -60,30 +60,30 @@ impl RegisterReplica {
     pub async fn changed(&self, seen: u64) -> Result<u64, BackendError> {
         // Without it, whoever looks in a loop at what is there already would keep the feed from being read.
         tokio::task::coop::consume_budget().await;
-        let mut copies = self.0.subscribe();
+        let mut states = self.0.subscribe();
         let mut restored = 0;
-        self.0.send_if_modified(|copy| {
-            copy.newest = copy.newest.max(seen);
-            restored = copy.restored;
+        self.0.send_if_modified(|state| {
+            state.newest_revision = state.newest_revision.max(seen);
+            restored = state.restore_count;
             false
         });
         loop {
             {
-                let copy = copies.borrow_and_update();
-                match &copy.state {
-                    State::Failed(failure) => return Err(failure.duplicate()),
-                    State::Known(RegisterState { version, revision }) => {
+                let state = states.borrow_and_update();
+                match &state.phase {
+                    RegisterSyncPhase::Failed(failure) => return Err(failure.duplicate()),
+                    RegisterSyncPhase::Synced(RegisterState { version, revision }) => {
                         // The copy may be older than what was seen: versions rise, or the register is gone.
                         let is_newer = *version > seen || *version == 0 && *revision >= seen;
-                        if *version != seen && (is_newer || copy.restored != restored) {
+                        if *version != seen && (is_newer || state.restore_count != restored) {
                             return Ok(*version);
                         }
                     }
-                    State::Opening => {}
+                    RegisterSyncPhase::Opening => {}
                 }
             }
             // The sender is in `self`, so the channel cannot close meanwhile.
-            let _ = copies.changed().await;
+            let _ = states.changed().await;
         }
     }
 
@@ -94,11 +94,11 @@ impl RegisterReplica {
     }
 
     fn advance(&self, is_newer: impl FnOnce(&RegisterState) -> bool, found: RegisterState) {
-        self.0.send_if_modified(|copy| match &mut copy.state {
-            State::Known(known) if is_newer(known) => {
+        self.0.send_if_modified(|state| match &mut state.phase {
+            RegisterSyncPhase::Synced(known) if is_newer(known) => {
                 let differs = known.version != found.version;
                 *known = found;
-                copy.newest = copy.newest.max(found.revision);
+                state.newest_revision = state.newest_revision.max(found.revision);
                 differs
             }
             _ => false,
@@ -110,19 +110,19 @@ impl Replica for RegisterReplica {
     type Snapshot = RegisterState;
     type Change = Vec<RegisterState>;
 
-    fn begin(&self) {
-        self.0.send_modify(|copy| copy.state = State::Opening);
+    fn reset(&self) {
+        self.0.send_modify(|state| state.phase = RegisterSyncPhase::Opening);
     }
 
-    fn known(&self) -> u64 {
-        self.0.borrow().newest
+    fn known_revision(&self) -> u64 {
+        self.0.borrow().newest_revision
     }
 
     fn load(&self, known: u64, snapshot: RegisterState) {
-        self.0.send_modify(|copy| {
-            copy.restored += u64::from(snapshot.revision < known);
-            copy.newest = snapshot.revision;
-            copy.state = State::Known(snapshot);
+        self.0.send_modify(|state| {
+            state.restore_count += u64::from(snapshot.revision < known);
+            state.newest_revision = snapshot.revision;
+            state.phase = RegisterSyncPhase::Synced(snapshot);
         });
     }
 
@@ -133,7 +133,7 @@ impl Replica for RegisterReplica {
     }
 
     fn fail(&self, error: &BackendError) {
-        self.0.send_modify(|copy| copy.state = State::Failed(error.duplicate()));
+        self.0.send_modify(|state| state.phase = RegisterSyncPhase::Failed(error.duplicate()));
     }
 }
 
@@ -168,21 +168,21 @@ mod tests {
     }
 
     #[test]
-    fn what_a_restored_server_has_forgotten_is_a_change() {
+    fn older_version_after_a_server_restore_is_a_change() {
         let register = RegisterReplica::default();
         register.load(0, at(58, 58));
         let mut waiting = pin!(register.changed(58));
         assert!(poll(waiting.as_mut()).is_pending());
-        register.load(register.known(), at(6, 8));
+        register.load(register.known_revision(), at(6, 8));
         assert!(matches!(poll(waiting), Poll::Ready(Ok(6))), "it is another version than was seen");
         let mut waiting = pin!(register.changed(6));
         assert!(poll(waiting.as_mut()).is_pending());
-        register.load(register.known(), at(6, 9));
+        register.load(register.known_revision(), at(6, 9));
         assert!(poll(waiting).is_pending());
     }
 
     #[test]
-    fn a_look_counts_unless_it_is_older() {
+    fn refresh_applies_unless_it_is_older() {
         let register = RegisterReplica::default();
         register.refresh(at(7, 7));
         assert!(poll(pin!(register.changed(0))).is_pending(), "nothing follows it");
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_told_to_everybody_until_it_is_opened_again() {
+    fn failure_is_returned_to_waiters_until_reset() {
         let register = RegisterReplica::default();
         let (mut one, mut other) = (pin!(register.changed(0)), pin!(register.changed(1)));
         assert!(poll(one.as_mut()).is_pending() && poll(other.as_mut()).is_pending());
@@ -205,7 +205,7 @@ mod tests {
                 told => panic!("{told:?}"),
             }
         }
-        register.begin();
+        register.reset();
         assert!(poll(pin!(register.changed(0))).is_pending());
     }
 }

@@ -5,8 +5,8 @@
 //! 1. One task owns the connection and the table of channels. Everything else holds a [`Subscriptions`], by which it subscribes, and a
 //!    [`Subscription`], from which it reads. A subscription that is dropped leaves the table through the same queue.
 //! 2. There is a connection only while there is a subscription. The task connects, subscribes to all channels, and gives each subscription an
-//!    [`Opened`](FeedEvent::Opened), because earlier messages are lost. Then it passes messages on in their order. When the connection breaks, it begins
-//!    again. So a subscription gets an `Opened` after every gap, and misses nothing between two of them.
+//!    [`Resync`](WatchEvent::Resync), because earlier messages are lost. Then it passes messages on in their order. When the connection breaks, it begins
+//!    again. So a subscription gets an `Resync` after every gap, and misses nothing between two of them.
 //! 3. A later subscription is added to the open connection. Messages that arrive meanwhile wait in the connection.
 //! 4. If the service refuses a channel, its subscriptions end. Any other failure ends the connection. The session's own connection may have broken too, so
 //!    `renew_now` is notified.
@@ -23,7 +23,7 @@ use futures_util::Stream;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 
-use super::FeedEvent;
+use super::WatchEvent;
 use crate::backend_error::BackendError;
 use crate::environment::Backoff;
 
@@ -51,9 +51,9 @@ pub trait Subscriber: Send + 'static {
     ///
     /// # Cancel safety
     /// Dropping the future loses no message.
-    fn next(&mut self) -> impl Future<Output = Heard<Self::Message>> + Send;
+    fn next(&mut self) -> impl Future<Output = SubscriberEvent<Self::Message>> + Send;
 
-    /// Checks whether the service answers, after [`Heard::Silence`].
+    /// Checks whether the service answers, after [`SubscriberEvent::Idle`].
     fn check(&mut self) -> impl Future<Output = Result<(), BackendError>> + Send {
         std::future::ready(Ok(()))
     }
@@ -61,7 +61,7 @@ pub trait Subscriber: Send + 'static {
 
 /// What a [`Subscriber`] has heard.
 #[derive(Debug)]
-pub enum Heard<M> {
+pub enum SubscriberEvent<M> {
     /// A message.
     Message {
         /// Where it was published.
@@ -70,25 +70,25 @@ pub enum Heard<M> {
         message: M,
     },
     /// Nothing for so long that the connection is to be checked.
-    Silence,
+    Idle,
     /// The connection has broken.
-    Broken,
+    Disconnected,
     /// The session uses another server now, so this one may not hear of all changes.
-    Moved,
+    ServerChanged,
 }
 
 /// One subscription. The stream ends when the session is over.
 #[derive(Debug)]
 pub struct Subscription<M> {
-    number: u64,
-    events: mpsc::UnboundedReceiver<FeedEvent<M>>,
-    orders: mpsc::UnboundedSender<Order<M>>,
+    id: u64,
+    events: mpsc::UnboundedReceiver<WatchEvent<M>>,
+    commands: mpsc::UnboundedSender<SubscriptionCommand<M>>,
 }
 
 impl<M> Stream for Subscription<M> {
-    type Item = FeedEvent<M>;
+    type Item = WatchEvent<M>;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FeedEvent<M>>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<WatchEvent<M>>> {
         self.events.poll_recv(cx)
     }
 }
@@ -96,27 +96,27 @@ impl<M> Stream for Subscription<M> {
 impl<M> Drop for Subscription<M> {
     fn drop(&mut self) {
         // Without the task there is nothing to take back.
-        let _ = self.orders.send(Order::Leave(self.number));
+        let _ = self.commands.send(SubscriptionCommand::Remove(self.id));
     }
 }
 
 #[derive(Debug)]
-enum Order<M> {
-    Enter(String, Reader<M>),
-    Leave(u64),
+enum SubscriptionCommand<M> {
+    Add(String, Reader<M>),
+    Remove(u64),
 }
 
 #[derive(Debug)]
 struct Reader<M> {
-    number: u64,
-    events: mpsc::UnboundedSender<FeedEvent<M>>,
+    id: u64,
+    events: mpsc::UnboundedSender<WatchEvent<M>>,
 }
 
 /// Makes the subscriptions of a session. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Subscriptions<M> {
-    orders: mpsc::UnboundedSender<Order<M>>,
-    numbers: Arc<AtomicU64>,
+    commands: mpsc::UnboundedSender<SubscriptionCommand<M>>,
+    next_id: Arc<AtomicU64>,
 }
 
 impl<M: Clone + Send + 'static> Subscriptions<M> {
@@ -126,56 +126,56 @@ impl<M: Clone + Send + 'static> Subscriptions<M> {
         subscriber: impl Subscriber<Message = M>,
         renew_now: Arc<Notify>,
     ) -> (Self, impl Future<Output = ()> + Send) {
-        let (orders, received) = mpsc::unbounded_channel();
-        let task = Task { subscriber, renew_now, orders: received, readers: HashMap::new() };
-        (Self { orders, numbers: Arc::default() }, task.run())
+        let (commands, received) = mpsc::unbounded_channel();
+        let task = SubscriptionTask { subscriber, renew_now, commands: received, readers: HashMap::new() };
+        (Self { commands, next_id: Arc::default() }, task.run())
     }
 
     /// Subscribes to a channel.
     pub fn subscribe(&self, channel: String) -> Subscription<M> {
-        let number = self.numbers.fetch_add(1, Ordering::Relaxed);
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, events) = mpsc::unbounded_channel();
         // Without the task the subscription ends at once.
-        let _ = self.orders.send(Order::Enter(channel, Reader { number, events: sender }));
-        Subscription { number, events, orders: self.orders.clone() }
+        let _ = self.commands.send(SubscriptionCommand::Add(channel, Reader { id, events: sender }));
+        Subscription { id, events, commands: self.commands.clone() }
     }
 }
 
-struct Task<S: Subscriber> {
+struct SubscriptionTask<S: Subscriber> {
     subscriber: S,
     renew_now: Arc<Notify>,
-    orders: mpsc::UnboundedReceiver<Order<S::Message>>,
+    commands: mpsc::UnboundedReceiver<SubscriptionCommand<S::Message>>,
     /// By channel.
     readers: HashMap<String, Vec<Reader<S::Message>>>,
 }
 
 /// Why a connection is not served any longer.
-enum End {
+enum DisconnectReason {
     /// There are no subscriptions.
     Unused,
     Broken,
-    Moved,
+    ServerChanged,
     /// The session is over.
-    Over,
+    SessionEnded,
 }
 
 /// What an order takes on an open connection.
-enum Taken {
+enum ChannelAction {
     Nothing,
     /// The channel is subscribed to already.
-    Subscribed(String),
+    AlreadySubscribed(String),
     Subscribe(String),
     Unsubscribe(String),
 }
 
-impl<S: Subscriber> Task<S> {
+impl<S: Subscriber> SubscriptionTask<S> {
     async fn run(mut self) {
         let new_backoff = || Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
         let mut backoff = new_backoff();
         loop {
             while self.readers.is_empty() {
-                match self.orders.recv().await {
-                    Some(order) => drop(self.take(order)),
+                match self.commands.recv().await {
+                    Some(command) => drop(self.update_readers(command)),
                     None => return,
                 }
             }
@@ -184,21 +184,21 @@ impl<S: Subscriber> Task<S> {
                     backoff = new_backoff();
                     self.serve().await
                 }
-                Err(error) if error.is_transient() => End::Broken,
+                Err(error) if error.is_transient() => DisconnectReason::Broken,
                 Err(error) => {
                     let channels: Vec<String> = self.readers.keys().cloned().collect();
-                    channels.iter().for_each(|channel| self.refuse(channel, &error));
-                    End::Unused
+                    channels.iter().for_each(|channel| self.send_denied(channel, &error));
+                    DisconnectReason::Unused
                 }
             };
             self.subscriber.disconnect();
             match end {
-                End::Unused | End::Moved => {}
-                End::Broken => {
+                DisconnectReason::Unused | DisconnectReason::ServerChanged => {}
+                DisconnectReason::Broken => {
                     self.renew_now.notify_one();
                     sleep(backoff.next_delay()).await;
                 }
-                End::Over => return,
+                DisconnectReason::SessionEnded => return,
             }
         }
     }
@@ -207,93 +207,100 @@ impl<S: Subscriber> Task<S> {
     async fn open(&mut self) -> Result<(), BackendError> {
         self.subscriber.connect().await?;
         // The orders that came meanwhile.
-        while let Ok(order) = self.orders.try_recv() {
-            self.take(order);
+        while let Ok(command) = self.commands.try_recv() {
+            self.update_readers(command);
         }
         let channels: Vec<String> = self.readers.keys().cloned().collect();
         if !channels.is_empty() {
             self.subscriber.subscribe(&channels).await?;
         }
         for reader in self.readers.values().flatten() {
-            let _ = reader.events.send(FeedEvent::Opened);
+            let _ = reader.events.send(WatchEvent::Resync);
         }
         Ok(())
     }
 
-    async fn serve(&mut self) -> End {
+    async fn serve(&mut self) -> DisconnectReason {
         while !self.readers.is_empty() {
             let done = tokio::select! {
-                heard = self.subscriber.next() => match heard {
-                    Heard::Message { channel, message } => {
+                event = self.subscriber.next() => match event {
+                    SubscriberEvent::Message { channel, message } => {
                         for reader in self.readers.get(&channel).into_iter().flatten() {
-                            let _ = reader.events.send(FeedEvent::Changed(message.clone()));
+                            let _ = reader.events.send(WatchEvent::Changed(message.clone()));
                         }
                         Ok(())
                     }
-                    Heard::Silence => self.subscriber.check().await,
-                    Heard::Broken => return End::Broken,
-                    Heard::Moved => return End::Moved,
+                    SubscriberEvent::Idle => self.subscriber.check().await,
+                    SubscriberEvent::Disconnected => return DisconnectReason::Broken,
+                    SubscriberEvent::ServerChanged => return DisconnectReason::ServerChanged,
                 },
-                order = self.orders.recv() => match order {
-                    Some(order) => self.carry_out(order).await,
-                    None => return End::Over,
+                command = self.commands.recv() => match command {
+                    Some(command) => self.execute_command(command).await,
+                    None => return DisconnectReason::SessionEnded,
                 },
             };
             if done.is_err() {
-                return End::Broken;
+                return DisconnectReason::Broken;
             }
         }
-        End::Unused
+        DisconnectReason::Unused
     }
 
     /// Carries out an order on the open connection.
-    async fn carry_out(&mut self, order: Order<S::Message>) -> Result<(), BackendError> {
-        match self.take(order) {
-            Taken::Nothing => {}
-            Taken::Subscribed(channel) => self.opened(&channel),
-            Taken::Subscribe(channel) => {
+    async fn execute_command(
+        &mut self,
+        command: SubscriptionCommand<S::Message>,
+    ) -> Result<(), BackendError> {
+        match self.update_readers(command) {
+            ChannelAction::Nothing => {}
+            ChannelAction::AlreadySubscribed(channel) => self.send_resync(&channel),
+            ChannelAction::Subscribe(channel) => {
                 match self.subscriber.subscribe(std::slice::from_ref(&channel)).await {
-                    Ok(()) => self.opened(&channel),
+                    Ok(()) => self.send_resync(&channel),
                     Err(error) if error.is_transient() => return Err(error),
-                    Err(error) => self.refuse(&channel, &error),
+                    Err(error) => self.send_denied(&channel, &error),
                 }
             }
-            Taken::Unsubscribe(channel) => self.subscriber.unsubscribe(&channel).await?,
+            ChannelAction::Unsubscribe(channel) => self.subscriber.unsubscribe(&channel).await?,
         }
         Ok(())
     }
 
-    fn take(&mut self, order: Order<S::Message>) -> Taken {
-        match order {
-            Order::Enter(channel, reader) => {
+    fn update_readers(&mut self, command: SubscriptionCommand<S::Message>) -> ChannelAction {
+        match command {
+            SubscriptionCommand::Add(channel, reader) => {
                 let readers = self.readers.entry(channel.clone()).or_default();
                 readers.push(reader);
-                if readers.len() == 1 { Taken::Subscribe(channel) } else { Taken::Subscribed(channel) }
+                if readers.len() == 1 {
+                    ChannelAction::Subscribe(channel)
+                } else {
+                    ChannelAction::AlreadySubscribed(channel)
+                }
             }
-            Order::Leave(number) => {
+            SubscriptionCommand::Remove(id) => {
                 let mut emptied = None;
                 self.readers.retain(|channel, readers| {
-                    readers.retain(|reader| reader.number != number);
+                    readers.retain(|reader| reader.id != id);
                     if readers.is_empty() {
                         emptied = Some(channel.clone());
                     }
                     !readers.is_empty()
                 });
-                emptied.map_or(Taken::Nothing, Taken::Unsubscribe)
+                emptied.map_or(ChannelAction::Nothing, ChannelAction::Unsubscribe)
             }
         }
     }
 
     /// Tells the newest reader of a channel that it gets every message from now on.
-    fn opened(&self, channel: &str) {
+    fn send_resync(&self, channel: &str) {
         if let Some(reader) = self.readers.get(channel).and_then(|readers| readers.last()) {
-            let _ = reader.events.send(FeedEvent::Opened);
+            let _ = reader.events.send(WatchEvent::Resync);
         }
     }
 
-    fn refuse(&mut self, channel: &str, error: &BackendError) {
+    fn send_denied(&mut self, channel: &str, error: &BackendError) {
         for reader in self.readers.remove(channel).into_iter().flatten() {
-            let _ = reader.events.send(FeedEvent::Refused(error.duplicate()));
+            let _ = reader.events.send(WatchEvent::Denied(error.duplicate()));
         }
     }
 }

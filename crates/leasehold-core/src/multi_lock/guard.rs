@@ -12,12 +12,12 @@ use crate::error::{Error, ReleaseError};
 use crate::shared_guard::{Guard, Sealed, SharedGuard};
 
 /// A member that is locked. Dropping it gives it up in the background.
-pub(super) struct Taken {
+pub(super) struct AcquiredMember {
     pub(super) held: MemberHeld,
     guard: HeldGuard,
 }
 
-impl Taken {
+impl AcquiredMember {
     pub(super) fn new(label: Arc<str>, guard: HeldGuard) -> Self {
         let namespace = guard.coordinator().namespace().clone();
         Self { held: MemberHeld::new(label, namespace, guard.held().clone()), guard }
@@ -28,10 +28,10 @@ impl Taken {
 ///
 /// Each release goes on once it was polled, and one that was not is a guard that is dropped: whoever drops this future releases
 /// them all the same.
-pub(super) async fn release(taken: Vec<Taken>) -> Vec<(Arc<str>, ReleaseError)> {
-    let releases = taken.into_iter().rev().map(|Taken { held, guard }| async move {
+pub(super) async fn release(acquired: Vec<AcquiredMember>) -> Vec<(Arc<str>, ReleaseError)> {
+    let releases = acquired.into_iter().rev().map(|AcquiredMember { held, guard }| async move {
         let label: Arc<str> = held.label().into();
-        guard.release().await.err().map(|error| (label.clone(), error.of_member(&label)))
+        guard.release().await.err().map(|error| (label.clone(), error.with_member(&label)))
     });
     join_all(releases).await.into_iter().rev().flatten().collect()
 }
@@ -43,17 +43,17 @@ pub(super) async fn release(taken: Vec<Taken>) -> Vec<(Arc<str>, ReleaseError)> 
 /// no runtime. [`MultiLockGuard::release`] waits and reports.
 #[must_use = "a guard that is dropped at once gives the locks up at once"]
 pub struct MultiLockGuard {
-    taken: Vec<Taken>,
+    acquired: Vec<AcquiredMember>,
     held: MultiHeld,
 }
 
 impl MultiLockGuard {
     /// Of at least one member.
-    pub(super) fn new(taken: Vec<Taken>) -> Self {
-        taken.iter().for_each(|taken| taken.guard.hand_over());
-        let members = taken.iter().map(|taken| taken.held.clone()).collect();
-        let held = MultiHeld::new(members, taken[0].guard.coordinator());
-        Self { taken, held }
+    pub(super) fn new(acquired: Vec<AcquiredMember>) -> Self {
+        acquired.iter().for_each(|acquired| acquired.guard.mark_delivered());
+        let members = acquired.iter().map(|acquired| acquired.held.clone()).collect();
+        let held = MultiHeld::new(members, acquired[0].guard.coordinator());
+        Self { acquired, held }
     }
 
     /// The owned, cloneable fact of holding all of them, for tasks that work under it.
@@ -73,7 +73,7 @@ impl MultiLockGuard {
     pub async fn release(self) -> Result<(), MultiReleaseError> {
         // A loss that nobody has noticed yet stays the first one.
         self.held.loss();
-        let failures = release(self.taken).await;
+        let failures = release(self.acquired).await;
         if failures.is_empty() { Ok(()) } else { Err(MultiReleaseError { failures }) }
     }
 

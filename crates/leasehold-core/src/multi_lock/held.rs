@@ -83,10 +83,10 @@ impl fmt::Display for MemberLost {
 /// It keeps nothing locked: the guard does. Once one member is not held any more, the whole is not, and never is again.
 #[derive(Clone)]
 pub struct MultiHeld {
-    state: Arc<State>,
+    state: Arc<MultiHoldState>,
 }
 
-struct State {
+struct MultiHoldState {
     members: Box<[MemberHeld]>,
     loss: OnceLock<MemberLost>,
     stop: CancellationToken,
@@ -103,7 +103,7 @@ impl MultiHeld {
             select_all(stops).await;
             drop(cancel_when_dropped);
         });
-        Self { state: Arc::new(State { members: members.into(), loss: OnceLock::new(), stop }) }
+        Self { state: Arc::new(MultiHoldState { members: members.into(), loss: OnceLock::new(), stop }) }
     }
 
     /// The members, in the order in which they were locked.
@@ -139,7 +139,7 @@ impl MultiHeld {
         if let Some(loss) = self.state.loss.get() {
             return Some(loss);
         }
-        let ended = |member: &MemberHeld| member.state().ended().map(|reason| lost(member, reason));
+        let ended = |member: &MemberHeld| member.state().end_reason().map(|reason| lost(member, reason));
         let loss = self.members().iter().find_map(ended)?;
         Some(self.state.loss.get_or_init(|| loss))
     }
@@ -165,7 +165,7 @@ impl MultiHeld {
     }
 
     /// Makes the work and runs it for as long as all members are held. It is not even made if one is not.
-    pub(super) async fn work<F, W>(&self, work: F) -> Result<W::Output, Error>
+    pub(super) async fn run_work<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(MultiHeld) -> W,
         W: Future,
@@ -194,7 +194,7 @@ impl MultiHeld {
             Some(member) => member.state().error("hold", loss.reason),
             None => Error::lost("hold", loss.reason),
         };
-        error.of_member(&loss.label)
+        error.with_member(&loss.label)
     }
 }
 

@@ -31,7 +31,7 @@ pub enum Alert {
         /// Which backend.
         backend: &'static str,
         /// Until the local deadline.
-        rest: Duration,
+        remaining: Duration,
     },
     /// The session is over, and all that was held in it is lost.
     #[non_exhaustive]
@@ -49,8 +49,8 @@ impl fmt::Display for Alert {
             Alert::HeldLong { name, backend, token, held } => {
                 write!(f, "{name:?} on {backend} is held for {held:?} under token {token}")
             }
-            Alert::Suspect { backend, rest } => {
-                write!(f, "{backend} does not answer; what is held is lost in {rest:?}")
+            Alert::Suspect { backend, remaining } => {
+                write!(f, "{backend} does not answer; what is held is lost in {remaining:?}")
             }
             Alert::SessionLost { backend, reason } => write!(f, "the session on {backend} is lost: {reason}"),
         }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use tracing::field::display;
 use tracing::{Instrument, debug, debug_span, info, warn};
 
-use super::{Subject, error_name, reason_name};
+use super::{Reporter, error_name, reason_name};
 use crate::backend::Session;
 use crate::backend_error::BackendError;
 use crate::contenders::AttemptId;
 use crate::error::Error;
 use crate::liveness::LossReason;
-use crate::stats::Outcome;
+use crate::stats::AcquireOutcome;
 use crate::token::FencingToken;
 
 const TARGET: &str = "leasehold";
@@ -21,13 +21,13 @@ const TARGET: &str = "leasehold";
 pub(crate) struct Span(tracing::Span);
 
 impl Span {
-    pub(crate) fn acquisition(subject: &Subject, operation: &'static str) -> Self {
-        let (lock, kind, backend) = (&**subject.name(), subject.kind(), subject.backend());
+    pub(crate) fn acquisition(reporter: &Reporter, operation: &'static str) -> Self {
+        let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
         Self(debug_span!(target: TARGET, "acquisition", lock, kind, backend, operation))
     }
 
-    pub(crate) fn hold(subject: &Subject, attempt: AttemptId, token: FencingToken) -> Self {
-        let (lock, kind, backend) = (&**subject.name(), subject.kind(), subject.backend());
+    pub(crate) fn hold(reporter: &Reporter, attempt: AttemptId, token: FencingToken) -> Self {
+        let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
         Self(debug_span!(target: TARGET, "hold", lock, kind, backend, %attempt, %token))
     }
 
@@ -38,36 +38,40 @@ impl Span {
 }
 
 pub(super) fn acquisition_ended(
-    subject: &Subject,
+    reporter: &Reporter,
     attempt: Option<AttemptId>,
     waited: Duration,
-    outcome: Outcome,
+    outcome: AcquireOutcome,
     answer: Result<Option<FencingToken>, &Error>,
 ) {
-    let (lock, kind, backend) = (&**subject.name(), subject.kind(), subject.backend());
+    let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
     let (attempt, waited) = (attempt.map(display), waited.as_secs_f64());
     match (outcome, answer) {
-        (Outcome::Acquired(_), Ok(Some(token))) => {
+        (AcquireOutcome::Acquired(_), Ok(Some(token))) => {
             debug!(target: TARGET, lock, kind, backend, attempt, %token, waited, "granted");
         }
-        (Outcome::Failed, Err(error)) => {
+        (AcquireOutcome::Failed, Err(error)) => {
             let error_kind = error_name(error.kind());
             warn!(target: TARGET, lock, kind, backend, attempt, waited, %error, error_kind, "failed");
         }
-        (Outcome::TimedOut, _) => debug!(target: TARGET, lock, kind, backend, attempt, waited, "timed out"),
-        (Outcome::Cancelled, _) => debug!(target: TARGET, lock, kind, backend, attempt, waited, "cancelled"),
+        (AcquireOutcome::TimedOut, _) => {
+            debug!(target: TARGET, lock, kind, backend, attempt, waited, "timed out")
+        }
+        (AcquireOutcome::Cancelled, _) => {
+            debug!(target: TARGET, lock, kind, backend, attempt, waited, "cancelled")
+        }
         _ => debug!(target: TARGET, lock, kind, backend, attempt, waited, "busy"),
     }
 }
 
 pub(super) fn hold_ended(
-    subject: &Subject,
+    reporter: &Reporter,
     attempt: AttemptId,
     token: FencingToken,
     held: Duration,
     reason: LossReason,
 ) {
-    let (lock, kind, backend) = (&**subject.name(), subject.kind(), subject.backend());
+    let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
     let held = held.as_secs_f64();
     match reason {
         LossReason::Released => {
@@ -80,8 +84,8 @@ pub(super) fn hold_ended(
     }
 }
 
-pub(super) fn held_long(subject: &Subject, attempt: AttemptId, token: FencingToken, held: Duration) {
-    let (lock, kind, backend) = (&**subject.name(), subject.kind(), subject.backend());
+pub(super) fn held_long(reporter: &Reporter, attempt: AttemptId, token: FencingToken, held: Duration) {
+    let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
     let held = held.as_secs_f64();
     warn!(target: TARGET, lock, kind, backend, %attempt, %token, held, "held long");
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
-use super::{Subject, reason_name};
+use super::{Reporter, reason_name};
 use crate::liveness::LossReason;
-use crate::stats::Outcome;
+use crate::stats::AcquireOutcome;
 
 const ACQUISITIONS: &str = "leasehold_acquisitions_total";
 const WAIT: &str = "leasehold_wait_seconds";
@@ -35,27 +35,27 @@ pub fn describe_metrics() {
     describe_counter!(ALERTS, Unit::Count, "Alerts that were raised.");
 }
 
-pub(super) fn acquisition_ended(subject: &Subject, outcome: Outcome) {
-    let (backend, kind) = (subject.backend(), subject.kind());
+pub(super) fn acquisition_ended(reporter: &Reporter, outcome: AcquireOutcome) {
+    let (backend, kind) = (reporter.backend(), reporter.kind());
     let name = match outcome {
-        Outcome::Acquired(waited) => {
+        AcquireOutcome::Acquired(waited) => {
             histogram!(WAIT, "backend" => backend, "kind" => kind).record(waited.as_secs_f64());
             "acquired"
         }
-        Outcome::Contended => "contended",
-        Outcome::TimedOut => "timed_out",
-        Outcome::Cancelled => "cancelled",
-        Outcome::Failed => "failed",
+        AcquireOutcome::Contended => "contended",
+        AcquireOutcome::TimedOut => "timed_out",
+        AcquireOutcome::Cancelled => "cancelled",
+        AcquireOutcome::Failed => "failed",
     };
     counter!(ACQUISITIONS, "backend" => backend, "kind" => kind, "outcome" => name).increment(1);
 }
 
-pub(super) fn hold_began(subject: &Subject) {
-    gauge!(HOLDS, "backend" => subject.backend(), "kind" => subject.kind()).increment(1.0);
+pub(super) fn hold_began(reporter: &Reporter) {
+    gauge!(HOLDS, "backend" => reporter.backend(), "kind" => reporter.kind()).increment(1.0);
 }
 
-pub(super) fn hold_ended(subject: &Subject, held: Duration, reason: LossReason) {
-    let (backend, kind) = (subject.backend(), subject.kind());
+pub(super) fn hold_ended(reporter: &Reporter, held: Duration, reason: LossReason) {
+    let (backend, kind) = (reporter.backend(), reporter.kind());
     gauge!(HOLDS, "backend" => backend, "kind" => kind).decrement(1.0);
     histogram!(HOLD, "backend" => backend, "kind" => kind).record(held.as_secs_f64());
     if reason != LossReason::Released {

@@ -47,7 +47,7 @@ use crate::contenders::AttemptId;
 use crate::error::{Error, ErrorKind};
 use crate::liveness::LossReason;
 use crate::name::KeyPath;
-use crate::stats::{Outcome, Recorder};
+use crate::stats::{AcquireOutcome, StatsRecorder};
 use crate::token::FencingToken;
 
 pub(crate) use alerts::AlertSink;
@@ -58,17 +58,17 @@ pub use meters::describe_metrics;
 pub(crate) use session::{SessionObserver, session_closed, session_refused};
 
 /// Counts an entry as one that is to be removed, until the answer is dropped.
-pub(crate) fn withdrawing(backend: &'static str) -> Withdrawing {
+pub(crate) fn track_withdrawal(backend: &'static str) -> PendingWithdrawal {
     meters::withdrawals_pending(backend, 1.0);
-    Withdrawing { backend }
+    PendingWithdrawal { backend }
 }
 
 /// An entry whose removal is not confirmed yet.
-pub(crate) struct Withdrawing {
+pub(crate) struct PendingWithdrawal {
     backend: &'static str,
 }
 
-impl Drop for Withdrawing {
+impl Drop for PendingWithdrawal {
     fn drop(&mut self) {
         meters::withdrawals_pending(self.backend, -1.0);
     }
@@ -116,43 +116,48 @@ fn error_name(kind: ErrorKind) -> &'static str {
 }
 
 /// What is acquired and held, as it is counted and told.
-pub(crate) struct Subject {
+pub(crate) struct Reporter {
     name: Arc<str>,
     backend: &'static str,
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     kind: &'static str,
-    stats: Arc<Recorder>,
+    stats: Arc<StatsRecorder>,
     /// Whether it is no more than a step of what is counted as a whole.
-    is_step: bool,
+    is_internal: bool,
 }
 
-impl Subject {
+impl Reporter {
     #[cfg_attr(not(any(feature = "tracing", feature = "metrics")), expect(unused_variables))]
-    pub(crate) fn new(name: Arc<str>, path: &KeyPath, backend: &'static str, stats: Arc<Recorder>) -> Self {
+    pub(crate) fn new(
+        name: Arc<str>,
+        path: &KeyPath,
+        backend: &'static str,
+        stats: Arc<StatsRecorder>,
+    ) -> Self {
         Self {
             name,
             backend,
             #[cfg(any(feature = "tracing", feature = "metrics"))]
             kind: path.kind_segment(),
             stats,
-            is_step: false,
+            is_internal: false,
         }
     }
 
     /// Counts in `stats` instead. If that is another recorder, this is one step of a larger acquisition.
-    pub(crate) fn counted_in(self, stats: &Arc<Recorder>) -> Self {
-        Self { is_step: !Arc::ptr_eq(stats, &self.stats), stats: stats.clone(), ..self }
+    pub(crate) fn counted_in(self, stats: &Arc<StatsRecorder>) -> Self {
+        Self { is_internal: !Arc::ptr_eq(stats, &self.stats), stats: stats.clone(), ..self }
     }
 
     /// What is held in turns, of what is held by the entry: no more than counted.
-    pub(crate) fn of_turn(&self, stats: &Arc<Recorder>) -> Self {
+    pub(crate) fn for_turn(&self, stats: &Arc<StatsRecorder>) -> Self {
         Self {
             name: self.name.clone(),
             backend: self.backend,
             #[cfg(any(feature = "tracing", feature = "metrics"))]
             kind: self.kind,
             stats: stats.clone(),
-            is_step: true,
+            is_internal: true,
         }
     }
 
@@ -174,17 +179,17 @@ impl Subject {
         &self,
         attempt: Option<AttemptId>,
         waited: Duration,
-        outcome: Outcome,
+        outcome: AcquireOutcome,
         answer: Result<Option<FencingToken>, &Error>,
     ) {
-        self.acquisition_counted(outcome);
+        self.count_acquisition(outcome);
         events::acquisition_ended(self, attempt, waited, outcome, answer);
     }
 
     /// Counts an acquisition. Of one in steps, the steps have told how it went.
-    pub(crate) fn acquisition_counted(&self, outcome: Outcome) {
-        self.stats.acquisition(outcome);
-        if !self.is_step {
+    pub(crate) fn count_acquisition(&self, outcome: AcquireOutcome) {
+        self.stats.record_acquisition(outcome);
+        if !self.is_internal {
             meters::acquisition_ended(self, outcome);
         }
     }
@@ -213,8 +218,8 @@ impl Subject {
         held: Duration,
         reason: LossReason,
     ) {
-        self.stats.hold(held, reason);
-        if self.is_step {
+        self.stats.record_hold(held, reason);
+        if self.is_internal {
             return;
         }
         meters::hold_ended(self, held, reason);
@@ -228,24 +233,24 @@ mod events {
     use std::future::Future;
     use std::time::Duration;
 
-    use super::Subject;
+    use super::Reporter;
     use crate::backend::Session;
     use crate::backend_error::BackendError;
     use crate::contenders::AttemptId;
     use crate::error::Error;
     use crate::liveness::LossReason;
-    use crate::stats::Outcome;
+    use crate::stats::AcquireOutcome;
     use crate::token::FencingToken;
 
     /// No span.
     pub(crate) struct Span;
 
     impl Span {
-        pub(crate) fn acquisition(_: &Subject, _: &'static str) -> Self {
+        pub(crate) fn acquisition(_: &Reporter, _: &'static str) -> Self {
             Self
         }
 
-        pub(crate) fn hold(_: &Subject, _: AttemptId, _: FencingToken) -> Self {
+        pub(crate) fn hold(_: &Reporter, _: AttemptId, _: FencingToken) -> Self {
             Self
         }
 
@@ -256,17 +261,17 @@ mod events {
     }
 
     pub(super) fn acquisition_ended(
-        _: &Subject,
+        _: &Reporter,
         _: Option<AttemptId>,
         _: Duration,
-        _: Outcome,
+        _: AcquireOutcome,
         _: Result<Option<FencingToken>, &Error>,
     ) {
     }
 
-    pub(super) fn hold_ended(_: &Subject, _: AttemptId, _: FencingToken, _: Duration, _: LossReason) {}
+    pub(super) fn hold_ended(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration, _: LossReason) {}
 
-    pub(super) fn held_long(_: &Subject, _: AttemptId, _: FencingToken, _: Duration) {}
+    pub(super) fn held_long(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration) {}
 
     pub(super) fn session_opened(_: &'static str, _: &dyn Session) {}
 
@@ -288,15 +293,15 @@ mod events {
 mod meters {
     use std::time::Duration;
 
-    use super::Subject;
+    use super::Reporter;
     use crate::liveness::LossReason;
-    use crate::stats::Outcome;
+    use crate::stats::AcquireOutcome;
 
-    pub(super) fn acquisition_ended(_: &Subject, _: Outcome) {}
+    pub(super) fn acquisition_ended(_: &Reporter, _: AcquireOutcome) {}
 
-    pub(super) fn hold_began(_: &Subject) {}
+    pub(super) fn hold_began(_: &Reporter) {}
 
-    pub(super) fn hold_ended(_: &Subject, _: Duration, _: LossReason) {}
+    pub(super) fn hold_ended(_: &Reporter, _: Duration, _: LossReason) {}
 
     pub(super) fn withdrawals_pending(_: &'static str, _: f64) {}
 

@@ -14,7 +14,7 @@ use crate::environment::Timestamp;
 use crate::liveness::{Liveness, LossReason};
 
 /// The share of the TTL, as a divisor, that a renewal leaves unless it is late. The backends renew each third or more often.
-const LATE: u32 = 4;
+const LATE_RENEWAL_DIVISOR: u32 = 4;
 
 /// Follows one session.
 pub(crate) struct SessionObserver {
@@ -35,13 +35,13 @@ impl SessionObserver {
     }
 
     /// Takes in a change.
-    pub(crate) fn saw(&mut self, liveness: Liveness) {
+    pub(crate) fn on_liveness_changed(&mut self, liveness: Liveness) {
         let backend = self.backend;
         let now = self.session.liveness().clock().now();
         match liveness {
             Liveness::Live { until } => {
                 let left = self.until.map(|before| before.saturating_since(now));
-                if let Some(left) = left.filter(|left| *left < self.session.ttl() / LATE) {
+                if let Some(left) = left.filter(|left| *left < self.session.ttl() / LATE_RENEWAL_DIVISOR) {
                     meters::renewal_late(backend);
                     events::renewal_late(backend, &*self.session, left);
                 }
@@ -52,10 +52,10 @@ impl SessionObserver {
             }
             Liveness::Suspect { until } if !self.suspect => {
                 self.suspect = true;
-                let rest = until.saturating_since(now);
+                let remaining = until.saturating_since(now);
                 meters::session_changed(backend, "suspect");
-                events::session_suspect(backend, &*self.session, rest);
-                self.alert("suspect", Alert::Suspect { backend, rest });
+                events::session_suspect(backend, &*self.session, remaining);
+                self.alert("suspect", Alert::Suspect { backend, remaining });
             }
             Liveness::Suspect { .. } | Liveness::Lost(_) => {}
         }
@@ -63,7 +63,7 @@ impl SessionObserver {
     }
 
     /// The session is over.
-    pub(crate) fn lost(&self, reason: LossReason) {
+    pub(crate) fn on_lost(&self, reason: LossReason) {
         let backend = self.backend;
         meters::session_changed(backend, "lost");
         events::session_lost(backend, &*self.session, reason);

@@ -20,18 +20,18 @@ use crate::group::{Member, MemberId};
 
 /// The items that belong to `own`, as these members divide them; none if it is not among them.
 pub(super) fn assigned(items: &BTreeSet<Arc<str>>, members: &[Member], own: MemberId) -> BTreeSet<Arc<str>> {
-    let takers: Vec<_> =
-        members.iter().filter(|member| member.takes_items).map(|m| Taker::new(m.id)).collect();
-    items.iter().filter(|item| owner(item, &takers) == Some(own)).cloned().collect()
+    let eligible: Vec<_> =
+        members.iter().filter(|member| member.takes_items).map(|m| EligibleMember::new(m.id)).collect();
+    items.iter().filter(|item| owner(item, &eligible) == Some(own)).cloned().collect()
 }
 
 /// A member that takes items, and the text of its id.
-struct Taker {
+struct EligibleMember {
     id: MemberId,
     text: String,
 }
 
-impl Taker {
+impl EligibleMember {
     fn new(id: MemberId) -> Self {
         Self { id, text: id.to_string() }
     }
@@ -45,8 +45,11 @@ impl Taker {
     }
 }
 
-fn owner(item: &str, takers: &[Taker]) -> Option<MemberId> {
-    takers.iter().max_by_key(|taker| (taker.weight(item), taker.id)).map(|taker| taker.id)
+fn owner(item: &str, eligible: &[EligibleMember]) -> Option<MemberId> {
+    eligible
+        .iter()
+        .max_by_key(|candidate| (candidate.weight(item), candidate.id))
+        .map(|candidate| candidate.id)
 }
 
 #[cfg(test)]
@@ -55,20 +58,22 @@ mod tests {
 
     use super::*;
 
-    fn member(number: u64) -> Taker {
-        Taker::new(MemberId::of(format!("{:032x}", u128::from(number) << 64 | 1).parse().unwrap()))
+    fn member(number: u64) -> EligibleMember {
+        EligibleMember::new(MemberId::from_attempt(
+            format!("{:032x}", u128::from(number) << 64 | 1).parse().unwrap(),
+        ))
     }
 
     fn items(count: usize) -> Vec<String> {
         (0..count).map(|number| format!("item {number}")).collect()
     }
 
-    fn owners(items: &[String], members: &[Taker]) -> Vec<MemberId> {
+    fn owners(items: &[String], members: &[EligibleMember]) -> Vec<MemberId> {
         items.iter().map(|item| owner(item, members).unwrap()).collect()
     }
 
     #[test]
-    fn the_weights_are_what_every_version_computes() {
+    fn weights_are_stable_across_versions() {
         // Computed by another implementation of SipHash-2-4. Other numbers mean that processes of two versions
         // disagree.
         assert_eq!(member(1).weight("item 1"), WEIGHTS[0]);
@@ -95,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_the_members_decides_nothing_and_nobody_owns_without_members() {
+    fn owner_ignores_member_order_and_is_none_without_members() {
         let items = items(100);
         let mut members: Vec<_> = (0..5).map(member).collect();
         let forward = owners(&items, &members);

@@ -8,7 +8,7 @@
 //! who waits for which lock.
 //!
 //! **Who owns what.** Everything of a run lives in the future of [`Partition::run`]: its place in the group (a
-//! [`Staying`](crate::Staying)) and one `tend` future for each item that is owned, waited for, or being given up.
+//! [`PersistentMembership`](crate::PersistentMembership)) and one `tend` future for each item that is owned, waited for, or being given up.
 //! `active` has a token for each of those, which is cancelled when the item is not wanted any more.
 //!
 //! ```text
@@ -45,15 +45,15 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::assignment::assigned;
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::contenders::Mode;
-use crate::coordinator::{Acquire, Named};
+use crate::coordinator::{AcquireOptions, Resource};
 use crate::error::{Error, ErrorKind};
-use crate::group::{Group, Member, Standing};
+use crate::group::{Group, Member, MembershipState};
 use crate::held::Held;
 use crate::liveness::LossReason;
-use crate::name::{Kind, joined};
-use crate::rule::FirstInLine;
+use crate::name::{Kind, join_names};
+use crate::rule::FifoRule;
 
 /// A set of items that the members of a [`Group`] divide among themselves: shards, queues, tenants.
 ///
@@ -136,7 +136,7 @@ impl Partition {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        let items = checked(&group, items)?;
+        let items = validate_items(&group, items)?;
         Ok(Self { group, items: watch::Sender::new(items), value: Bytes::new() })
     }
 
@@ -157,7 +157,7 @@ impl Partition {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        self.items.send_replace(checked(&self.group, items)?);
+        self.items.send_replace(validate_items(&self.group, items)?);
         Ok(())
     }
 
@@ -199,30 +199,30 @@ impl Partition {
         W: Future<Output = ()>,
     {
         let mut shutdown = pin!(shutdown);
-        let named = self.group.named();
+        let resource = self.group.resource();
         let mut members = self.group.watch()?;
-        let staying = tokio::select! {
+        let membership = tokio::select! {
             biased;
             () = &mut shutdown => return Ok(()),
-            staying = self.group.stay_for_items("run", self.value.clone()) => staying?,
+            membership = self.group.join_for_partition("run", self.value.clone()) => membership?,
         };
-        let (mut items, mut standing) = (self.items.subscribe(), staying.standing());
-        let draining = &named.coordinator().engine().draining;
+        let (mut items, mut membership_state) = (self.items.subscribe(), membership.state());
+        let draining = &resource.coordinator().engine().draining;
         let mut known: Vec<Member> = Vec::new();
-        let mut active = Active::default();
-        let mut tended = FuturesUnordered::new();
+        let mut active = ActiveItems::default();
+        let mut item_tasks = FuturesUnordered::new();
         let mut outcome = loop {
-            let own = standing.borrow_and_update().id();
+            let own = membership_state.borrow_and_update().id();
             let items_now = items.borrow_and_update().clone();
             let wanted = own.map(|own| assigned(&items_now, &known, own)).unwrap_or_default();
-            for (item, unwanted) in active.reconcile(wanted) {
-                tended.push(self.tend(item, unwanted, &work));
+            for (item, revoked) in active.reconcile(wanted) {
+                item_tasks.push(self.run_item(item, revoked, &work));
             }
             tokio::select! {
                 biased;
                 () = &mut shutdown => break Ok(()),
-                () = draining.cancelled() => break Err(self.closed()),
-                Some((item, ended)) = tended.next() => {
+                () = draining.cancelled() => break Err(self.closed_error()),
+                Some((item, ended)) = item_tasks.next() => {
                     active.0.remove(&item);
                     if let Err(error) = ended {
                         break Err(error);
@@ -230,12 +230,12 @@ impl Partition {
                 }
                 seen = members.next() => match seen {
                     Some(seen) => known = seen,
-                    None => break Err(self.closed()),
+                    None => break Err(self.closed_error()),
                 },
-                changed = standing.changed() => {
-                    let ended = match &*standing.borrow() {
-                        Standing::Ended(error) => Some(error.clone()),
-                        _ if changed.is_err() => Some(self.closed()),
+                changed = membership_state.changed() => {
+                    let ended = match &*membership_state.borrow() {
+                        MembershipState::Ended(error) => Some(error.clone()),
+                        _ if changed.is_err() => Some(self.closed_error()),
                         _ => None,
                     };
                     if let Some(error) = ended {
@@ -248,46 +248,46 @@ impl Partition {
         };
         active.reconcile(BTreeSet::new());
         let works = async {
-            while let Some((_, ended)) = tended.next().await {
+            while let Some((_, ended)) = item_tasks.next().await {
                 outcome = std::mem::replace(&mut outcome, Ok(())).and(ended);
             }
         };
         // What the service says of a place that is left does not matter any more: the items are what had to be given
         // up.
-        let (_left, ()) = tokio::join!(staying.leave(), works);
+        let (_left, ()) = tokio::join!(membership.leave(), works);
         outcome
     }
 
     /// Owns an item until it is not wanted any more and the work on it has ended.
-    async fn tend<F, W>(
+    async fn run_item<F, W>(
         &self,
         item: Arc<str>,
-        unwanted: CancellationToken,
+        revoked: CancellationToken,
         work: &F,
     ) -> (Arc<str>, Result<(), Error>)
     where
         F: Fn(OwnedItem) -> W,
         W: Future<Output = ()>,
     {
-        let named = self.lock_of(&item);
+        let resource = self.lock_of(&item);
         loop {
-            let acquire = Acquire::new("run", &FirstInLine, Mode::Exclusive, Patience::Forever);
+            let options = AcquireOptions::new("run", &FifoRule, Mode::Exclusive, AcquireTimeout::Never);
             let acquired = tokio::select! {
                 biased;
-                () = unwanted.cancelled() => return (item, Ok(())),
-                acquired = named.acquire_patiently(acquire) => acquired,
+                () = revoked.cancelled() => return (item, Ok(())),
+                acquired = resource.acquire_without_timeout(options) => acquired,
             };
             let guard = match acquired {
                 Ok(guard) => guard,
                 Err(error) => return (item, Err(error)),
             };
             let owned =
-                OwnedItem { item: item.clone(), held: guard.held().clone(), stop: unwanted.child_token() };
+                OwnedItem { item: item.clone(), held: guard.held().clone(), stop: revoked.child_token() };
             // However this ends, tasks that the work has spawned are told.
             let _stop = owned.stop.clone().drop_guard();
             let worked = async {
                 work(owned).await;
-                unwanted.cancelled().await;
+                revoked.cancelled().await;
             };
             if guard.held().while_held(worked).await.is_ok() {
                 // The work has ended, under the lock; what becomes of the lock from here on concerns only who comes
@@ -298,17 +298,17 @@ impl Partition {
         }
     }
 
-    fn lock_of(&self, item: &str) -> Named {
+    fn lock_of(&self, item: &str) -> Resource {
         lock_of(&self.group, item)
     }
 
     /// The coordinator is shut down, or its driver gone.
-    fn closed(&self) -> Error {
-        let named = self.group.named();
-        if named.coordinator().engine().draining.is_cancelled() {
-            named.error(ErrorKind::Closed, "run", "the coordinator is shut down")
+    fn closed_error(&self) -> Error {
+        let resource = self.group.resource();
+        if resource.coordinator().engine().draining.is_cancelled() {
+            resource.error(ErrorKind::Closed, "run", "the coordinator is shut down")
         } else {
-            named.error(ErrorKind::DriverGone, "run", &LossReason::DriverGone.to_string())
+            resource.error(ErrorKind::DriverGone, "run", &LossReason::DriverGone.to_string())
         }
     }
 }
@@ -324,31 +324,31 @@ impl fmt::Debug for Partition {
 
 /// The items that are owned, waited for or being given up, with what tells that they are not wanted any more.
 #[derive(Default)]
-struct Active(BTreeMap<Arc<str>, CancellationToken>);
+struct ActiveItems(BTreeMap<Arc<str>, CancellationToken>);
 
-impl Active {
+impl ActiveItems {
     /// Cancels what is not wanted, and answers what is to be begun.
     fn reconcile(&mut self, wanted: BTreeSet<Arc<str>>) -> Vec<(Arc<str>, CancellationToken)> {
-        self.0.iter().filter(|(item, _)| !wanted.contains(*item)).for_each(|(_, unwanted)| unwanted.cancel());
+        self.0.iter().filter(|(item, _)| !wanted.contains(*item)).for_each(|(_, revoked)| revoked.cancel());
         let mut begun = Vec::new();
         for item in wanted {
             // One that is still being given up is begun again when it has ended.
             if !self.0.contains_key(&item) {
-                let unwanted = CancellationToken::new();
-                self.0.insert(item.clone(), unwanted.clone());
-                begun.push((item, unwanted));
+                let revoked = CancellationToken::new();
+                self.0.insert(item.clone(), revoked.clone());
+                begun.push((item, revoked));
             }
         }
         begun
     }
 }
 
-fn lock_of(group: &Group, item: &str) -> Named {
-    Named::new(group.named().coordinator().clone(), Kind::Partition, &joined(group.name(), item))
+fn lock_of(group: &Group, item: &str) -> Resource {
+    Resource::new(group.resource().coordinator().clone(), Kind::Partition, &join_names(group.name(), item))
 }
 
 /// The items, if each can be a name together with the group's.
-fn checked<I>(group: &Group, items: I) -> Result<Items, Error>
+fn validate_items<I>(group: &Group, items: I) -> Result<Items, Error>
 where
     I: IntoIterator,
     I::Item: AsRef<str>,

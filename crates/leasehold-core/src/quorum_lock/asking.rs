@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::QuorumLock;
 use super::guard::{QuorumGuard, release};
-use crate::budget::Patience;
+use crate::budget::AcquireTimeout;
 use crate::coordinator::HeldGuard;
 use crate::environment::Backoff;
 use crate::error::{Error, ErrorKind};
@@ -29,116 +29,128 @@ use crate::held::any_lost;
 type Reply = oneshot::Sender<Result<Option<QuorumGuard>, Error>>;
 
 /// Acquires, for as long as somebody waits for it.
-pub(super) async fn answer(lock: QuorumLock, operation: &'static str, patience: Patience, mut reply: Reply) {
-    let mut asking = Asking::new(&lock, operation);
-    let answer = tokio::select! {
+pub(super) async fn acquire_and_reply(
+    lock: QuorumLock,
+    operation: &'static str,
+    acquire_timeout: AcquireTimeout,
+    mut reply: Reply,
+) {
+    let mut acquisition = QuorumAcquire::new(&lock, operation);
+    let response = tokio::select! {
         biased;
         () = reply.closed() => return,
-        answer = asking.acquire(patience) => answer,
+        response = acquisition.acquire(acquire_timeout) => response,
     };
     // A guard that nobody receives is dropped here, which gives up the lock.
-    let _ = reply.send(answer);
+    let _ = reply.send(response);
 }
 
 /// What a member is asked, and which one.
-pub(super) struct Question {
-    pub(super) at: usize,
-    answer: BoxFuture<'static, Result<Option<HeldGuard>, Error>>,
+pub(super) struct MemberRequest {
+    pub(super) index: usize,
+    response: BoxFuture<'static, Result<Option<HeldGuard>, Error>>,
 }
 
-impl Question {
+impl MemberRequest {
     /// To one of the lock's members.
-    pub(super) fn new(lock: &QuorumLock, at: usize, operation: &'static str, patience: Patience) -> Self {
-        let mutex = lock.members[at].mutex.clone();
-        let answer = async move { mutex.acquire_part(operation, patience).await }.boxed();
-        Self { at, answer }
+    pub(super) fn new(
+        lock: &QuorumLock,
+        index: usize,
+        operation: &'static str,
+        acquire_timeout: AcquireTimeout,
+    ) -> Self {
+        let mutex = lock.members[index].mutex.clone();
+        let response = async move { mutex.acquire_internal(operation, acquire_timeout).await }.boxed();
+        Self { index, response }
     }
 }
 
-impl Future for Question {
+impl Future for MemberRequest {
     type Output = (usize, Result<Option<HeldGuard>, Error>);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.answer.poll_unpin(context).map(|answer| (self.at, answer))
+        self.response.poll_unpin(context).map(|response| (self.index, response))
     }
 }
 
 /// What a member said last.
-enum Answer {
+enum MemberResponse {
     None,
     Granted,
     Busy,
     Failed(Error),
 }
 
-impl Answer {
+impl MemberResponse {
     /// Whether the member is there, whatever it said.
-    fn is_an_answer(&self) -> bool {
-        matches!(self, Answer::Granted | Answer::Busy)
+    fn is_reachable(&self) -> bool {
+        matches!(self, MemberResponse::Granted | MemberResponse::Busy)
     }
 }
 
-struct Asking<'a> {
+struct QuorumAcquire<'a> {
     lock: &'a QuorumLock,
     operation: &'static str,
-    answers: Vec<Answer>,
-    taken: Vec<(usize, HeldGuard)>,
-    pending: FuturesUnordered<Question>,
+    responses: Vec<MemberResponse>,
+    acquired: Vec<(usize, HeldGuard)>,
+    pending: FuturesUnordered<MemberRequest>,
 }
 
-impl<'a> Asking<'a> {
+impl<'a> QuorumAcquire<'a> {
     fn new(lock: &'a QuorumLock, operation: &'static str) -> Self {
-        let answers = lock.members.iter().map(|_| Answer::None).collect();
-        Self { lock, operation, answers, taken: Vec::new(), pending: FuturesUnordered::new() }
+        let responses = lock.members.iter().map(|_| MemberResponse::None).collect();
+        Self { lock, operation, responses, acquired: Vec::new(), pending: FuturesUnordered::new() }
     }
 
-    async fn acquire(&mut self, patience: Patience) -> Result<Option<QuorumGuard>, Error> {
-        match patience {
-            Patience::Try => self.try_once().await,
-            Patience::Forever => self.insist().await.map(Some),
-            Patience::For(patience) => match timeout(patience, self.insist()).await {
-                Ok(locked) => locked.map(Some),
-                Err(_) => self.refusal().map(|()| None),
-            },
+    async fn acquire(&mut self, acquire_timeout: AcquireTimeout) -> Result<Option<QuorumGuard>, Error> {
+        match acquire_timeout {
+            AcquireTimeout::Immediate => self.try_once().await,
+            AcquireTimeout::Never => self.retry_until_acquired().await.map(Some),
+            AcquireTimeout::After(acquire_timeout) => {
+                match timeout(acquire_timeout, self.retry_until_acquired()).await {
+                    Ok(locked) => locked.map(Some),
+                    Err(_) => self.check_availability().map(|()| None),
+                }
+            }
         }
     }
 
     async fn try_once(&mut self) -> Result<Option<QuorumGuard>, Error> {
-        self.all_at_once(true).await;
-        if let Some(guard) = self.take() {
+        self.try_all_members(true).await;
+        if let Some(guard) = self.take_guard() {
             return Ok(Some(guard));
         }
-        self.give_back().await;
-        self.refusal().map(|()| None)
+        self.roll_back().await;
+        self.check_availability().map(|()| None)
     }
 
-    async fn insist(&mut self) -> Result<QuorumGuard, Error> {
+    async fn retry_until_acquired(&mut self) -> Result<QuorumGuard, Error> {
         let first = || Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
         let mut backoff = first();
         loop {
-            self.all_at_once(false).await;
-            if let Some(guard) = self.take() {
+            self.try_all_members(false).await;
+            if let Some(guard) = self.take_guard() {
                 return Ok(guard);
             }
-            self.hopeless()?;
-            if self.count(Answer::is_an_answer) >= self.lock.majority() {
-                self.in_order().await;
-                if let Some(guard) = self.take() {
+            self.check_permanent_failures()?;
+            if self.count(MemberResponse::is_reachable) >= self.lock.majority() {
+                self.acquire_in_order().await;
+                if let Some(guard) = self.take_guard() {
                     return Ok(guard);
                 }
                 backoff = first();
             }
-            self.let_go();
+            self.roll_back_in_background();
             sleep(backoff.next_delay()).await;
         }
     }
 
     /// Asks all members in parallel for what is free, until a majority is held, or all have answered, or the time for that is
     /// over. `in_haste`: or until no majority can come of it.
-    async fn all_at_once(&mut self, in_haste: bool) {
-        self.answers.fill_with(|| Answer::None);
-        self.pending = (0..self.answers.len())
-            .map(|at| Question::new(self.lock, at, self.operation, Patience::Try))
+    async fn try_all_members(&mut self, fail_fast: bool) {
+        self.responses.fill_with(|| MemberResponse::None);
+        self.pending = (0..self.responses.len())
+            .map(|index| MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Immediate))
             .collect();
         let deadline = Instant::now().checked_add(self.lock.member_timeout);
         loop {
@@ -147,16 +159,16 @@ impl<'a> Asking<'a> {
                 Some(deadline) => timeout_at(deadline, next).await.unwrap_or_default(),
                 None => next.await,
             };
-            let Some((at, answer)) = asked else { return };
-            self.answers[at] = match answer {
+            let Some((index, response)) = asked else { return };
+            self.responses[index] = match response {
                 Ok(Some(guard)) => {
-                    self.taken.push((at, guard));
-                    Answer::Granted
+                    self.acquired.push((index, guard));
+                    MemberResponse::Granted
                 }
-                Ok(None) => Answer::Busy,
-                Err(error) => Answer::Failed(error),
+                Ok(None) => MemberResponse::Busy,
+                Err(error) => MemberResponse::Failed(error),
             };
-            if self.has_majority() || (in_haste && self.busy() > self.spare()) {
+            if self.has_majority() || (fail_fast && self.busy_count() > self.tolerated_failures()) {
                 return;
             }
         }
@@ -166,14 +178,14 @@ impl<'a> Asking<'a> {
     /// it any more.
     ///
     /// What was taken all at once is given back first, in the background: the own entries are merely the first ones to wait for.
-    async fn in_order(&mut self) {
-        self.let_go();
+    async fn acquire_in_order(&mut self) {
+        self.roll_back_in_background();
         let mut order: VecDeque<_> =
-            (0..self.answers.len()).filter(|at| self.answers[*at].is_an_answer()).collect();
-        while let Some(at) = order.pop_front() {
-            let granted = Question::new(self.lock, at, self.operation, Patience::Forever);
-            let silent = self.lock.members[at].silent(self.lock.member_timeout);
-            tokio::pin!(granted, silent);
+            (0..self.responses.len()).filter(|index| self.responses[*index].is_reachable()).collect();
+        while let Some(index) = order.pop_front() {
+            let granted = MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Never);
+            let unresponsive = self.lock.members[index].wait_unresponsive(self.lock.member_timeout);
+            tokio::pin!(granted, unresponsive);
             let granted = loop {
                 if !self.can_have_majority(order.len() + 1) {
                     return;
@@ -181,18 +193,18 @@ impl<'a> Asking<'a> {
                 tokio::select! {
                     biased;
                     (_, granted) = &mut granted => break granted,
-                    () = &mut silent => {
-                        self.answers[at] = Answer::None;
+                    () = &mut unresponsive => {
+                        self.responses[index] = MemberResponse::None;
                         break Ok(None);
                     }
                     // What is lost is not taken anew, which would break the order.
-                    () = any_lost(self.taken.iter().map(|(_, guard)| guard.held())) => {}
+                    () = any_lost(self.acquired.iter().map(|(_, guard)| guard.held())) => {}
                 }
             };
             match granted {
-                Ok(Some(guard)) => self.taken.push((at, guard)),
+                Ok(Some(guard)) => self.acquired.push((index, guard)),
                 Ok(None) => {}
-                Err(error) => self.answers[at] = Answer::Failed(error),
+                Err(error) => self.responses[index] = MemberResponse::Failed(error),
             }
             if self.has_majority() {
                 return;
@@ -201,66 +213,70 @@ impl<'a> Asking<'a> {
     }
 
     /// The guard, if a majority is held.
-    fn take(&mut self) -> Option<QuorumGuard> {
+    fn take_guard(&mut self) -> Option<QuorumGuard> {
         if !self.has_majority() {
             return None;
         }
-        let guard =
-            QuorumGuard::new(self.lock, std::mem::take(&mut self.taken), std::mem::take(&mut self.pending));
+        let guard = QuorumGuard::new(
+            self.lock,
+            std::mem::take(&mut self.acquired),
+            std::mem::take(&mut self.pending),
+        );
         // One more may have been lost in between.
         guard.is_held().then_some(guard)
     }
 
     /// Gives back what was taken, and waits for that as long as a member may take to answer.
-    async fn give_back(&mut self) {
+    async fn roll_back(&mut self) {
         self.pending.clear();
-        let taken = self.taken.drain(..).map(|(at, guard)| (self.lock.members[at].label.clone(), guard));
+        let acquired =
+            self.acquired.drain(..).map(|(index, guard)| (self.lock.members[index].label.clone(), guard));
         // What is not confirmed by then goes on in the background.
-        let _ = timeout(self.lock.member_timeout, release(taken.collect(), 0, Duration::MAX)).await;
+        let _ = timeout(self.lock.member_timeout, release(acquired.collect(), 0, Duration::MAX)).await;
     }
 
     /// Gives back what was taken, in the background.
-    fn let_go(&mut self) {
+    fn roll_back_in_background(&mut self) {
         self.pending.clear();
-        self.taken.clear();
+        self.acquired.clear();
     }
 
     /// # Errors
     /// If so many members fail for good that the others are no majority: what one of them says.
-    fn hopeless(&self) -> Result<(), Error> {
-        let lasting = |answer: &Answer| matches!(answer, Answer::Failed(error) if !error.is_retryable());
-        if self.count(lasting) <= self.spare() {
+    fn check_permanent_failures(&self) -> Result<(), Error> {
+        let lasting = |response: &MemberResponse| matches!(response, MemberResponse::Failed(error) if !error.is_retryable());
+        if self.count(lasting) <= self.tolerated_failures() {
             return Ok(());
         }
-        let failed = self.answers.iter().zip(&*self.lock.members).find(|(answer, _)| lasting(answer));
+        let failed = self.responses.iter().zip(&*self.lock.members).find(|(response, _)| lasting(response));
         match failed {
-            Some((Answer::Failed(error), member)) => Err(error.clone().of_member(&member.label)),
+            Some((MemberResponse::Failed(error), member)) => Err(error.clone().with_member(&member.label)),
             _ => Ok(()),
         }
     }
 
     /// # Errors
     /// If it was for members that did not answer; not, if it was for others that had them.
-    fn refusal(&self) -> Result<(), Error> {
-        self.hopeless()?;
-        let (answered, busy) = (self.count(Answer::is_an_answer), self.busy());
-        if busy > self.spare() || (busy > 0 && answered >= self.lock.majority()) {
+    fn check_availability(&self) -> Result<(), Error> {
+        self.check_permanent_failures()?;
+        let (answered, busy) = (self.count(MemberResponse::is_reachable), self.busy_count());
+        if busy > self.tolerated_failures() || (busy > 0 && answered >= self.lock.majority()) {
             return Ok(());
         }
         let members = self.lock.members.len();
         let mut detail =
             format!("{answered} of {members} members answered, {} are needed", self.lock.majority());
         let mut source = None;
-        for (answer, member) in self.answers.iter().zip(&*self.lock.members) {
-            match answer {
-                Answer::Failed(error) => {
+        for (response, member) in self.responses.iter().zip(&*self.lock.members) {
+            match response {
+                MemberResponse::Failed(error) => {
                     detail.push_str(&format!("; member {:?}: {}", member.label, error.detail()));
                     source.get_or_insert(error);
                 }
-                Answer::None => {
+                MemberResponse::None => {
                     detail.push_str(&format!("; member {:?} did not answer in time", member.label))
                 }
-                Answer::Granted | Answer::Busy => {}
+                MemberResponse::Granted | MemberResponse::Busy => {}
             }
         }
         let error =
@@ -271,17 +287,17 @@ impl<'a> Asking<'a> {
         })
     }
 
-    fn busy(&self) -> usize {
-        self.count(|answer| matches!(answer, Answer::Busy))
+    fn busy_count(&self) -> usize {
+        self.count(|response| matches!(response, MemberResponse::Busy))
     }
 
     /// How many members can be lost.
-    fn spare(&self) -> usize {
-        self.answers.len() - self.lock.majority()
+    fn tolerated_failures(&self) -> usize {
+        self.responses.len() - self.lock.majority()
     }
 
-    fn count(&self, which: impl Fn(&Answer) -> bool) -> usize {
-        self.answers.iter().filter(|answer| which(answer)).count()
+    fn count(&self, which: impl Fn(&MemberResponse) -> bool) -> usize {
+        self.responses.iter().filter(|response| which(response)).count()
     }
 
     fn has_majority(&mut self) -> bool {
@@ -290,7 +306,7 @@ impl<'a> Asking<'a> {
 
     /// Whether so many are held, once those are left out that are lost by now, with so many more.
     fn can_have_majority(&mut self, more: usize) -> bool {
-        self.taken.retain(|(_, guard)| guard.held().is_held());
-        self.taken.len() + more >= self.lock.majority()
+        self.acquired.retain(|(_, guard)| guard.held().is_held());
+        self.acquired.len() + more >= self.lock.majority()
     }
 }

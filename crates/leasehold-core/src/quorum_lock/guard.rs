@@ -10,56 +10,61 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::QuorumLock;
-use super::asking::Question;
-use super::held::{QuorumHeld, State};
-use super::keeper::{Keeper, Release};
+use super::asking::MemberRequest;
+use super::held::{QuorumHeld, QuorumHoldState};
+use super::keeper::{QuorumMaintenance, ReleaseReply};
 use crate::coordinator::HeldGuard;
-use crate::environment::until;
+use crate::environment::sleep_until_deadline;
 use crate::error::{Error, ErrorKind, ReleaseError};
 use crate::liveness::LossReason;
 use crate::shared_guard::{Guard, Sealed, SharedGuard};
 
 /// The members that were not released as they should, with whether so few are unconfirmed that the others are a majority.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(super) struct ReleaseReport {
     failures: Vec<(Arc<str>, ReleaseError)>,
-    is_enough: bool,
+    majority_confirmed: bool,
 }
 
 /// Releases all, none waiting for another. Once no more than `spare` are unconfirmed, those are waited for no longer than
 /// `patience` in all.
 ///
 /// Each release goes on once it was polled, whether or not this is, and a guard that is dropped is released too.
-pub(super) async fn release(taken: Vec<(Arc<str>, HeldGuard)>, spare: usize, patience: Duration) -> Report {
-    let deadline = Instant::now().checked_add(patience);
+pub(super) async fn release(
+    acquired: Vec<(Arc<str>, HeldGuard)>,
+    tolerated_failures: usize,
+    timeout: Duration,
+) -> ReleaseReport {
+    let deadline = Instant::now().checked_add(timeout);
     let mut waited_for: Vec<_> =
-        taken.iter().map(|(label, guard)| Some((label.clone(), guard.held().clone()))).collect();
-    let mut releases: FuturesUnordered<_> = (taken.into_iter().enumerate())
-        .map(|(at, (_, guard))| async move { (at, guard.release().await) })
+        acquired.iter().map(|(label, guard)| Some((label.clone(), guard.held().clone()))).collect();
+    let mut releases: FuturesUnordered<_> = (acquired.into_iter().enumerate())
+        .map(|(index, (_, guard))| async move { (index, guard.release().await) })
         .collect();
-    let mut report = Report::default();
+    let mut report = ReleaseReport::default();
     let mut unconfirmed = 0;
     loop {
-        let give_up = deadline.filter(|_| unconfirmed + releases.len() <= spare);
+        let give_up = deadline.filter(|_| unconfirmed + releases.len() <= tolerated_failures);
         let released = tokio::select! {
             biased;
             released = releases.next() => released,
-            () = until(give_up) => None,
+            () = sleep_until_deadline(give_up) => None,
         };
-        let Some((at, outcome)) = released else { break };
-        if let (Some((label, _)), Err(error)) = (waited_for[at].take(), outcome) {
+        let Some((index, outcome)) = released else { break };
+        if let (Some((label, _)), Err(error)) = (waited_for[index].take(), outcome) {
             unconfirmed += usize::from(!error.is_lost());
-            report.failures.push((label.clone(), error.of_member(&label)));
+            report.failures.push((label.clone(), error.with_member(&label)));
         }
     }
     for (label, held) in waited_for.into_iter().flatten() {
         unconfirmed += 1;
-        report
-            .failures
-            .push((label.clone(), ReleaseError::Unknown(held.state().unconfirmed()).of_member(&label)));
+        report.failures.push((
+            label.clone(),
+            ReleaseError::Unknown(held.state().unconfirmed_release_error()).with_member(&label),
+        ));
     }
     report.failures.sort_by(|(a, _), (b, _)| a.cmp(b));
-    report.is_enough = unconfirmed <= spare;
+    report.majority_confirmed = unconfirmed <= tolerated_failures;
     report
 }
 
@@ -71,27 +76,27 @@ pub(super) async fn release(taken: Vec<(Arc<str>, HeldGuard)>, spare: usize, pat
 pub struct QuorumGuard {
     held: QuorumHeld,
     /// `None` once it is asked for.
-    release: Option<oneshot::Sender<Release>>,
+    release: Option<oneshot::Sender<ReleaseReply>>,
 }
 
 impl QuorumGuard {
     /// Of at least one member.
     pub(super) fn new(
         lock: &QuorumLock,
-        taken: Vec<(usize, HeldGuard)>,
-        pending: FuturesUnordered<Question>,
+        acquired: Vec<(usize, HeldGuard)>,
+        pending: FuturesUnordered<MemberRequest>,
     ) -> Self {
-        let driver = taken[0].1.coordinator().engine().driver.clone();
+        let driver = acquired[0].1.coordinator().engine().driver.clone();
         let mut guards: Vec<_> = lock.members.iter().map(|_| None).collect();
-        for (at, guard) in taken {
-            guards[at] = Some(guard);
+        for (index, guard) in acquired {
+            guards[index] = Some(guard);
         }
-        let seats = (lock.members.iter().zip(&guards))
+        let slots = (lock.members.iter().zip(&guards))
             .map(|(member, guard)| (member.label.clone(), guard.as_ref().map(|guard| guard.held().clone())));
-        let state = Arc::new(State::new(lock.name.clone(), lock.majority(), seats));
-        let keeper = Keeper::new(state.clone(), lock.clone(), guards, pending);
+        let state = Arc::new(QuorumHoldState::new(lock.name.clone(), lock.majority(), slots));
+        let maintenance = QuorumMaintenance::new(state.clone(), lock.clone(), guards, pending);
         let (release, released) = oneshot::channel();
-        driver.handle().spawn(keeper.run(released));
+        driver.handle().spawn(maintenance.run(released));
         Self { held: QuorumHeld::new(state), release: Some(release) }
     }
 
@@ -116,11 +121,11 @@ impl QuorumGuard {
         let sent = self.release.take().is_some_and(|release| release.send(asked).is_ok());
         // None: the driver's runtime is gone.
         let report = if sent { report.await.ok() } else { None };
-        let Report { failures, is_enough } = report.unwrap_or_default();
+        let ReleaseReport { failures, majority_confirmed } = report.unwrap_or_default();
         let state = self.held.state();
         let error = if end.reason != LossReason::Released {
             state.error("release", &end)
-        } else if is_enough {
+        } else if majority_confirmed {
             return Ok(());
         } else {
             let detail = "too few members have confirmed it";

@@ -12,10 +12,10 @@
 //!
 //! *Never again.* A member that is taken again must not bring back a lock that was lost meanwhile, unseen: between the two
 //! counts another holder may have come and gone. Without members that are taken again the count only falls. So it is looked at,
-//! under the mutex, right before each member that comes in ([`State::seat`]), and what is below the majority then stays lost.
+//! under the mutex, right before each member that comes in ([`QuorumHoldState::restore_member`]), and what is below the majority then stays lost.
 //! Whoever notices first (the keeper that is woken by each member's end, or who asks) decides for all.
 //!
-//! *Who is told.* [`State::look`] sets the end under the mutex and cancels the tokens after it, so whoever is woken sees the end.
+//! *Who is told.* [`QuorumHoldState::check_majority`] sets the end under the mutex and cancels the tokens after it, so whoever is woken sees the end.
 
 use std::fmt;
 use std::future::Future;
@@ -77,14 +77,14 @@ impl fmt::Display for QuorumLost {
 }
 
 /// A member's place: the last hold of it, which may be over.
-struct Seat {
+struct MemberSlot {
     label: Arc<str>,
     held: Option<Held>,
 }
 
-impl Seat {
+impl MemberSlot {
     fn loss(&self) -> Option<LossReason> {
-        self.held.as_ref()?.state().ended()
+        self.held.as_ref()?.state().end_reason()
     }
 
     fn is_held(&self) -> bool {
@@ -98,62 +98,66 @@ impl Seat {
     }
 }
 
-struct Seats {
-    seats: Box<[Seat]>,
+struct MemberSlots {
+    slots: Box<[MemberSlot]>,
     end: Option<QuorumLost>,
 }
 
 /// What the guard, the clones of [`QuorumHeld`] and the keeper share.
-pub(super) struct State {
+pub(super) struct QuorumHoldState {
     name: Arc<str>,
     majority: usize,
-    seats: Mutex<Seats>,
-    over: CancellationToken,
+    slots: Mutex<MemberSlots>,
+    ended: CancellationToken,
     /// Cancelled with `over`, and when too few members would stay.
     stop: CancellationToken,
 }
 
-impl State {
+impl QuorumHoldState {
     /// With every member's label, in order, and its hold, if there is one.
     pub(super) fn new(
         name: Arc<str>,
         majority: usize,
-        seats: impl Iterator<Item = (Arc<str>, Option<Held>)>,
+        slots: impl Iterator<Item = (Arc<str>, Option<Held>)>,
     ) -> Self {
-        let seats = seats.map(|(label, held)| Seat { label, held }).collect();
-        let over = CancellationToken::new();
+        let slots = slots.map(|(label, held)| MemberSlot { label, held }).collect();
+        let ended = CancellationToken::new();
         let stop = CancellationToken::new();
-        Self { name, majority, seats: Mutex::new(Seats { seats, end: None }), over, stop }
+        Self { name, majority, slots: Mutex::new(MemberSlots { slots, end: None }), ended, stop }
     }
 
     /// How it ended, if it has.
-    pub(super) fn look(&self) -> Option<QuorumLost> {
-        self.step(None, |_| {})
+    pub(super) fn check_majority(&self) -> Option<QuorumLost> {
+        self.transition(None, |_| {})
     }
 
     /// Ends it for this reason, unless it has ended before; how it has.
     pub(super) fn end(&self, reason: LossReason) -> QuorumLost {
-        self.step(Some(reason), |_| {}).expect("it has ended by now")
+        self.transition(Some(reason), |_| {}).expect("it has ended by now")
     }
 
     /// Counts a member in again, if the others were enough without it; whether they were.
-    pub(super) fn seat(&self, at: usize, held: Held) -> bool {
-        self.step(None, |seats| seats[at].held = Some(held)).is_none()
+    pub(super) fn restore_member(&self, index: usize, held: Held) -> bool {
+        self.transition(None, |slots| slots[index].held = Some(held)).is_none()
     }
 
     /// Looks first, and goes on only if it is held.
-    fn step(&self, end: Option<LossReason>, go_on: impl FnOnce(&mut [Seat])) -> Option<QuorumLost> {
+    fn transition(
+        &self,
+        end: Option<LossReason>,
+        update: impl FnOnce(&mut [MemberSlot]),
+    ) -> Option<QuorumLost> {
         let lost = {
-            let mut locked = self.seats.lock();
+            let mut locked = self.slots.lock();
             if let Some(lost) = &locked.end {
                 return Some(lost.clone());
             }
-            let has_majority = locked.seats.iter().filter(|seat| seat.is_held()).count() >= self.majority;
+            let has_majority = locked.slots.iter().filter(|slot| slot.is_held()).count() >= self.majority;
             if has_majority && end.is_none() {
-                go_on(&mut locked.seats);
+                update(&mut locked.slots);
                 return None;
             }
-            let members: Vec<_> = locked.seats.iter().map(Seat::member).collect();
+            let members: Vec<_> = locked.slots.iter().map(MemberSlot::member).collect();
             let reason = match end {
                 Some(reason) if has_majority => reason,
                 // It began with a majority, so some of it is lost.
@@ -163,12 +167,12 @@ impl State {
         };
         // In this order: who is woken by the end sees everything ended.
         self.stop.cancel();
-        self.over.cancel();
+        self.ended.cancel();
         Some(lost)
     }
 
     /// Asks the work to come to its end; the hold goes on.
-    pub(super) fn ask_to_stop(&self) {
+    pub(super) fn request_stop(&self) {
         self.stop.cancel();
     }
 
@@ -188,15 +192,15 @@ impl State {
 /// It has no fencing token; [`QuorumLock`](crate::QuorumLock#what-it-promises-and-what-it-cannot) says why.
 #[derive(Clone)]
 pub struct QuorumHeld {
-    state: Arc<State>,
+    state: Arc<QuorumHoldState>,
 }
 
 impl QuorumHeld {
-    pub(super) fn new(state: Arc<State>) -> Self {
+    pub(super) fn new(state: Arc<QuorumHoldState>) -> Self {
         Self { state }
     }
 
-    pub(super) fn state(&self) -> &Arc<State> {
+    pub(super) fn state(&self) -> &Arc<QuorumHoldState> {
         &self.state
     }
 
@@ -208,7 +212,7 @@ impl QuorumHeld {
     /// How it stands with each member now, in the order of their labels. A member that is not held is being taken again, in most cases;
     /// see [`QuorumLock`](crate::QuorumLock#losing-members).
     pub fn members(&self) -> Vec<QuorumMember> {
-        self.state.seats.lock().seats.iter().map(Seat::member).collect()
+        self.state.slots.lock().slots.iter().map(MemberSlot::member).collect()
     }
 
     /// Whether a majority of members is held, each by its local deadline; what that means and what it cannot promise, see
@@ -219,7 +223,7 @@ impl QuorumHeld {
 
     /// How it was lost, or that it was released, if it is not held any more.
     pub fn loss(&self) -> Option<QuorumLost> {
-        self.state.look()
+        self.state.check_majority()
     }
 
     /// How long it is held from now on if no member is heard of any more: until so many local deadlines have passed that fewer than
@@ -228,11 +232,11 @@ impl QuorumHeld {
         if !self.is_held() {
             return Duration::ZERO;
         }
-        let locked = self.state.seats.lock();
-        let mut rests: Vec<_> =
-            locked.seats.iter().filter_map(|seat| Some(seat.held.as_ref()?.state().rest())).collect();
-        rests.sort_unstable_by(|a, b| b.cmp(a));
-        rests.get(self.state.majority - 1).copied().unwrap_or_default()
+        let locked = self.state.slots.lock();
+        let mut remaining: Vec<_> =
+            locked.slots.iter().filter_map(|slot| Some(slot.held.as_ref()?.state().remaining())).collect();
+        remaining.sort_unstable_by(|a, b| b.cmp(a));
+        remaining.get(self.state.majority - 1).copied().unwrap_or_default()
     }
 
     /// Resolves when fewer than a majority are held, with what became of each; with [`LossReason::Released`] when the guard
@@ -245,7 +249,7 @@ impl QuorumHeld {
     pub fn lost(&self) -> impl Future<Output = QuorumLost> + Send + 'static {
         let state = self.state.clone();
         async move {
-            state.over.cancelled().await;
+            state.ended.cancelled().await;
             // Of one that is over it is how it ended.
             state.end(LossReason::DriverGone)
         }
@@ -258,7 +262,7 @@ impl QuorumHeld {
     }
 
     /// Makes the work and runs it for as long as a majority is held. It is not even made if none is.
-    pub(super) async fn work<F, W>(&self, work: F) -> Result<W::Output, Error>
+    pub(super) async fn run_work<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(QuorumHeld) -> W,
         W: Future,

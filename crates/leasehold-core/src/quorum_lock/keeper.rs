@@ -29,10 +29,10 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::oneshot;
 
 use super::QuorumLock;
-use super::asking::Question;
-use super::guard::{Report, release};
-use super::held::State;
-use crate::budget::Patience;
+use super::asking::MemberRequest;
+use super::guard::{ReleaseReport, release};
+use super::held::QuorumHoldState;
+use crate::budget::AcquireTimeout;
 use crate::coordinator::HeldGuard;
 use crate::environment::Backoff;
 use crate::error::{Error, ErrorKind};
@@ -40,154 +40,157 @@ use crate::held::Held;
 use crate::liveness::LossReason;
 
 /// How long a member that refuses is left alone, at the most.
-const REFUSED: Duration = Duration::from_secs(10);
+const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Asks for everything to be released.
-pub(super) type Release = oneshot::Sender<Report>;
+pub(super) type ReleaseReply = oneshot::Sender<ReleaseReport>;
 
-enum Event {
+enum MemberEvent {
     /// What a member has said.
-    Asked(usize, Result<Option<HeldGuard>, Error>),
+    Responded(usize, Result<Option<HeldGuard>, Error>),
     Ended(usize, LossReason),
     /// The member's coordinator asks for it.
-    Unwanted(usize),
+    ReleaseRequested(usize),
 }
 
-pub(super) struct Keeper {
-    state: Arc<State>,
+pub(super) struct QuorumMaintenance {
+    state: Arc<QuorumHoldState>,
     lock: QuorumLock,
-    taken: Vec<Option<HeldGuard>>,
-    events: FuturesUnordered<BoxFuture<'static, Event>>,
+    acquired: Vec<Option<HeldGuard>>,
+    events: FuturesUnordered<BoxFuture<'static, MemberEvent>>,
 }
 
-impl Keeper {
+impl QuorumMaintenance {
     /// Of the members that are held and of questions to others that are not answered yet. It asks those that are left.
     pub(super) fn new(
-        state: Arc<State>,
+        state: Arc<QuorumHoldState>,
         lock: QuorumLock,
-        taken: Vec<Option<HeldGuard>>,
-        pending: FuturesUnordered<Question>,
+        acquired: Vec<Option<HeldGuard>>,
+        pending: FuturesUnordered<MemberRequest>,
     ) -> Self {
-        let mut keeper = Self { state, lock, taken: Vec::new(), events: FuturesUnordered::new() };
-        let mut to_ask: BTreeSet<_> = (0..taken.len()).collect();
-        for question in pending {
-            to_ask.remove(&question.at);
-            keeper.events.push(asked(question).boxed());
+        let mut maintenance = Self { state, lock, acquired: Vec::new(), events: FuturesUnordered::new() };
+        let mut missing: BTreeSet<_> = (0..acquired.len()).collect();
+        for request in pending {
+            missing.remove(&request.index);
+            maintenance.events.push(wait_for_response(request).boxed());
         }
-        for (at, guard) in taken.iter().enumerate() {
+        for (index, guard) in acquired.iter().enumerate() {
             if let Some(guard) = guard {
-                to_ask.remove(&at);
-                keeper.events.push(end(at, guard.held().clone()));
+                missing.remove(&index);
+                maintenance.events.push(wait_for_hold_end(index, guard.held().clone()));
             }
         }
-        keeper.taken = taken;
-        to_ask.into_iter().for_each(|at| keeper.ask(at, Duration::ZERO));
-        keeper
+        maintenance.acquired = acquired;
+        missing.into_iter().for_each(|index| maintenance.acquire_member(index, Duration::ZERO));
+        maintenance
     }
 
-    pub(super) async fn run(mut self, mut released: oneshot::Receiver<Release>) {
+    pub(super) async fn run(mut self, mut released: oneshot::Receiver<ReleaseReply>) {
         loop {
             tokio::select! {
                 biased;
                 release = &mut released => return self.release(release.ok()).await,
-                Some(event) = self.events.next() => self.hear(event),
+                Some(event) = self.events.next() => self.handle_event(event),
             }
         }
     }
 
-    fn hear(&mut self, event: Event) {
+    fn handle_event(&mut self, event: MemberEvent) {
         match event {
-            Event::Asked(at, Ok(Some(guard))) => {
+            MemberEvent::Responded(index, Ok(Some(guard))) => {
                 let held = guard.held().clone();
-                if self.state.seat(at, held.clone()) {
-                    self.taken[at] = Some(guard);
-                    self.events.push(end(at, held));
+                if self.state.restore_member(index, held.clone()) {
+                    self.acquired[index] = Some(guard);
+                    self.events.push(wait_for_hold_end(index, held));
                 }
             }
-            Event::Asked(at, Ok(None)) => self.ask(at, Duration::ZERO),
-            Event::Asked(at, Err(error)) => match error.kind() {
+            MemberEvent::Responded(index, Ok(None)) => self.acquire_member(index, Duration::ZERO),
+            MemberEvent::Responded(index, Err(error)) => match error.kind() {
                 ErrorKind::Closed => {}
-                _ if error.is_retryable() => self.ask(at, Duration::ZERO),
-                _ => self.ask(at, Backoff::new(REFUSED, REFUSED).next_delay()),
+                _ if error.is_retryable() => self.acquire_member(index, Duration::ZERO),
+                _ => self.acquire_member(
+                    index,
+                    Backoff::new(REFUSED_RETRY_DELAY, REFUSED_RETRY_DELAY).next_delay(),
+                ),
             },
-            Event::Ended(at, reason) => {
-                self.taken[at] = None;
+            MemberEvent::Ended(index, reason) => {
+                self.acquired[index] = None;
                 // Whatever the reason, so that a loss is told.
-                self.state.look();
+                self.state.check_majority();
                 if !matches!(reason, LossReason::ForceReleased | LossReason::ShutDown) {
-                    self.ask(at, Duration::ZERO);
+                    self.acquire_member(index, Duration::ZERO);
                 }
             }
-            Event::Unwanted(at) => self.part_with(at),
+            MemberEvent::ReleaseRequested(index) => self.release_member_or_stop(index),
         }
     }
 
     /// Asks a member after that time, and waits in its queue, unless all is over.
-    fn ask(&mut self, at: usize, after: Duration) {
-        if self.state.look().is_some() {
+    fn acquire_member(&mut self, index: usize, after: Duration) {
+        if self.state.check_majority().is_some() {
             return;
         }
-        let question = Question::new(&self.lock, at, "lock", Patience::Forever);
+        let request = MemberRequest::new(&self.lock, index, "lock", AcquireTimeout::Never);
         let ask = async move {
             if !after.is_zero() {
                 tokio::time::sleep(after).await;
             }
-            asked(question).await
+            wait_for_response(request).await
         };
         self.events.push(ask.boxed());
     }
 
     /// A member's coordinator shuts down: gives the member up, or if it is needed asks the work to stop.
-    fn part_with(&mut self, at: usize) {
-        let others = self.taken.iter().enumerate().filter(|(other, _)| *other != at);
+    fn release_member_or_stop(&mut self, index: usize) {
+        let others = self.acquired.iter().enumerate().filter(|(other, _)| *other != index);
         let held = others.filter(|(_, guard)| guard.as_ref().is_some_and(|guard| guard.held().is_held()));
         if held.count() >= self.lock.majority() {
-            self.taken[at] = None;
+            self.acquired[index] = None;
             return;
         }
-        self.state.ask_to_stop();
-        if let Some(guard) = &self.taken[at] {
+        self.state.request_stop();
+        if let Some(guard) = &self.acquired[index] {
             let lost = guard.held().lost();
-            self.events.push(async move { Event::Ended(at, lost.await) }.boxed());
+            self.events.push(async move { MemberEvent::Ended(index, lost.await) }.boxed());
         }
     }
 
-    async fn release(mut self, report: Option<Release>) {
+    async fn release(mut self, report: Option<ReleaseReply>) {
         self.events.clear();
-        let taken = (self.taken.iter_mut().zip(&*self.lock.members))
-            .filter_map(|(taken, member)| Some((member.label.clone(), taken.take()?)))
+        let acquired = (self.acquired.iter_mut().zip(&*self.lock.members))
+            .filter_map(|(acquired, member)| Some((member.label.clone(), acquired.take()?)))
             // What is lost by now, and was not heard of, has told so by itself.
             .filter(|(_, guard)| guard.held().is_held())
             .collect();
         if let Some(report) = report {
-            let spare = self.lock.members.len() - self.lock.majority();
+            let tolerated_failures = self.lock.members.len() - self.lock.majority();
             // Whoever asked may be gone.
-            let _ = report.send(release(taken, spare, self.lock.member_timeout).await);
+            let _ = report.send(release(acquired, tolerated_failures, self.lock.member_timeout).await);
         }
     }
 }
 
-impl Drop for Keeper {
+impl Drop for QuorumMaintenance {
     fn drop(&mut self) {
         self.state.end(LossReason::DriverGone);
     }
 }
 
-async fn asked(question: Question) -> Event {
-    let (at, answer) = question.await;
-    Event::Asked(at, answer)
+async fn wait_for_response(request: MemberRequest) -> MemberEvent {
+    let (index, answer) = request.await;
+    MemberEvent::Responded(index, answer)
 }
 
 /// Resolves when the member is held no longer, or should not be.
-fn end(at: usize, held: Held) -> BoxFuture<'static, Event> {
+fn wait_for_hold_end(index: usize, held: Held) -> BoxFuture<'static, MemberEvent> {
     let (lost, stop) = (held.lost(), held.cancellation_token());
     async move {
         tokio::select! {
             biased;
-            reason = lost => Event::Ended(at, reason),
-            () = stop.cancelled() => match held.state().ended() {
-                Some(reason) => Event::Ended(at, reason),
-                None => Event::Unwanted(at),
+            reason = lost => MemberEvent::Ended(index, reason),
+            () = stop.cancelled() => match held.state().end_reason() {
+                Some(reason) => MemberEvent::Ended(index, reason),
+                None => MemberEvent::ReleaseRequested(index),
             },
         }
     }

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use super::*;
-use crate::backend::{Capabilities, LockBackend, OpenSession, Queue, Session};
+use crate::backend::{Capabilities, LockBackend, Queue, Session, SessionOptions};
 use crate::coordinator::Coordinator;
 use crate::environment::Clock;
 use crate::liveness::LivenessCell;
@@ -22,7 +22,7 @@ const TTL: Duration = Duration::from_secs(3600);
 
 /// What a call comes to.
 #[derive(Clone)]
-enum Answer {
+enum ScriptedResponse {
     /// The register has this version, or the write makes it, or a wait ends.
     Version(u64),
     Fails(Failure),
@@ -31,11 +31,11 @@ enum Answer {
     Never,
 }
 
-use Answer::*;
+use ScriptedResponse::*;
 
 #[derive(Debug, Default)]
 struct Script {
-    answers: Mutex<Answers>,
+    responses: Mutex<ScriptedResponses>,
     calls: AtomicUsize,
     /// How many calls have come to their end.
     ended: AtomicUsize,
@@ -44,9 +44,9 @@ struct Script {
 
 /// The last one is for all further calls.
 #[derive(Default)]
-struct Answers(VecDeque<Answer>);
+struct ScriptedResponses(VecDeque<ScriptedResponse>);
 
-impl std::fmt::Debug for Answers {
+impl std::fmt::Debug for ScriptedResponses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} answers", self.0.len())
     }
@@ -56,8 +56,8 @@ impl Script {
     async fn call(&self) -> Result<u64, BackendError> {
         self.calls.fetch_add(1, Ordering::SeqCst);
         let answer = {
-            let mut answers = self.answers.lock();
-            if answers.0.len() > 1 { answers.0.pop_front() } else { answers.0.front().cloned() }
+            let mut responses = self.responses.lock();
+            if responses.0.len() > 1 { responses.0.pop_front() } else { responses.0.front().cloned() }
         };
         let version = match answer.unwrap() {
             Version(version) => Ok(version),
@@ -82,7 +82,7 @@ impl Script {
 }
 
 #[derive(Debug, Clone)]
-struct Scripted(Arc<Script>);
+struct ScriptedBackend(Arc<Script>);
 
 struct ScriptedSession {
     script: Arc<Script>,
@@ -90,7 +90,7 @@ struct ScriptedSession {
 }
 
 #[async_trait]
-impl LockBackend for Scripted {
+impl LockBackend for ScriptedBackend {
     fn name(&self) -> &'static str {
         "scripted"
     }
@@ -107,7 +107,7 @@ impl LockBackend for Scripted {
         Clock::tokio()
     }
 
-    async fn open_session(&self, options: OpenSession) -> Result<Arc<dyn Session>, BackendError> {
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         self.0.sessions.fetch_add(1, Ordering::SeqCst);
         let now = options.clock.now();
         let liveness = Arc::new(LivenessCell::new(options.clock, now, options.ttl));
@@ -137,17 +137,17 @@ impl Session for ScriptedSession {
         unreachable!("registers only")
     }
 
-    async fn read(&self, _register: &KeyPath) -> Result<Option<Versioned>, BackendError> {
+    async fn read(&self, _register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         let version = self.script.call().await?;
-        Ok((version > 0).then_some(Versioned { value: Bytes::new(), version }))
+        Ok((version > 0).then_some(VersionedValue { value: Bytes::new(), version }))
     }
 
     async fn write(
         &self,
         _register: &KeyPath,
         _write: RegisterWrite,
-    ) -> Result<RegisterWritten, BackendError> {
-        self.script.call().await.map(|version| RegisterWritten::Written { version })
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        self.script.call().await.map(|version| RegisterWriteOutcome::Written { version })
     }
 
     async fn register_changed(&self, _register: &KeyPath, _seen: u64) -> Result<(), BackendError> {
@@ -159,59 +159,60 @@ impl Session for ScriptedSession {
     }
 }
 
-struct Stage {
+struct Fixture {
     script: Arc<Script>,
-    named: Named,
+    resource: Resource,
     path: KeyPath,
 }
 
-async fn stage(answers: impl IntoIterator<Item = Answer>) -> Stage {
+async fn setup(responses: impl IntoIterator<Item = ScriptedResponse>) -> Fixture {
     let script = Arc::new(Script::default());
-    script.answers.lock().0.extend(answers);
-    let builder = Coordinator::builder(Scripted(script.clone())).ttl(TTL).request_timeout(REQUEST_TIMEOUT);
+    script.responses.lock().0.extend(responses);
+    let builder =
+        Coordinator::builder(ScriptedBackend(script.clone())).ttl(TTL).request_timeout(REQUEST_TIMEOUT);
     let coordinator = builder.runtime(Handle::current()).connect().await.unwrap();
-    let named = Named::new(coordinator, Kind::Register, "one");
-    let path = named.path("test").unwrap();
-    Stage { script, named, path }
+    let resource = Resource::new(coordinator, Kind::Register, "one");
+    let path = resource.path("test").unwrap();
+    Fixture { script, resource, path }
 }
 
-impl Stage {
+impl Fixture {
     async fn read(&self) -> Result<u64, ErrorKind> {
-        let read = self.named.read_register("read", &self.path).await;
+        let read = self.resource.read_register("read", &self.path).await;
         read.map(|read| read.map_or(0, |read| read.version)).map_err(|error| error.kind())
     }
 
-    async fn write(&self) -> Result<RegisterWritten, ErrorKind> {
+    async fn write(&self) -> Result<RegisterWriteOutcome, ErrorKind> {
         let write = RegisterWrite { value: Bytes::new(), if_version: None, if_held: None };
-        self.named.write_register("write", &self.path, write).await.map_err(|error| error.kind())
+        self.resource.write_register("write", &self.path, write).await.map_err(|error| error.kind())
     }
 
     /// Waits for a version that is at least this one.
-    async fn wait(&self, version: u64, patience: Patience) -> Result<Option<u64>, ErrorKind> {
-        let enough = move |read: Option<&Versioned>| {
+    async fn wait(&self, version: u64, timeout: AcquireTimeout) -> Result<Option<u64>, ErrorKind> {
+        let enough = move |read: Option<&VersionedValue>| {
             read.map(|read| read.version).filter(|present| *present >= version)
         };
-        let wait = self.named.until_register_within("wait", &self.path, None, patience, enough);
+        let wait = self.resource.wait_for_register_within("wait", &self.path, None, timeout, enough);
         wait.await.map_err(|error| error.kind())
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_read_is_repeated_until_it_is_answered() {
-    let stage = stage([
+    let fixture = setup([
         Fails(Failure::Unavailable),
         Fails(Failure::Indeterminate),
         Fails(Failure::SessionLost),
         Version(7),
     ])
     .await;
-    assert_eq!(stage.read().await, Ok(7));
-    assert_eq!((stage.script.calls(), stage.script.sessions()), (4, 2));
+    assert_eq!(fixture.read().await, Ok(7));
+    assert_eq!((fixture.script.calls(), fixture.script.sessions()), (4, 2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_write_is_repeated_only_if_it_was_not_applied() {
-    let stage = stage([
+    let fixture = setup([
         Fails(Failure::Unavailable),
         Fails(Failure::SessionLost),
         Version(7),
@@ -219,64 +220,64 @@ async fn a_write_is_repeated_only_if_it_was_not_applied() {
         Version(9),
     ])
     .await;
-    assert_eq!(stage.write().await, Ok(RegisterWritten::Written { version: 7 }));
-    assert_eq!((stage.script.calls(), stage.script.sessions()), (3, 2));
-    assert_eq!(stage.write().await, Err(ErrorKind::Indeterminate));
-    assert_eq!(stage.script.calls(), 4);
+    assert_eq!(fixture.write().await, Ok(RegisterWriteOutcome::Written { version: 7 }));
+    assert_eq!((fixture.script.calls(), fixture.script.sessions()), (3, 2));
+    assert_eq!(fixture.write().await, Err(ErrorKind::Indeterminate));
+    assert_eq!(fixture.script.calls(), 4);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_for_good_is_told_at_once() {
+async fn permanent_error_is_returned_without_retry() {
     for (failure, kind) in [
         (Failure::PermissionDenied, ErrorKind::PermissionDenied),
         (Failure::TooLarge, ErrorKind::TooLarge),
         (Failure::Corrupt, ErrorKind::Corrupt),
     ] {
-        let stage = stage([Fails(failure)]).await;
-        assert_eq!(stage.read().await, Err(kind));
-        assert_eq!(stage.write().await, Err(kind));
-        assert_eq!(stage.wait(1, Patience::Forever).await, Err(kind));
-        assert_eq!(stage.script.calls(), 3);
+        let fixture = setup([Fails(failure)]).await;
+        assert_eq!(fixture.read().await, Err(kind));
+        assert_eq!(fixture.write().await, Err(kind));
+        assert_eq!(fixture.wait(1, AcquireTimeout::Never).await, Err(kind));
+        assert_eq!(fixture.script.calls(), 3);
     }
 }
 
 /// A session that is lost each time is no lock that is lost.
 #[tokio::test(start_paused = true)]
-async fn what_is_not_answered_in_time_is_unavailable() {
+async fn timed_out_request_returns_unavailable() {
     for failure in [Failure::Unavailable, Failure::SessionLost] {
-        let stage = stage([Fails(failure)]).await;
+        let fixture = setup([Fails(failure)]).await;
         let start = Instant::now();
-        assert_eq!(stage.read().await, Err(ErrorKind::Unavailable));
-        assert_eq!(stage.write().await, Err(ErrorKind::Unavailable));
+        assert_eq!(fixture.read().await, Err(ErrorKind::Unavailable));
+        assert_eq!(fixture.write().await, Err(ErrorKind::Unavailable));
         assert!(start.elapsed() <= 2 * REQUEST_TIMEOUT, "{:?}", start.elapsed());
-        assert!(stage.script.calls() > 6, "it was tried more than once");
+        assert!(fixture.script.calls() > 6, "it was tried more than once");
     }
-    let stage = stage([Never]).await;
+    let fixture = setup([Never]).await;
     let start = Instant::now();
-    assert_eq!(stage.read().await, Err(ErrorKind::Unavailable));
+    assert_eq!(fixture.read().await, Err(ErrorKind::Unavailable));
     assert_eq!(start.elapsed(), REQUEST_TIMEOUT, "a read that hangs is given up");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_write_goes_on_without_its_caller_and_a_read_does_not() {
     let answer = Arc::new(Notify::new());
-    let stage = stage([After(answer.clone())]).await;
+    let fixture = setup([After(answer.clone())]).await;
     let shortly = Duration::from_millis(1);
-    assert!(tokio::time::timeout(shortly, stage.write()).await.is_err());
-    assert!(tokio::time::timeout(shortly, stage.read()).await.is_err());
-    assert!(tokio::time::timeout(shortly, stage.wait(9, Patience::Forever)).await.is_err());
-    assert_eq!(stage.script.calls(), 3);
+    assert!(tokio::time::timeout(shortly, fixture.write()).await.is_err());
+    assert!(tokio::time::timeout(shortly, fixture.read()).await.is_err());
+    assert!(tokio::time::timeout(shortly, fixture.wait(9, AcquireTimeout::Never)).await.is_err());
+    assert_eq!(fixture.script.calls(), 3);
     for _ in 0..3 {
         answer.notify_one();
         sleep(shortly).await;
     }
-    assert_eq!(stage.script.ended.load(Ordering::SeqCst), 1, "the write alone");
+    assert_eq!(fixture.script.ended.load(Ordering::SeqCst), 1, "the write alone");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_wait_reads_again_after_every_waking() {
     // Read 1, woken, read 1, woken, …: a waking tells nothing.
-    let stage = stage([
+    let fixture = setup([
         Version(1),
         Version(0),
         Version(1),
@@ -287,39 +288,39 @@ async fn a_wait_reads_again_after_every_waking() {
         Version(2),
     ])
     .await;
-    assert_eq!(stage.wait(2, Patience::Forever).await, Ok(Some(2)));
-    assert_eq!((stage.script.calls(), stage.script.sessions()), (8, 2));
+    assert_eq!(fixture.wait(2, AcquireTimeout::Never).await, Ok(Some(2)));
+    assert_eq!((fixture.script.calls(), fixture.script.sessions()), (8, 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn patience_tells_not_yet_from_no_answer() {
-    let patience = Duration::from_secs(3);
-    for (answers, expected) in [
+async fn timeout_distinguishes_unmet_condition_from_no_response() {
+    let timeout = Duration::from_secs(3);
+    for (responses, expected) in [
         (vec![Version(1), Never], Ok(None)),
         (vec![Never], Err(ErrorKind::Unavailable)),
         (vec![Fails(Failure::Unavailable)], Err(ErrorKind::Unavailable)),
     ] {
-        let stage = stage(answers).await;
+        let fixture = setup(responses).await;
         let start = Instant::now();
-        assert_eq!(stage.wait(2, Patience::For(patience)).await, expected);
-        assert_eq!(start.elapsed(), patience);
+        assert_eq!(fixture.wait(2, AcquireTimeout::After(timeout)).await, expected);
+        assert_eq!(start.elapsed(), timeout);
     }
-    let stage = stage([Version(1)]).await;
-    assert_eq!(stage.wait(2, Patience::Try).await, Ok(None));
-    assert_eq!(stage.script.calls(), 1, "one look");
-    assert_eq!(stage.wait(1, Patience::Try).await, Ok(Some(1)));
+    let fixture = setup([Version(1)]).await;
+    assert_eq!(fixture.wait(2, AcquireTimeout::Immediate).await, Ok(None));
+    assert_eq!(fixture.script.calls(), 1, "one look");
+    assert_eq!(fixture.wait(1, AcquireTimeout::Immediate).await, Ok(Some(1)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_ends_waits_and_lets_requests_end() {
     let answer = Arc::new(Notify::new());
-    let stage = stage([After(answer.clone())]).await;
-    let coordinator = stage.named.coordinator().clone();
+    let fixture = setup([After(answer.clone())]).await;
+    let coordinator = fixture.resource.coordinator().clone();
     let (written, waited, down, ()) = tokio::join!(
-        stage.write(),
+        fixture.write(),
         async {
             sleep(Duration::from_millis(1)).await;
-            stage.wait(9, Patience::Forever).await
+            fixture.wait(9, AcquireTimeout::Never).await
         },
         async {
             sleep(Duration::from_millis(2)).await;
@@ -330,8 +331,8 @@ async fn a_shutdown_ends_waits_and_lets_requests_end() {
             answer.notify_waiters();
         },
     );
-    assert_eq!(written, Ok(RegisterWritten::Written { version: 1 }));
+    assert_eq!(written, Ok(RegisterWriteOutcome::Written { version: 1 }));
     assert_eq!(waited, Err(ErrorKind::Closed));
     assert!(down.is_ok(), "it has waited for the write");
-    assert_eq!(stage.read().await, Err(ErrorKind::Closed));
+    assert_eq!(fixture.read().await, Err(ErrorKind::Closed));
 }

@@ -1,16 +1,16 @@
 //! The grant rule of groups and double barriers.
 
-use super::{Rule, Verdict};
+use super::{Decision, GrantRule};
 use crate::contenders::{AttemptId, Contenders};
 
 /// Grants every entry of the queue.
-pub(crate) struct Everybody;
+pub(crate) struct AlwaysGranted;
 
-impl Rule for Everybody {
-    fn verdict(&self, queue: &Contenders, me: AttemptId) -> Verdict {
+impl GrantRule for AlwaysGranted {
+    fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision {
         match queue.get(me) {
-            Some(_) => Verdict::GRANTED,
-            None => Verdict::NotQueued,
+            Some(_) => Decision::GRANTED,
+            None => Decision::NotQueued,
         }
     }
 }

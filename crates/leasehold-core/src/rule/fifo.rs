@@ -14,27 +14,29 @@
 //! neighbour of at most one entry, which is the one that waits for it; so a release wakes one waiter, and a waiter that left
 //! from the middle of the queue wakes the one behind, which goes on to wait for the next ahead.
 
-use super::{Rule, Verdict};
-use crate::backend::Interest;
+use super::{Decision, GrantRule};
+use crate::backend::WatchTarget;
 use crate::contenders::{AttemptId, Contenders};
 
 /// The rule of the mutex: granted when first, else waits for the entry next ahead.
-pub(crate) struct FirstInLine;
+pub(crate) struct FifoRule;
 
-impl Rule for FirstInLine {
-    fn minds_the_next_only(&self) -> bool {
+impl GrantRule for FifoRule {
+    fn needs_only_predecessor(&self) -> bool {
         true
     }
 
-    fn verdict(&self, queue: &Contenders, me: AttemptId) -> Verdict {
+    fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision {
         if queue.get(me).is_none() {
-            return Verdict::NotQueued;
+            return Decision::NotQueued;
         }
         match queue.ahead_of(me).next() {
-            None => Verdict::GRANTED,
-            Some(next) => {
-                Verdict::WaitFor(Interest::Entry { attempt: next.attempt, mode: next.mode, version: None })
-            }
+            None => Decision::GRANTED,
+            Some(next) => Decision::WaitFor(WatchTarget::Entry {
+                attempt: next.attempt,
+                mode: next.mode,
+                version: None,
+            }),
         }
     }
 }
@@ -45,7 +47,7 @@ mod tests {
     use crate::contenders::{AttemptIds, Contender, Mode};
 
     #[test]
-    fn the_first_is_granted_and_the_others_wait_for_the_one_next_ahead() {
+    fn first_entry_is_granted_and_others_wait_for_their_predecessor() {
         let ids = AttemptIds::new().unwrap();
         let [a, b, c, stranger] = [ids.next(), ids.next(), ids.next(), ids.next()];
         let mode = Mode::Exclusive;
@@ -53,10 +55,10 @@ mod tests {
             .map(|(attempt, position)| Contender { attempt, position, mode })
             .into_iter()
             .collect();
-        let wait_for = |attempt| Verdict::WaitFor(Interest::Entry { attempt, mode, version: None });
-        assert_eq!(FirstInLine.verdict(&queue, a), Verdict::GRANTED);
-        assert_eq!(FirstInLine.verdict(&queue, b), wait_for(a));
-        assert_eq!(FirstInLine.verdict(&queue, c), wait_for(b));
-        assert_eq!(FirstInLine.verdict(&queue, stranger), Verdict::NotQueued);
+        let wait_for = |attempt| Decision::WaitFor(WatchTarget::Entry { attempt, mode, version: None });
+        assert_eq!(FifoRule.decide(&queue, a), Decision::GRANTED);
+        assert_eq!(FifoRule.decide(&queue, b), wait_for(a));
+        assert_eq!(FifoRule.decide(&queue, c), wait_for(b));
+        assert_eq!(FifoRule.decide(&queue, stranger), Decision::NotQueued);
     }
 }

@@ -32,22 +32,24 @@
 //! The command goes the way of the release, so that a guard dropped at the await gives the hold up after the change, or
 //! without it.
 
-use super::{Rule, Verdict};
-use crate::backend::Interest;
+use super::{Decision, GrantRule};
+use crate::backend::WatchTarget;
 use crate::contenders::{AttemptId, Contenders, Mode};
 
 /// Grants an entry if no entry ahead excludes it.
-pub(crate) struct InOrder;
+pub(crate) struct RwLockRule;
 
-impl Rule for InOrder {
-    fn verdict(&self, queue: &Contenders, me: AttemptId) -> Verdict {
-        let Some(own) = queue.get(me) else { return Verdict::NotQueued };
+impl GrantRule for RwLockRule {
+    fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision {
+        let Some(own) = queue.get(me) else { return Decision::NotQueued };
         let excludes = |other: Mode| own.mode != Mode::Shared || other != Mode::Shared;
         match queue.ahead_of(me).find(|ahead| excludes(ahead.mode)) {
-            None => Verdict::GRANTED,
-            Some(ahead) => {
-                Verdict::WaitFor(Interest::Entry { attempt: ahead.attempt, mode: ahead.mode, version: None })
-            }
+            None => Decision::GRANTED,
+            Some(ahead) => Decision::WaitFor(WatchTarget::Entry {
+                attempt: ahead.attempt,
+                mode: ahead.mode,
+                version: None,
+            }),
         }
     }
 }
@@ -75,30 +77,30 @@ mod tests {
     fn every_history_of_small_queues_excludes_and_makes_progress() {
         for modes in queues_of(&[Mode::Shared, Mode::Exclusive, PERMITS], 4) {
             let model = Model {
-                rule: &InOrder,
+                rule: &RwLockRule,
                 is_own: |mode| mode != PERMITS,
                 entitled,
                 compatible,
                 downgrades: true,
                 announcements_get_lost: false,
                 // A mode that is none of this lock's may be woken for nothing; readers and writers are counted below.
-                woken_by_a_leave: |_, _| usize::MAX,
+                max_woken_by_withdrawal: |_, _| usize::MAX,
             };
             model.explore(&modes);
         }
     }
 
     #[test]
-    fn a_leave_wakes_whom_it_grants_or_who_must_look_for_another() {
+    fn withdrawal_wakes_only_the_next_writer_or_adjacent_readers() {
         for modes in queues_of(&[Mode::Shared, Mode::Exclusive], 5) {
             let model = Model {
-                rule: &InOrder,
+                rule: &RwLockRule,
                 is_own: |_| true,
                 entitled,
                 compatible,
                 downgrades: false,
                 announcements_get_lost: false,
-                woken_by_a_leave: |modes, leaving| match modes[leaving] {
+                max_woken_by_withdrawal: |modes, leaving| match modes[leaving] {
                     Mode::Shared => {
                         usize::from(modes.get(leaving + 1).is_some_and(|next| *next != Mode::Shared))
                     }

@@ -60,21 +60,21 @@
 //! the backend keeps a copy of the queue and one listing on ZooKeeper. A look steps over the entries ahead until the
 //! permits are used up, so no further than there are permits, however long the queue is.
 
-use super::{Rule, Verdict};
-use crate::backend::Interest;
+use super::{Decision, GrantRule};
+use crate::backend::WatchTarget;
 use crate::contenders::{AttemptId, Contender, Contenders, Mode};
 
 /// Grants an entry if its permits and those of all entries ahead are within the limit.
-pub(crate) struct FirstThatFit;
+pub(crate) struct SemaphoreRule;
 
-impl Rule for FirstThatFit {
-    fn verdict(&self, queue: &Contenders, me: AttemptId) -> Verdict {
-        let Some(Contender { mode, .. }) = queue.get(me) else { return Verdict::NotQueued };
+impl GrantRule for SemaphoreRule {
+    fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision {
+        let Some(Contender { mode, .. }) = queue.get(me) else { return Decision::NotQueued };
         // The engine asks only for entries that are as it has made them.
-        let Mode::Permits { count, limit, .. } = mode else { return Verdict::NotQueued };
+        let Mode::Permits { count, limit, .. } = mode else { return Decision::NotQueued };
         let ahead = || queue.iter().take_while(|contender| contender.attempt != me);
-        if let Some(objection) = objection_to(limit, ahead()) {
-            return Verdict::Refused(objection);
+        if let Some(objection) = limit_conflict(limit, ahead()) {
+            return Decision::Refused(objection);
         }
         let mut taken = 0;
         for contender in ahead() {
@@ -82,26 +82,26 @@ impl Rule for FirstThatFit {
             if taken > u64::from(limit) {
                 let neighbour = queue.ahead_of(me).next().unwrap_or(contender);
                 let Contender { attempt, mode, .. } = neighbour;
-                return Verdict::WaitForHint(Interest::Entry { attempt, mode, version: None });
+                return Decision::WaitOrPoll(WatchTarget::Entry { attempt, mode, version: None });
             }
         }
         if taken + u64::from(count) > u64::from(limit) {
-            return Verdict::WaitFor(Interest::Queue { revision: queue.revision() });
+            return Decision::WaitFor(WatchTarget::Queue { revision: queue.revision() });
         }
         let last = queue.iter().next_back().is_none_or(|contender| contender.attempt == me);
-        Verdict::Granted { announce: (!last).then_some(Mode::Permits { count, limit, granted: true }) }
+        Decision::Granted { announce: (!last).then_some(Mode::Permits { count, limit, granted: true }) }
     }
 
-    fn objection(&self, queue: &Contenders, mode: Mode) -> Option<String> {
+    fn conflict(&self, queue: &Contenders, mode: Mode) -> Option<String> {
         match mode {
-            Mode::Permits { limit, .. } => objection_to(limit, queue.iter()),
+            Mode::Permits { limit, .. } => limit_conflict(limit, queue.iter()),
             Mode::Exclusive | Mode::Shared => None,
         }
     }
 }
 
 /// Why a contender that believes in `limit` must not stand behind these.
-fn objection_to(limit: u32, mut ahead: impl Iterator<Item = Contender>) -> Option<String> {
+fn limit_conflict(limit: u32, mut ahead: impl Iterator<Item = Contender>) -> Option<String> {
     let theirs = ahead.find_map(|contender| match contender.mode {
         Mode::Permits { limit, .. } => Some(limit),
         Mode::Exclusive | Mode::Shared => None,

@@ -1,8 +1,8 @@
 //! The semaphore's rule.
 
-use super::FirstThatFit;
+use super::SemaphoreRule;
 use crate::contenders::{AttemptId, AttemptIds, Contender, Contenders, Mode};
-use crate::rule::{Rule, Verdict};
+use crate::rule::{Decision, GrantRule};
 use crate::rule_model::{Model, queues_of};
 
 const LIMIT: u32 = 3;
@@ -37,14 +37,14 @@ fn compatible(holders: &[Mode]) -> bool {
 
 fn model(announcements_get_lost: bool) -> Model {
     Model {
-        rule: &FirstThatFit,
+        rule: &SemaphoreRule,
         is_own: |mode| matches!(mode, Mode::Permits { .. }),
         entitled,
         compatible,
         downgrades: false,
         announcements_get_lost,
         // The first in line, and the one next behind.
-        woken_by_a_leave: |_, _| 2,
+        max_woken_by_withdrawal: |_, _| 2,
     }
 }
 
@@ -59,14 +59,14 @@ fn every_history_of_small_queues_keeps_the_limit_and_makes_progress() {
 }
 
 #[test]
-fn a_lost_announcement_leaves_only_those_waiting_who_look_again_by_themselves() {
+fn lost_grant_announcement_delays_only_polling_waiters() {
     for modes in queues_of(&[permits(1), permits(2), permits(3)], 4) {
         model(true).explore(&modes);
     }
 }
 
 #[test]
-fn entries_that_are_none_of_the_semaphores_take_all_of_it() {
+fn entries_of_other_modes_take_all_permits() {
     for modes in queues_of(&[permits(1), permits(2), Mode::Exclusive, Mode::Shared], 4) {
         model(false).explore(&modes);
     }
@@ -86,20 +86,20 @@ fn queue(modes: &[Mode]) -> (Contenders, Vec<AttemptId>) {
 #[test]
 fn the_first_of_the_semaphores_entries_decides_the_limit() {
     let other = Mode::Permits { count: 1, limit: 5, granted: true };
-    let verdict = |modes: &[Mode], me: usize| {
+    let decision = |modes: &[Mode], me: usize| {
         let (queue, attempts) = queue(modes);
-        FirstThatFit.verdict(&queue, attempts[me])
+        SemaphoreRule.decide(&queue, attempts[me])
     };
-    assert!(matches!(verdict(&[other, permits(1)], 1), Verdict::Refused(_)));
-    assert!(matches!(verdict(&[Mode::Exclusive, other, permits(1)], 2), Verdict::Refused(_)));
-    assert!(matches!(verdict(&[permits(1), other], 1), Verdict::Refused(_)));
+    assert!(matches!(decision(&[other, permits(1)], 1), Decision::Refused(_)));
+    assert!(matches!(decision(&[Mode::Exclusive, other, permits(1)], 2), Decision::Refused(_)));
+    assert!(matches!(decision(&[permits(1), other], 1), Decision::Refused(_)));
     // Who agrees with the first is not to blame, and waits until the one who does not has left.
-    assert!(matches!(verdict(&[permits(1), other, permits(1)], 2), Verdict::WaitForHint(_)));
+    assert!(matches!(decision(&[permits(1), other, permits(1)], 2), Decision::WaitOrPoll(_)));
     // Who comes later says nothing against those who are there.
-    assert!(matches!(verdict(&[permits(1), other], 0), Verdict::Granted { .. }));
-    assert!(FirstThatFit.objection(&queue(&[other]).0, permits(1)).unwrap().contains("5 permits"));
-    assert_eq!(FirstThatFit.objection(&queue(&[permits(2), other]).0, permits(1)), None);
-    assert_eq!(FirstThatFit.objection(&queue(&[]).0, permits(1)), None);
+    assert!(matches!(decision(&[permits(1), other], 0), Decision::Granted { .. }));
+    assert!(SemaphoreRule.conflict(&queue(&[other]).0, permits(1)).unwrap().contains("5 permits"));
+    assert_eq!(SemaphoreRule.conflict(&queue(&[permits(2), other]).0, permits(1)), None);
+    assert_eq!(SemaphoreRule.conflict(&queue(&[]).0, permits(1)), None);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn a_try_is_admitted_exactly_where_the_rule_grants() {
             continue;
         }
         let me = attempts[modes.len() - 1];
-        let granted = matches!(FirstThatFit.verdict(&queue, me), Verdict::Granted { .. });
+        let granted = matches!(SemaphoreRule.decide(&queue, me), Decision::Granted { .. });
         queue.remove(me);
         assert_eq!(queue.admits(*last), granted, "{modes:?}");
     }
@@ -122,7 +122,7 @@ fn a_try_is_admitted_exactly_where_the_rule_grants() {
 fn the_largest_numbers_are_counted_right() {
     let all = Mode::Permits { count: u32::MAX, limit: u32::MAX, granted: false };
     let (queue, attempts) = queue(&[all, all, Mode::Exclusive, all]);
-    assert!(matches!(FirstThatFit.verdict(&queue, attempts[0]), Verdict::Granted { .. }));
-    assert!(matches!(FirstThatFit.verdict(&queue, attempts[1]), Verdict::WaitFor(_)));
-    assert!(matches!(FirstThatFit.verdict(&queue, attempts[3]), Verdict::WaitForHint(_)));
+    assert!(matches!(SemaphoreRule.decide(&queue, attempts[0]), Decision::Granted { .. }));
+    assert!(matches!(SemaphoreRule.decide(&queue, attempts[1]), Decision::WaitFor(_)));
+    assert!(matches!(SemaphoreRule.decide(&queue, attempts[3]), Decision::WaitOrPoll(_)));
 }

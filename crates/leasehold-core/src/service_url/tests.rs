@@ -63,7 +63,7 @@ fn a_password_may_stand_alone_and_a_user_too() {
 }
 
 #[test]
-fn options_are_taken_once_and_what_is_left_is_named() {
+fn options_are_taken_once_and_leftovers_are_reported() {
     let mut url = ServiceUrl::parse("a://b?tick=2s&flag=true&word=x%26y&word=again").unwrap();
     assert_eq!(url.take_duration("tick").unwrap(), Some(Duration::from_secs(2)));
     assert_eq!(url.take_duration("tick").unwrap(), None);
@@ -99,7 +99,7 @@ fn no_password_is_ever_shown() {
 }
 
 #[test]
-fn a_password_may_stand_elsewhere() {
+fn password_can_come_from_outside_the_url() {
     let read = |text: &str| {
         let mut url = ServiceUrl::parse(text).unwrap();
         url.read_password().map(|()| url)
@@ -130,7 +130,7 @@ fn a_password_may_stand_elsewhere() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn error_names_the_invalid_part() {
     assert!(fails("localhost:2379").contains("scheme"));
     assert!(fails("etcd://:@a").contains("no user"));
     assert!(fails("etcd://@a").contains("no user"));
@@ -167,12 +167,12 @@ fn millis() -> impl Strategy<Value = Duration> {
 
 proptest! {
     #[test]
-    fn whatever_is_written_it_is_read_or_refused(text in texts(), scheme in "(etcd|redis|zookeeper)://") {
+    fn arbitrary_text_is_parsed_or_refused(text in texts(), scheme in "(etcd|redis|zookeeper)://") {
         for text in [text.clone(), format!("{scheme}{text}")] {
             match ServiceUrl::parse(&text) {
                 Ok(url) => {
                     prop_assert!(url.hosts.iter().all(|host| !host.is_empty() && !host.contains([',', '/', '?', '@'])));
-                    let is_sound = url.others.is_empty() && url.namespace().is_ok();
+                    let is_sound = url.backend_options.is_empty() && url.namespace().is_ok();
                     prop_assert_eq!(url.finish().is_ok(), is_sound);
                     prop_assert!(url.to_string().starts_with(url.scheme()));
                     for host in url.hosts_with_port(1).into_iter().flatten() {
@@ -207,7 +207,7 @@ proptest! {
         prop_assert_eq!((url.scheme(), url.hosts()), ("etcd", &hosts[..]));
         prop_assert_eq!(url.namespace().unwrap(), Some(namespace));
         prop_assert_eq!((url.ttl, url.epoch), (Some(ttl), Some(epoch)));
-        prop_assert_eq!(url.others, [(name, value)]);
+        prop_assert_eq!(url.backend_options, [(name, value)]);
     }
 
     /// One part is spoiled, and the error says which; the password, whatever it is spoiled with, is not shown.

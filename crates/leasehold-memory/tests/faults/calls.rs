@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::common::*;
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, Certainty, Interest, LockBackend, Mode, RegisterWrite, RegisterWritten,
-    Withdrawn,
+    AttemptIds, BackendErrorKind, EnqueueStatus, LockBackend, Mode, RegisterWrite, RegisterWriteOutcome,
+    WatchTarget, WithdrawOutcome,
 };
 use leasehold_memory::{Fault, MemoryService, Operation};
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
-async fn each_fault_does_what_it_says() {
+async fn each_fault_has_its_documented_effect() {
     use BackendErrorKind::{Indeterminate, PermissionDenied, Unavailable};
     // fault, the caller's answer, after how long, applied by then, applied in the end
     let cases = [
@@ -31,7 +31,7 @@ async fn each_fault_does_what_it_says() {
         let service = MemoryService::with_tokio_time();
         let session = open(&service).await;
         let [attempt] = attempts();
-        service.on_call(each(Operation::Enqueue, fault));
+        service.on_call(fault_on_each(Operation::Enqueue, fault));
         let start = Instant::now();
         let answer = enqueue(&session.queue(&path("q")), attempt).await;
         assert_eq!(answer.err().map(|error| error.kind()), error, "{fault:?}");
@@ -43,30 +43,30 @@ async fn each_fault_does_what_it_says() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stale_look_shows_what_was_and_never_less_than_was_known() {
+async fn a_stale_read_hides_only_changes_of_other_sessions() {
     let service = MemoryService::with_tokio_time();
     let (one, other) = (open(&service).await, open(&service).await);
     let (mine, others) = (one.queue(&path("q")), other.queue(&path("q")));
     let ([first], [second]) = (attempts(), attempts());
-    service.on_call(each(Operation::Contenders, Fault::Stale));
+    service.on_call(fault_on_each(Operation::Contenders, Fault::Stale));
     let entries = async || snapshot(&mine).await.iter().count();
     enqueue(&mine, first).await.unwrap();
-    assert_eq!((entries().await, service.stale_looks()), (1, 0), "its own change is known");
+    assert_eq!((entries().await, service.stale_reads()), (1, 0), "its own change is known");
     enqueue(&others, second).await.unwrap();
-    assert_eq!((entries().await, service.stale_looks()), (1, 1), "another's is not");
+    assert_eq!((entries().await, service.stale_reads()), (1, 1), "another's is not");
     service.on_call(|_| Fault::None);
-    assert_eq!((entries().await, service.stale_looks()), (2, 0), "a look that is not stale shows all");
+    assert_eq!((entries().await, service.stale_reads()), (2, 0), "a look that is not stale shows all");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_ghost_has_no_effect_after_an_ambiguous_withdrawal() {
+async fn a_late_enqueue_has_no_effect_after_an_ambiguous_withdrawal() {
     let service = MemoryService::with_tokio_time();
     let session = open(&service).await;
     let queue = session.queue(&path("q"));
     let [attempt] = attempts();
-    service.on_call(each(Operation::Enqueue, Fault::DeliverLate(SECOND)));
+    service.on_call(fault_on_each(Operation::Enqueue, Fault::DeliverLate(SECOND)));
     enqueue(&queue, attempt).await.unwrap_err();
-    assert_eq!(queue.withdraw(attempt, Certainty::Ambiguous).await.unwrap(), Withdrawn::WasGone);
+    assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
     tokio::time::sleep(SECOND * 2).await;
     assert!(service.entries(&path("q")).is_empty());
     service.clear_on_call();
@@ -78,11 +78,11 @@ async fn a_ghost_has_no_effect_after_an_ambiguous_withdrawal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_ghost_of_an_ended_session_has_no_effect() {
+async fn a_late_enqueue_of_an_ended_session_has_no_effect() {
     let service = MemoryService::with_tokio_time();
     let session = open(&service).await;
     let [attempt] = attempts();
-    service.on_call(each(Operation::Enqueue, Fault::DeliverLate(SECOND)));
+    service.on_call(fault_on_each(Operation::Enqueue, Fault::DeliverLate(SECOND)));
     enqueue(&session.queue(&path("q")), attempt).await.unwrap_err();
     session.close().await;
     tokio::time::sleep(SECOND * 2).await;
@@ -96,8 +96,8 @@ async fn a_tombstone_stays_with_the_session_that_enqueued() {
     let [attempt] = attempts();
     let queue = owner.queue(&path("q"));
     enqueue(&queue, attempt).await.unwrap();
-    let broken = breaker.queue(&path("q")).withdraw(attempt, Certainty::Ambiguous).await.unwrap();
-    assert_eq!(broken, Withdrawn::Removed);
+    let broken = breaker.queue(&path("q")).withdraw(attempt, EnqueueStatus::Unknown).await.unwrap();
+    assert_eq!(broken, WithdrawOutcome::Removed);
     breaker.close().await;
     assert_eq!(enqueue(&queue, attempt).await.unwrap_err().kind(), BackendErrorKind::Withdrawn);
 }
@@ -117,7 +117,7 @@ async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
     enqueue(&queue, attempt).await.unwrap();
     snapshot(&queue).await;
     withdraw(&queue, attempt).await;
-    queue.changed(gone(attempt)).await.unwrap();
+    queue.changed(until_deleted(attempt)).await.unwrap();
     session.close().await;
     let calls = calls.lock().unwrap();
     let seen: Vec<_> = calls.iter().map(|call| (call.nth, call.operation)).collect();
@@ -134,7 +134,7 @@ async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_service_answers_nobody_and_applies_everything_when_it_goes_on() {
+async fn a_paused_service_is_silent_and_applies_requests_on_resume() {
     let service = MemoryService::with_tokio_time();
     let session = open(&service).await;
     let queue = session.queue(&path("q"));
@@ -176,7 +176,7 @@ async fn a_cut_ends_requests_at_once_and_waits_survive_it() {
 
     let start = Instant::now();
     let waited = async {
-        queue.changed(gone(theirs)).await.unwrap();
+        queue.changed(until_deleted(theirs)).await.unwrap();
         start.elapsed()
     };
     let meanwhile = async {
@@ -205,7 +205,7 @@ async fn lost_replies_are_indeterminate_and_kill_the_session_by_its_deadline() {
 
 /// Whoever asked was slow to look, and the connection is well again by then.
 #[tokio::test(start_paused = true)]
-async fn a_reply_that_was_lost_does_not_come_with_the_repair() {
+async fn a_lost_reply_is_not_delivered_after_heal() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let session = backend.open_session(options(&backend)).await.unwrap();
@@ -230,10 +230,10 @@ async fn a_dropped_call_is_still_delivered() {
     let session = open(&service).await;
     let queue = session.queue(&path("q"));
     let [attempt] = attempts();
-    service.on_call(each(Operation::Enqueue, Fault::Delay(SECOND)));
+    service.on_call(fault_on_each(Operation::Enqueue, Fault::Delay(SECOND)));
     tokio::time::timeout(SECOND / 2, enqueue(&queue, attempt)).await.unwrap_err();
     assert!(service.entries(&path("q")).is_empty());
-    queue.changed(Interest::Queue { revision: snapshot(&queue).await.revision() }).await.unwrap();
+    queue.changed(WatchTarget::Queue { revision: snapshot(&queue).await.revision() }).await.unwrap();
     assert_eq!(service.entries(&path("q")).len(), 1);
 }
 
@@ -244,15 +244,15 @@ async fn faults_of_waits_are_early_and_late_reports_and_refusals() {
     let queue = session.queue(&path("q"));
     let [attempt] = attempts();
     enqueue(&queue, attempt).await.unwrap();
-    service.on_call(each(Operation::Changed, Fault::Refuse));
-    queue.changed(gone(attempt)).await.unwrap();
-    service.on_call(each(Operation::Changed, Fault::Deny));
-    let denied = queue.changed(gone(attempt)).await.unwrap_err();
+    service.on_call(fault_on_each(Operation::Changed, Fault::Refuse));
+    queue.changed(until_deleted(attempt)).await.unwrap();
+    service.on_call(fault_on_each(Operation::Changed, Fault::Deny));
+    let denied = queue.changed(until_deleted(attempt)).await.unwrap_err();
     assert_eq!(denied.kind(), BackendErrorKind::PermissionDenied);
-    service.on_call(each(Operation::Changed, Fault::Delay(SECOND)));
+    service.on_call(fault_on_each(Operation::Changed, Fault::Delay(SECOND)));
     withdraw(&queue, attempt).await;
     let start = Instant::now();
-    queue.changed(gone(attempt)).await.unwrap();
+    queue.changed(until_deleted(attempt)).await.unwrap();
     assert_eq!(start.elapsed().as_secs(), 1);
 }
 
@@ -271,7 +271,7 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
     for (place, attempt) in all.iter().copied().take(10_000).enumerate() {
         let (queue, woken) = (session.queue(&path("q")), Arc::clone(&woken));
         waiters.spawn(async move {
-            queue.changed(gone(attempt)).await.unwrap();
+            queue.changed(until_deleted(attempt)).await.unwrap();
             woken.lock().unwrap().push(place);
         });
     }
@@ -297,13 +297,13 @@ async fn orders_and_revisions_grow_over_emptied_and_removed_queues() {
         let (before, now) = (std::mem::replace(&mut order, next), snapshot(&queue).await.revision());
         assert!(next > before && now > revision);
         match round % 3 {
-            0 => assert_eq!(withdraw(&queue, attempt).await, Withdrawn::Removed),
+            0 => assert_eq!(withdraw(&queue, attempt).await, WithdrawOutcome::Removed),
             1 => assert!(service.remove_entry(&path("q"), attempt)),
             _ => service.remove_queue(&path("q")),
         }
         revision = snapshot(&queue).await.revision();
         assert!(revision > now);
-        assert_eq!(withdraw(&queue, attempt).await, Withdrawn::WasGone);
+        assert_eq!(withdraw(&queue, attempt).await, WithdrawOutcome::NotFound);
     }
     assert!(session.liveness().is_alive());
 }
@@ -315,7 +315,7 @@ async fn a_value_that_is_too_large_is_refused() {
     let largest = service.backend().capabilities().max_value_bytes;
     let write = |bytes| RegisterWrite { value: vec![0; bytes].into(), if_version: None, if_held: None };
     let written = session.write(&path("r"), write(largest)).await.unwrap();
-    assert!(matches!(written, RegisterWritten::Written { .. }));
+    assert!(matches!(written, RegisterWriteOutcome::Written { .. }));
     let refused = session.write(&path("r"), write(largest + 1)).await.unwrap_err();
     assert_eq!(refused.kind(), BackendErrorKind::TooLarge);
     let [attempt] = attempts();

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::{
-    AttemptId, AttemptIds, BackendError, Certainty, Contenders, Enqueued, Interest, KeyPath, Kind,
-    LockBackend, Mode, Namespace, NewEntry, OpenSession, Queue, Session,
+    AttemptId, AttemptIds, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, KeyPath, Kind,
+    LockBackend, Mode, Namespace, NewEntry, Queue, Session, SessionOptions, WatchTarget,
 };
 use leasehold_memory::{Call, Fault, MemoryBackend, MemoryService, Operation};
 
@@ -16,8 +16,8 @@ pub(crate) fn path(name: &str) -> KeyPath {
     KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()
 }
 
-pub(crate) fn options(backend: &MemoryBackend) -> OpenSession {
-    OpenSession {
+pub(crate) fn options(backend: &MemoryBackend) -> SessionOptions {
+    SessionOptions {
         namespace: Namespace::default(),
         ttl: TTL,
         connect_timeout: REQUEST_TIMEOUT,
@@ -37,8 +37,8 @@ pub(crate) fn exclusive(attempt: AttemptId) -> NewEntry {
 
 pub(crate) async fn enqueue(queue: &Arc<dyn Queue>, attempt: AttemptId) -> Result<u64, BackendError> {
     match queue.enqueue(exclusive(attempt)).await? {
-        Enqueued::Placed { order, .. } => Ok(order),
-        Enqueued::Busy { .. } => unreachable!("nobody asked whether it is free"),
+        EnqueueOutcome::Placed { order, .. } => Ok(order),
+        EnqueueOutcome::Busy { .. } => unreachable!("nobody asked whether it is free"),
     }
 }
 
@@ -48,8 +48,8 @@ pub(crate) async fn snapshot(queue: &Arc<dyn Queue>) -> Contenders {
     seen.unwrap()
 }
 
-pub(crate) fn gone(attempt: AttemptId) -> Interest {
-    Interest::Entry { attempt, mode: Mode::Exclusive, version: None }
+pub(crate) fn until_deleted(attempt: AttemptId) -> WatchTarget {
+    WatchTarget::Entry { attempt, mode: Mode::Exclusive, version: None }
 }
 
 pub(crate) fn attempts<const N: usize>() -> [AttemptId; N] {
@@ -58,10 +58,10 @@ pub(crate) fn attempts<const N: usize>() -> [AttemptId; N] {
 }
 
 /// A hook that does `fault` to every call of `operation`.
-pub(crate) fn each(operation: Operation, fault: Fault) -> impl Fn(&Call) -> Fault + Send + Sync {
+pub(crate) fn fault_on_each(operation: Operation, fault: Fault) -> impl Fn(&Call) -> Fault + Send + Sync {
     move |call| if call.operation == operation { fault } else { Fault::None }
 }
 
-pub(crate) async fn withdraw(queue: &Arc<dyn Queue>, attempt: AttemptId) -> leasehold_core::Withdrawn {
-    queue.withdraw(attempt, Certainty::Placed).await.unwrap()
+pub(crate) async fn withdraw(queue: &Arc<dyn Queue>, attempt: AttemptId) -> leasehold_core::WithdrawOutcome {
+    queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap()
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use crate::common::*;
-use leasehold_core::{BackendErrorKind, Liveness, LivenessCell, LockBackend, LossReason, OpenSession};
+use leasehold_core::{BackendErrorKind, Liveness, LivenessCell, LockBackend, LossReason, SessionOptions};
 use leasehold_memory::{Fault, MemoryService, Operation};
 use tokio::time::Instant;
 
 /// Lets the tasks that are ready run.
-async fn settle() {
+async fn run_ready_tasks() {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
@@ -29,14 +29,14 @@ async fn a_dropped_session_expires_exactly_a_ttl_after_its_last_renewal() {
     enqueue(&a.queue(&path("q")), attempt).await.unwrap();
     let renewed = Instant::now();
     drop(a);
-    b.queue(&path("q")).changed(gone(attempt)).await.unwrap();
+    b.queue(&path("q")).changed(until_deleted(attempt)).await.unwrap();
     let late = renewed.elapsed() - TTL;
     assert!(late <= Duration::from_millis(2), "{late:?}");
     assert_eq!(service.sessions(), [b.id()]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_owner_believes_it_lost_before_the_service_gives_away() {
+async fn the_local_deadline_passes_before_the_session_expires() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let a = backend.open_session(options(&backend)).await.unwrap();
@@ -45,9 +45,9 @@ async fn the_owner_believes_it_lost_before_the_service_gives_away() {
     enqueue(&a.queue(&path("q")), attempt).await.unwrap();
     tokio::time::sleep(TTL * 2 + TTL / 7).await;
     backend.cut();
-    settle().await;
+    run_ready_tasks().await;
     assert!(matches!(a.liveness().current(), Liveness::Suspect { .. }));
-    let (b_queue, seen) = (b.queue(&path("q")), gone(attempt));
+    let (b_queue, seen) = (b.queue(&path("q")), until_deleted(attempt));
     let handed_on = async {
         b_queue.changed(seen).await.unwrap();
         assert!(!a.liveness().is_alive());
@@ -63,7 +63,7 @@ async fn the_owner_believes_it_lost_before_the_service_gives_away() {
 }
 
 #[tokio::test]
-async fn a_waiter_hears_of_the_expiry_when_the_holder_s_runtime_is_gone() {
+async fn expiry_wakes_a_waiter_after_the_holder_runtime_is_dropped() {
     let service = MemoryService::new();
     let [attempt] = attempts();
     let holder = service.clone();
@@ -71,7 +71,7 @@ async fn a_waiter_hears_of_the_expiry_when_the_holder_s_runtime_is_gone() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let session = runtime.block_on(async {
             let backend = holder.backend();
-            let options = OpenSession { ttl: Duration::from_millis(300), ..options(&backend) };
+            let options = SessionOptions { ttl: Duration::from_millis(300), ..options(&backend) };
             let session = backend.open_session(options).await.unwrap();
             enqueue(&session.queue(&path("q")), attempt).await.unwrap();
             session
@@ -83,7 +83,7 @@ async fn a_waiter_hears_of_the_expiry_when_the_holder_s_runtime_is_gone() {
     .unwrap();
     let session = open(&service).await;
     let queue = session.queue(&path("q"));
-    let waited = tokio::time::timeout(Duration::from_secs(5), queue.changed(gone(attempt)));
+    let waited = tokio::time::timeout(Duration::from_secs(5), queue.changed(until_deleted(attempt)));
     waited.await.expect("woken by the expiry").unwrap();
     assert!(service.entries(&path("q")).is_empty());
 }
@@ -96,9 +96,9 @@ async fn an_ended_session_is_reported_at_once_and_its_waits_fail() {
     let queue = a.queue(&path("q"));
     enqueue(&b.queue(&path("q")), theirs).await.unwrap();
     enqueue(&queue, mine).await.unwrap();
-    let waiting = queue.changed(gone(theirs));
+    let waiting = queue.changed(until_deleted(theirs));
     let ended = async {
-        settle().await;
+        run_ready_tasks().await;
         assert!(service.expire_session(&a.id()) && !service.expire_session(&a.id()));
         let before = Instant::now();
         assert_eq!(a.liveness().lost().await, LossReason::SessionEnded);
@@ -120,7 +120,7 @@ async fn nothing_is_left_after_a_close_even_if_its_replies_are_lost() {
         let [attempt] = attempts();
         enqueue(&session.queue(&path("q")), attempt).await.unwrap();
         assert!(!service.is_empty());
-        service.on_call(each(Operation::CloseSession, fault));
+        service.on_call(fault_on_each(Operation::CloseSession, fault));
         session.close().await;
         assert!(service.is_empty(), "{fault:?}");
         assert_eq!(session.liveness().lost().await, LossReason::ShutDown);
@@ -128,12 +128,12 @@ async fn nothing_is_left_after_a_close_even_if_its_replies_are_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refused_renewals_make_it_suspect_and_the_next_one_live() {
+async fn a_session_is_suspect_until_a_renewal_succeeds() {
     let is_live = |cell: &LivenessCell| matches!(cell.current(), Liveness::Live { .. });
     for fault in [Fault::Refuse, Fault::LoseRequest, Fault::LoseReply, Fault::Delay(TTL)] {
         let service = MemoryService::with_tokio_time();
         let session = open(&service).await;
-        service.on_call(each(Operation::Renew, fault));
+        service.on_call(fault_on_each(Operation::Renew, fault));
         tokio::time::sleep(TTL * 6 / 10).await;
         assert!(!is_live(session.liveness()) && session.liveness().is_alive(), "{fault:?}");
         service.clear_on_call();
@@ -152,7 +152,7 @@ async fn a_restart_breaks_the_connections_and_loses_nothing() {
     enqueue(&session.queue(&path("q")), attempt).await.unwrap();
     let mut states = session.liveness().subscribe();
     // A renewal that takes no time at all leaves nothing to be seen in between.
-    service.on_call(each(Operation::Renew, Fault::Delay(Duration::from_millis(1))));
+    service.on_call(fault_on_each(Operation::Renew, Fault::Delay(Duration::from_millis(1))));
     service.restart();
     states.wait_for(|state| matches!(state, Liveness::Suspect { .. })).await.unwrap();
     states.wait_for(|state| matches!(state, Liveness::Live { .. })).await.unwrap();
@@ -177,7 +177,7 @@ async fn opening_fails_within_the_connect_timeout() {
 }
 
 #[tokio::test]
-async fn services_of_one_name_are_one_and_others_apart() {
+async fn only_services_with_the_same_name_share_state() {
     let [one, two, other] = ["meet", "meet", "elsewhere"].map(MemoryService::named);
     let session = open(&one).await;
     assert_eq!(two.sessions(), [session.id()]);

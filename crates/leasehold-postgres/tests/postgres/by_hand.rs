@@ -17,7 +17,7 @@ async fn coordinator(server: &ProgramServer<Postgres>) -> Coordinator {
 }
 
 #[tokio::test]
-async fn an_end_that_is_never_or_was_always_is_refused_and_nothing_changes() {
+async fn rejects_infinite_session_expiry() {
     let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
     let (holder, node) = (coordinator(&server).await, coordinator(&server).await);
     let guard = holder.mutex("a").lock().await.unwrap();
@@ -38,7 +38,7 @@ async fn an_end_that_is_never_or_was_always_is_refused_and_nothing_changes() {
 
 /// Of a live session any end but the past is corrected by the next renewal.
 #[tokio::test]
-async fn an_end_that_is_far_away_lasts_until_the_next_renewal() {
+async fn a_renewal_corrects_a_distant_session_expiry() {
     let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
     let (holder, node) = (coordinator(&server).await, coordinator(&server).await);
     let guard = holder.mutex("a").lock().await.unwrap();

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::world::{Postgres, client, connect};
 use leasehold_core::{
-    AttemptIds, Certainty, Enqueued, KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry, OpenSession,
-    Session, Withdrawn,
+    AttemptIds, EnqueueOutcome, EnqueueStatus, KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry,
+    Session, SessionOptions, WithdrawOutcome,
 };
 use leasehold_testkit::servers::{ProgramServer, ServerOptions};
 use tokio::time::sleep;
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 const TTL: Duration = Duration::from_secs(1);
 
 async fn session(backend: &Arc<dyn LockBackend>) -> Arc<dyn Session> {
-    let options = OpenSession {
+    let options = SessionOptions {
         namespace: Namespace::default(),
         ttl: TTL,
         connect_timeout: Duration::from_secs(30),
@@ -25,14 +25,14 @@ async fn session(backend: &Arc<dyn LockBackend>) -> Arc<dyn Session> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_renewal_stands_behind_the_lock_of_a_queue() {
+async fn the_advisory_lock_of_a_queue_does_not_block_renewals() {
     let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
     let backend = connect(&server.endpoint());
     let (dead, alive) = (session(&backend).await, session(&backend).await);
     let path = KeyPath::new(&Namespace::default(), Kind::Lock, "locked").unwrap();
     let attempt = AttemptIds::new().unwrap().next();
     let entry = NewEntry { attempt, mode: Mode::Exclusive, value: "".into(), only_if_free: false };
-    assert!(matches!(dead.queue(&path).enqueue(entry).await, Ok(Enqueued::Placed { .. })));
+    assert!(matches!(dead.queue(&path).enqueue(entry).await, Ok(EnqueueOutcome::Placed { .. })));
 
     // Whoever buries the dead session waits for this transaction.
     let mut admin = client(&server.endpoint()).await.unwrap();
@@ -51,6 +51,6 @@ async fn no_renewal_stands_behind_the_lock_of_a_queue() {
     assert!(alive.liveness().is_alive(), "{:?}", alive.liveness().current());
 
     open.commit().await.unwrap();
-    let withdrawn = alive.queue(&path).withdraw(attempt, Certainty::Placed).await.unwrap();
-    assert_eq!(withdrawn, Withdrawn::WasGone, "the burial came first");
+    let withdrawn = alive.queue(&path).withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
+    assert_eq!(withdrawn, WithdrawOutcome::NotFound, "the burial came first");
 }

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use crate::world::{Postgres, client};
 use leasehold_core::{
-    AttemptIds, BackendError, BackendErrorKind, Enqueued, KeyPath, Kind, LockBackend, Mode, Namespace,
-    NewEntry, OpenSession, Session,
+    AttemptIds, BackendError, BackendErrorKind, EnqueueOutcome, KeyPath, Kind, LockBackend, Mode, Namespace,
+    NewEntry, Session, SessionOptions,
 };
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
-use leasehold_testkit::conformance::cites;
+use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::servers::{ProgramServer, ServerOptions};
 
 async fn open(endpoint: &str, role: &str) -> Result<Arc<dyn Session>, BackendError> {
     let config = PostgresConfig::new([endpoint]).user(role, "").database("postgres");
     let backend = PostgresBackend::new(config).unwrap();
-    let options = OpenSession {
+    let options = SessionOptions {
         namespace: Namespace::default(),
         ttl: Duration::from_secs(5),
         connect_timeout: Duration::from_secs(30),
@@ -26,8 +26,8 @@ async fn open(endpoint: &str, role: &str) -> Result<Arc<dyn Session>, BackendErr
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_role_may_not_is_refused_and_leaves_nothing() {
-    let _cited = cites("postgres", &[29]);
+async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
+    let _cited = record_behaviours("postgres", &[29]);
     let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
     let admin = client(&endpoint).await.unwrap();
@@ -61,7 +61,7 @@ async fn what_a_role_may_not_is_refused_and_leaves_nothing() {
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
     assert!(locker.queue(&path).entries().await.unwrap().is_empty(), "nothing is left");
     let placed = locker.queue(&path).enqueue(entry()).await.unwrap();
-    assert!(matches!(placed, Enqueued::Placed { .. }), "{placed:?}");
+    assert!(matches!(placed, EnqueueOutcome::Placed { .. }), "{placed:?}");
     visitor.close().await;
     locker.close().await;
     let left: i64 = admin.query_one("SELECT count(*) FROM leasehold.sessions", &[]).await.unwrap().get(0);

@@ -7,27 +7,27 @@ use std::sync::Arc;
 use leasehold_core::{Error, ErrorKind, Liveness, LivenessCell, LossReason, ReleaseError};
 use tokio::sync::oneshot;
 
-use super::claim::Removal;
+use super::claim::RemoveOutcome;
 use super::lock::BACKEND;
 
-/// A held [`SharedKeyLock`](super::SharedKeyLock). Owned: it can be kept anywhere and moved to other tasks.
+/// A held [`SingleKeyLock`](super::SingleKeyLock). Owned: it can be kept anywhere and moved to other tasks.
 ///
 /// Dropping it removes the key in the background, without a word whether it went well; dropping needs no runtime.
-/// [`SharedKeyGuard::release`] waits and reports. The backstop of both is the TTL. Once it is not held any more it
+/// [`SingleKeyGuard::release`] waits and reports. The backstop of both is the TTL. Once it is not held any more it
 /// never is again.
 #[must_use = "a guard that is dropped at once gives the lock up at once"]
-pub struct SharedKeyGuard {
+pub struct SingleKeyGuard {
     key: Arc<str>,
     liveness: Arc<LivenessCell>,
     /// To the task of the hold: whom to tell of the removal. Closed, it is the order to remove.
-    release: Option<oneshot::Sender<oneshot::Sender<Removal>>>,
+    release: Option<oneshot::Sender<oneshot::Sender<RemoveOutcome>>>,
 }
 
-impl SharedKeyGuard {
+impl SingleKeyGuard {
     pub(super) fn new(
         key: Arc<str>,
         liveness: Arc<LivenessCell>,
-        release: oneshot::Sender<oneshot::Sender<Removal>>,
+        release: oneshot::Sender<oneshot::Sender<RemoveOutcome>>,
     ) -> Self {
         Self { key, liveness, release: Some(release) }
     }
@@ -67,11 +67,11 @@ impl SharedKeyGuard {
     pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Error> {
         let output = tokio::select! {
             biased;
-            reason = self.liveness.lost() => return Err(self.error("hold", reason)),
+            reason = self.liveness.lost() => return Err(self.lost_error("hold", reason)),
             output = work => output,
         };
         match self.liveness.current() {
-            Liveness::Lost(reason) => Err(self.error("hold", reason)),
+            Liveness::Lost(reason) => Err(self.lost_error("hold", reason)),
             _ => Ok(output),
         }
     }
@@ -86,18 +86,22 @@ impl SharedKeyGuard {
     /// Once polled, the release goes on whether or not the future is.
     pub async fn release(mut self) -> Result<(), ReleaseError> {
         if let Some(reason) = self.end() {
-            return Err(ReleaseError::Lost(self.error("release", reason)));
+            return Err(ReleaseError::Lost(self.lost_error("release", reason)));
         }
         let (reply, outcome) = oneshot::channel();
         let sent = self.release.take().is_some_and(|release| release.send(reply).is_ok());
         match if sent { outcome.await.ok() } else { None } {
-            Some(Removal::Removed) => Ok(()),
-            Some(Removal::WasGone) => {
-                Err(ReleaseError::Lost(self.error("release", LossReason::EntryRemoved)))
+            Some(RemoveOutcome::Removed) => Ok(()),
+            Some(RemoveOutcome::NotFound) => {
+                Err(ReleaseError::Lost(self.lost_error("release", LossReason::EntryRemoved)))
             }
-            Some(Removal::Unknown) | None => {
+            Some(RemoveOutcome::Unknown) | None => {
                 let detail = "the service did not confirm it in time";
-                Err(ReleaseError::Unknown(self.named(Error::new(ErrorKind::Unavailable, "release", detail))))
+                Err(ReleaseError::Unknown(self.add_context(Error::new(
+                    ErrorKind::Unavailable,
+                    "release",
+                    detail,
+                ))))
             }
         }
     }
@@ -111,25 +115,25 @@ impl SharedKeyGuard {
         }
     }
 
-    fn error(&self, operation: &'static str, reason: LossReason) -> Error {
-        self.named(Error::lost(operation, reason))
+    fn lost_error(&self, operation: &'static str, reason: LossReason) -> Error {
+        self.add_context(Error::lost(operation, reason))
     }
 
-    fn named(&self, error: Error) -> Error {
+    fn add_context(&self, error: Error) -> Error {
         error.with_name(self.key.clone()).with_backend(BACKEND)
     }
 }
 
-impl Drop for SharedKeyGuard {
+impl Drop for SingleKeyGuard {
     fn drop(&mut self) {
         // Before the channel closes, and no loss that nobody has noticed yet is called a release.
         self.end();
     }
 }
 
-impl fmt::Debug for SharedKeyGuard {
+impl fmt::Debug for SingleKeyGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SharedKeyGuard")
+        f.debug_struct("SingleKeyGuard")
             .field("key", &self.key)
             .field("state", &self.liveness.current())
             .finish()

@@ -16,15 +16,15 @@ use leasehold_core::{Liveness, LivenessCell, LossReason, keep_renewed};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
-use super::claim::{Claim, Removal};
-use super::guard::SharedKeyGuard;
-use super::lock::SharedKeyLock;
+use super::claim::{KeyOwner, RemoveOutcome};
+use super::guard::SingleKeyGuard;
+use super::lock::SingleKeyLock;
 
-pub(super) struct Hold {
-    claim: Claim,
-    lock: SharedKeyLock,
+pub(super) struct HoldTask {
+    owner: KeyOwner,
+    lock: SingleKeyLock,
     liveness: FailClosed,
-    released: oneshot::Receiver<oneshot::Sender<Removal>>,
+    released: oneshot::Receiver<oneshot::Sender<RemoveOutcome>>,
 }
 
 /// Ends the hold when the task is gone.
@@ -38,22 +38,22 @@ impl Drop for FailClosed {
 
 /// Begins the hold of a key that was got.
 pub(super) fn begin(
-    claim: Claim,
+    owner: KeyOwner,
     liveness: Arc<LivenessCell>,
-    lock: SharedKeyLock,
-) -> (SharedKeyGuard, Hold) {
+    lock: SingleKeyLock,
+) -> (SingleKeyGuard, HoldTask) {
     let (release, released) = oneshot::channel();
-    let guard = SharedKeyGuard::new(lock.key.clone(), liveness.clone(), release);
-    (guard, Hold { claim, lock, liveness: FailClosed(liveness), released })
+    let guard = SingleKeyGuard::new(lock.key.clone(), liveness.clone(), release);
+    (guard, HoldTask { owner, lock, liveness: FailClosed(liveness), released })
 }
 
-impl Hold {
+impl HoldTask {
     /// Keeps the key until it is given up or lost.
-    pub(super) async fn keep(mut self) {
+    pub(super) async fn run(mut self) {
         let (liveness, by_schedule) = (&*self.liveness.0, Notify::new());
         tokio::select! {
             _ = liveness.lost() => {}
-            () = keep_renewed(liveness, self.claim.ttl(), &by_schedule, || self.claim.renew()) => {}
+            () = keep_renewed(liveness, self.owner.ttl(), &by_schedule, || self.owner.renew()) => {}
         }
         match liveness.current() {
             Liveness::Lost(LossReason::Released) => {
@@ -61,22 +61,22 @@ impl Hold {
                 self.remove(reply).await;
             }
             Liveness::Lost(LossReason::EntryRemoved) => {}
-            _ => self.claim.undo().await,
+            _ => self.owner.clean_up().await,
         }
     }
 
     /// Removes the key, and answers when that is done or has taken too long.
-    async fn remove(&self, reply: Option<oneshot::Sender<Removal>>) {
-        let mut removal = pin!(self.claim.remove());
-        let in_time = timeout(self.lock.keys.link.request_timeout(), &mut removal).await;
+    async fn remove(&self, reply: Option<oneshot::Sender<RemoveOutcome>>) {
+        let mut removal = pin!(self.owner.remove());
+        let in_time = timeout(self.lock.client.connection.request_timeout(), &mut removal).await;
         let done = in_time.is_ok();
         if let Some(reply) = reply {
             // Whoever asked may be gone.
-            let _ = reply.send(in_time.unwrap_or(Removal::Unknown));
+            let _ = reply.send(in_time.unwrap_or(RemoveOutcome::Unknown));
         }
         if !done {
             removal.await;
         }
-        self.lock.local.freed.notify_one();
+        self.lock.local_waiters.released.notify_one();
     }
 }

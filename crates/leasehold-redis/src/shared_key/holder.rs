@@ -7,22 +7,22 @@ use std::time::Duration;
 use leasehold_core::{BackendError, Error};
 use redis::Script;
 
-use super::claim::{REMOVE, done, expiry, no_lock};
-use super::lock::SharedKeyLock;
-use crate::error::{Effect, corrupt};
+use super::claim::{REMOVE, parse_done, parse_expiry, wrong_type_error};
+use super::lock::SingleKeyLock;
+use crate::error::{Idempotency, corrupt};
 use crate::link::Call;
 
-static LOOK: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scripts/look.lua")));
+static GET: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scripts/look.lua")));
 
 /// What a key tells of its holder: that there is one, its token, and how long it has the key unless it renews it. The key does not tell
 /// who that is, where and since when, nor whether anybody waits.
 #[derive(Clone, PartialEq, Eq)]
-pub struct SharedKeyHolder {
+pub struct SingleKeyHolder {
     token: Vec<u8>,
     expires_in: Option<Duration>,
 }
 
-impl SharedKeyHolder {
+impl SingleKeyHolder {
     /// The value of the key: bytes that the holder drew, another one's and another hold's differ.
     pub fn token(&self) -> &[u8] {
         &self.token
@@ -34,16 +34,16 @@ impl SharedKeyHolder {
     }
 }
 
-impl fmt::Debug for SharedKeyHolder {
+impl fmt::Debug for SingleKeyHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SharedKeyHolder")
+        f.debug_struct("SingleKeyHolder")
             .field("token", &String::from_utf8_lossy(&self.token))
             .field("expires_in", &self.expires_in)
             .finish()
     }
 }
 
-impl SharedKeyLock {
+impl SingleKeyLock {
     /// Who has the key now; `None` if nobody has. It may be over by the time that it is read.
     ///
     /// # Errors
@@ -53,8 +53,8 @@ impl SharedKeyLock {
     ///
     /// # Cancel safety
     /// Dropping it changes nothing.
-    pub async fn holder(&self) -> Result<Option<SharedKeyHolder>, Error> {
-        self.on_driver("look", |lock| async move { look(&lock).await }).await
+    pub async fn holder(&self) -> Result<Option<SingleKeyHolder>, Error> {
+        self.on_driver("look", |lock| async move { read_holder(&lock).await }).await
     }
 
     /// Takes the key from this holder, and answers whether it had the key still: never from the one after it.
@@ -63,11 +63,11 @@ impl SharedKeyLock {
     /// until then. There is no token by which a resource could reject it.
     ///
     /// # Errors
-    /// As [`SharedKeyLock::holder`]; [`Indeterminate`](leasehold_core::ErrorKind::Indeterminate) if the removal was sent and not answered.
+    /// As [`SingleKeyLock::holder`]; [`Indeterminate`](leasehold_core::ErrorKind::Indeterminate) if the removal was sent and not answered.
     ///
     /// # Cancel safety
     /// Once polled, it goes on whether or not the future is.
-    pub async fn force_release(&self, holder: &SharedKeyHolder) -> Result<bool, Error> {
+    pub async fn force_release(&self, holder: &SingleKeyHolder) -> Result<bool, Error> {
         let token = holder.token.clone();
         self.on_driver("force_release", |lock| async move { remove(&lock, &token).await }).await
     }
@@ -82,32 +82,33 @@ impl SharedKeyLock {
         T: Send + 'static,
         F: Future<Output = Result<T, BackendError>> + Send + 'static,
     {
-        match self.keys.driver.spawn(request(self.clone())).await {
-            Ok(answer) => answer.map_err(|error| self.failed(operation, error)),
-            Err(_) => Err(self.driver_gone(operation)),
+        match self.client.driver.spawn(request(self.clone())).await {
+            Ok(answer) => answer.map_err(|error| self.backend_error(operation, error)),
+            Err(_) => Err(self.driver_gone_error(operation)),
         }
     }
 }
 
-async fn look(lock: &SharedKeyLock) -> Result<Option<SharedKeyHolder>, BackendError> {
+async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, BackendError> {
     const WHAT: &str = "look at the key";
     let keys = [&*lock.key];
-    let call = Call { what: WHAT, effect: Effect::Read, script: &LOOK, keys: &keys, args: &[] };
-    let reply = lock.keys.link.run(&call).await?;
+    let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script: &GET, keys: &keys, args: &[] };
+    let reply = lock.client.connection.run(&call).await?;
     match reply.as_slice() {
         [word] if word == b"free" => Ok(None),
-        [word, kind] if word == b"other" => Err(no_lock(WHAT, &lock.key, kind)),
+        [word, kind] if word == b"other" => Err(wrong_type_error(WHAT, &lock.key, kind)),
         [word, token, left] if word == b"held" => {
-            let expires_in = expiry(left).ok_or_else(|| corrupt(WHAT))?;
-            Ok(Some(SharedKeyHolder { token: token.clone(), expires_in }))
+            let expires_in = parse_expiry(left).ok_or_else(|| corrupt(WHAT))?;
+            Ok(Some(SingleKeyHolder { token: token.clone(), expires_in }))
         }
         _ => Err(corrupt(WHAT)),
     }
 }
 
-async fn remove(lock: &SharedKeyLock, token: &[u8]) -> Result<bool, BackendError> {
+async fn remove(lock: &SingleKeyLock, token: &[u8]) -> Result<bool, BackendError> {
     const WHAT: &str = "removal of the key";
     let (keys, args) = ([&*lock.key], [token]);
-    let call = Call { what: WHAT, effect: Effect::Write, script: &REMOVE, keys: &keys, args: &args };
-    done(WHAT, &lock.keys.link.run(&call).await?)
+    let call =
+        Call { what: WHAT, effect: Idempotency::AtMostOnce, script: &REMOVE, keys: &keys, args: &args };
+    parse_done(WHAT, &lock.client.connection.run(&call).await?)
 }

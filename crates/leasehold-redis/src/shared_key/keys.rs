@@ -11,10 +11,10 @@ use leasehold_core::{
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::lock::{BACKEND, SharedKeyLock};
+use super::lock::{BACKEND, SingleKeyLock};
 use crate::config::{RedisConfig, Servers};
 use crate::dial::Dialer;
-use crate::link::Link;
+use crate::link::Connection;
 use crate::scheme::{self, RedisScheme};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,9 +29,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::time::Duration;
-/// use leasehold::redis::{RedisConfig, SharedKeys};
+/// use leasehold::redis::{RedisConfig, SingleKeyClient};
 ///
-/// let keys = SharedKeys::builder(RedisConfig::new("127.0.0.1:6379")).connect().await?;
+/// let keys = SingleKeyClient::builder(RedisConfig::new("127.0.0.1:6379")).connect().await?;
 /// // In Python: redis.Redis().lock("report", timeout=10)
 /// let guard = keys.lock("report").ttl(Duration::from_secs(10)).lock().await?;
 /// guard.while_held(async { /* dropped if the lock is lost */ }).await?;
@@ -39,16 +39,16 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-pub struct SharedKeys {
-    pub(super) link: Arc<Link>,
+pub struct SingleKeyClient {
+    pub(super) connection: Arc<Connection>,
     pub(super) driver: Handle,
     pub(super) ttl: Duration,
 }
 
-impl SharedKeys {
+impl SingleKeyClient {
     /// Configures a connection.
-    pub fn builder(config: RedisConfig) -> SharedKeysBuilder {
-        SharedKeysBuilder {
+    pub fn builder(config: RedisConfig) -> SingleKeyClientBuilder {
+        SingleKeyClientBuilder {
             config,
             ttl: DEFAULT_TTL,
             connect_timeout: DEFAULT_TIMEOUT,
@@ -62,16 +62,16 @@ impl SharedKeys {
     ///
     /// ```
     /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }
-    /// use leasehold::redis::SharedKeys;
+    /// use leasehold::redis::SingleKeyClient;
     ///
-    /// let builder = SharedKeys::from_url("redis://:secret@10.0.0.1:6379/3?ttl=10s")?;
+    /// let builder = SingleKeyClient::from_url("redis://:secret@10.0.0.1:6379/3?ttl=10s")?;
     /// # Ok::<(), leasehold_core::Error>(())
     /// ```
     ///
     /// # Errors
     /// [`ErrorKind::InvalidConfig`] if the URL cannot be read, or says what is not known here; [`ErrorKind::UnknownScheme`] if it is not Redis's.
-    pub fn from_url(url: &str) -> Result<SharedKeysBuilder, Error> {
-        let mut url = ServiceUrl::parse(url).map_err(failed)?;
+    pub fn from_url(url: &str) -> Result<SingleKeyClientBuilder, Error> {
+        let mut url = ServiceUrl::parse(url).map_err(connect_error)?;
         if !RedisScheme.names().contains(&url.scheme()) {
             let detail = format!(
                 "a key of Redis is at redis:// or redis+sentinel://, or by TLS at rediss:// or rediss+sentinel://, not at {}://",
@@ -79,9 +79,10 @@ impl SharedKeys {
             );
             return Err(Error::new(ErrorKind::UnknownScheme, "connect", detail));
         }
-        url.read_password().map_err(failed)?;
-        let config =
-            scheme::config(&mut url).and_then(|config| url.finish().map(|()| config)).map_err(failed)?;
+        url.read_password().map_err(connect_error)?;
+        let config = scheme::config(&mut url)
+            .and_then(|config| url.finish().map(|()| config))
+            .map_err(connect_error)?;
         let mut builder = Self::builder(config);
         builder.ttl = url.ttl().unwrap_or(builder.ttl);
         builder.connect_timeout = url.connect_timeout().unwrap_or(builder.connect_timeout);
@@ -90,32 +91,34 @@ impl SharedKeys {
     }
 
     /// The lock that is the key of this name, verbatim. It touches no server.
-    pub fn lock(&self, key: impl Into<String>) -> SharedKeyLock {
-        SharedKeyLock::new(self.clone(), key.into())
+    pub fn lock(&self, key: impl Into<String>) -> SingleKeyLock {
+        SingleKeyLock::new(self.clone(), key.into())
     }
 }
 
-impl fmt::Debug for SharedKeys {
+impl fmt::Debug for SingleKeyClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SharedKeys").field("endpoint", &self.link.endpoint()).finish_non_exhaustive()
+        f.debug_struct("SingleKeyClient")
+            .field("endpoint", &self.connection.endpoint())
+            .finish_non_exhaustive()
     }
 }
 
-/// Configures [`SharedKeys`].
+/// Configures [`SingleKeyClient`].
 ///
 /// A [user](RedisConfig::user) of access control lists needs `+@read +@write +@scripting +@connection +info` and the
 /// keys of the locks.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it connects"]
-pub struct SharedKeysBuilder {
+pub struct SingleKeyClientBuilder {
     config: RedisConfig,
     ttl: Duration,
     connect_timeout: Duration,
     request_timeout: Duration,
 }
 
-impl SharedKeysBuilder {
-    /// The TTL of locks that are [given none](SharedKeyLock::ttl); 15 s if not set.
+impl SingleKeyClientBuilder {
+    /// The TTL of locks that are [given none](SingleKeyLock::ttl); 15 s if not set.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
@@ -145,41 +148,42 @@ impl SharedKeysBuilder {
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection within the connect time-out.
-    pub async fn connect(self) -> Result<SharedKeys, Error> {
+    pub async fn connect(self) -> Result<SingleKeyClient, Error> {
         if matches!(self.config.servers(), Servers::Cluster(_)) {
-            return Err(refused("keys that are shared one by one are on one server, not in a cluster"));
+            return Err(config_error("keys that are shared one by one are on one server, not in a cluster"));
         }
-        let dialer = Dialer::new(self.config).map_err(failed)?;
+        let dialer = Dialer::new(self.config).map_err(connect_error)?;
         let limit = self.connect_timeout;
         if limit.is_zero() || self.request_timeout.is_zero() {
-            return Err(refused("a time-out of zero"));
+            return Err(config_error("a time-out of zero"));
         }
         let driver = driver_runtime()?;
         let endpoint = dialer.config().endpoint();
-        let link = Arc::new(Link::new(dialer, &Namespace::default(), limit, self.request_timeout));
-        let looking = link.clone();
+        let connection =
+            Arc::new(Connection::new(dialer, &Namespace::default(), limit, self.request_timeout));
+        let looking = connection.clone();
         let looked = driver.spawn(async move {
-            timeout(limit, looking.check()).await.unwrap_or_else(|_| {
+            timeout(limit, looking.check_server()).await.unwrap_or_else(|_| {
                 let message = format!("Redis at {endpoint} did not answer within {limit:?}");
                 Err(BackendError::new(BackendErrorKind::Unavailable, message))
             })
         });
         match looked.await {
-            Ok(checked) => checked.map_err(failed)?,
+            Ok(checked) => checked.map_err(connect_error)?,
             Err(_) => {
                 return Err(Error::new(ErrorKind::DriverGone, "connect", LossReason::DriverGone.to_string()));
             }
         }
-        Ok(SharedKeys { link, driver, ttl: self.ttl })
+        Ok(SingleKeyClient { connection, driver, ttl: self.ttl })
     }
 }
 
-fn failed(error: BackendError) -> Error {
+fn connect_error(error: BackendError) -> Error {
     Error::from_backend("connect", Arc::new(error)).with_backend(BACKEND)
 }
 
-fn refused(why: &str) -> Error {
-    failed(BackendError::new(BackendErrorKind::InvalidConfig, why))
+fn config_error(why: &str) -> Error {
+    connect_error(BackendError::new(BackendErrorKind::InvalidConfig, why))
 }
 
 #[cfg(test)]
@@ -187,12 +191,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_says_where_which_database_and_which_times() {
-        let read = SharedKeys::from_url("redis://me:secret@a/3/team?ttl=2s&request_timeout=1s").unwrap();
+    fn a_url_sets_server_database_and_timeouts() {
+        let read = SingleKeyClient::from_url("redis://me:secret@a/3/team?ttl=2s&request_timeout=1s").unwrap();
         assert_eq!(read.config, RedisConfig::new("a:6379").database(3).user("me", "secret"));
         assert_eq!(read.ttl, Duration::from_secs(2));
         assert_eq!((read.connect_timeout, read.request_timeout), (DEFAULT_TIMEOUT, Duration::from_secs(1)));
-        let elsewhere = SharedKeys::from_url("redis://me@a?password_env=PATH").unwrap();
+        let elsewhere = SingleKeyClient::from_url("redis://me@a?password_env=PATH").unwrap();
         let path = std::env::var("PATH").unwrap();
         assert_eq!(elsewhere.config, RedisConfig::new("a:6379").user("me", path));
         for (url, kind, hint) in [
@@ -201,7 +205,7 @@ mod tests {
             ("redis://a?bd=3", ErrorKind::InvalidConfig, "bd"),
             ("a", ErrorKind::InvalidConfig, "scheme"),
         ] {
-            let error = SharedKeys::from_url(url).unwrap_err();
+            let error = SingleKeyClient::from_url(url).unwrap_err();
             assert_eq!(error.kind(), kind, "{url}");
             let mut told = error.to_string();
             let mut source = std::error::Error::source(&error);

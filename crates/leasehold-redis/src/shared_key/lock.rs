@@ -7,9 +7,9 @@ use std::time::Duration;
 use leasehold_core::{BackendError, Error, ErrorKind, LossReason};
 use tokio::sync::{Mutex, Notify, oneshot};
 
-use super::acquisition::{Acquisition, Patience};
-use super::guard::SharedKeyGuard;
-use super::keys::SharedKeys;
+use super::acquisition::{AcquireTimeout, Acquisition};
+use super::guard::SingleKeyGuard;
+use super::keys::SingleKeyClient;
 use crate::backend::{MAX_TTL, MIN_TTL};
 
 pub(super) const BACKEND: &str = "redis";
@@ -32,37 +32,37 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 ///
 /// It is **not fair**: whoever asks first after a release has it. redis-py tells nobody of a release, so waiting is
 /// polling: at first after some 5 ms, then half as often each time until it is once in 50 to 100 ms (the
-/// [interval](SharedKeyLock::poll_interval)), at random within that; and once when the key expires, if that comes first.
-/// Of the acquisitions that wait through one `SharedKeyLock` and its clones only one asks, the others stand behind it
+/// [interval](SingleKeyLock::poll_interval)), at random within that; and once when the key expires, if that comes first.
+/// Of the acquisitions that wait through one `SingleKeyLock` and its clones only one asks, the others stand behind it
 /// in the order in which they came, and a release among them is heard at once.
 ///
 /// It is renewed for as long as it is held, each third of the TTL, by the library's own thread. A program that blocks
 /// its runtime does not lose it.
 #[derive(Clone)]
-pub struct SharedKeyLock {
-    pub(super) keys: SharedKeys,
+pub struct SingleKeyLock {
+    pub(super) client: SingleKeyClient,
     pub(super) key: Arc<str>,
     pub(super) ttl: Duration,
     pub(super) poll_interval: Duration,
-    pub(super) local: Arc<Local>,
+    pub(super) local_waiters: Arc<LocalWaiters>,
 }
 
 /// What the acquisitions of one lock know of each other.
 #[derive(Default)]
-pub(super) struct Local {
+pub(super) struct LocalWaiters {
     /// Whoever waits for the key has it.
-    pub(super) turn: Arc<Mutex<()>>,
+    pub(super) poll_lock: Arc<Mutex<()>>,
     /// One of them has given the key up.
-    pub(super) freed: Notify,
+    pub(super) released: Notify,
 }
 
-impl SharedKeyLock {
-    pub(super) fn new(keys: SharedKeys, key: String) -> Self {
-        let (key, ttl) = (key.into(), keys.ttl);
-        Self { keys, key, ttl, poll_interval: POLL_INTERVAL, local: Arc::default() }
+impl SingleKeyLock {
+    pub(super) fn new(client: SingleKeyClient, key: String) -> Self {
+        let (key, ttl) = (key.into(), client.ttl);
+        Self { client, key, ttl, poll_interval: POLL_INTERVAL, local_waiters: Arc::default() }
     }
 
-    /// The same lock with this TTL, that of the [connection](super::SharedKeysBuilder::ttl) if not set: how long the key outlives a process that dies.
+    /// The same lock with this TTL, that of the [connection](super::SingleKeyClientBuilder::ttl) if not set: how long the key outlives a process that dies.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
@@ -92,43 +92,43 @@ impl SharedKeyLock {
     /// Dropping the future at any point gives up the place among the waiters of this process. A key that was set by
     /// then, or that a request on its way sets later, is removed in the background within about a round trip, at the
     /// latest by its expiry.
-    pub async fn lock(&self) -> Result<SharedKeyGuard, Error> {
+    pub async fn lock(&self) -> Result<SingleKeyGuard, Error> {
         const OPERATION: &str = "lock";
-        self.acquire(OPERATION, Patience::Forever).await?.ok_or_else(|| self.driver_gone(OPERATION))
+        self.acquire(OPERATION, AcquireTimeout::Never).await?.ok_or_else(|| self.driver_gone_error(OPERATION))
     }
 
     /// Locks if nobody holds it; `Ok(None)` if somebody does. It may overtake whoever waits.
     ///
     /// # Errors
-    /// As [`SharedKeyLock::lock`], and [`ErrorKind::Unavailable`] or [`ErrorKind::Indeterminate`] if the server did not
+    /// As [`SingleKeyLock::lock`], and [`ErrorKind::Unavailable`] or [`ErrorKind::Indeterminate`] if the server did not
     /// answer within the request time-out; what that left behind is removed as after a drop.
     ///
     /// # Cancel safety
-    /// As [`SharedKeyLock::lock`].
-    pub async fn try_lock(&self) -> Result<Option<SharedKeyGuard>, Error> {
-        self.acquire("try_lock", Patience::Try).await
+    /// As [`SingleKeyLock::lock`].
+    pub async fn try_lock(&self) -> Result<Option<SingleKeyGuard>, Error> {
+        self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
     /// Locks, waiting at most `patience` in all, for the server's answers as well as for other holders; `Ok(None)` if
     /// others held it for that long, as far as the server has answered: a request that is on its way when the patience ends
-    /// is not waited for. No patience at all is [`SharedKeyLock::try_lock`].
+    /// is not waited for. No patience at all is [`SingleKeyLock::try_lock`].
     ///
     /// # Errors
-    /// As [`SharedKeyLock::try_lock`].
+    /// As [`SingleKeyLock::try_lock`].
     ///
     /// # Cancel safety
-    /// As [`SharedKeyLock::lock`].
-    pub async fn try_lock_for(&self, patience: Duration) -> Result<Option<SharedKeyGuard>, Error> {
-        self.acquire("try_lock_for", Patience::within(patience)).await
+    /// As [`SingleKeyLock::lock`].
+    pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<SingleKeyGuard>, Error> {
+        self.acquire("try_lock_for", AcquireTimeout::after(timeout)).await
     }
 
     async fn acquire(
         &self,
         operation: &'static str,
-        patience: Patience,
-    ) -> Result<Option<SharedKeyGuard>, Error> {
+        timeout: AcquireTimeout,
+    ) -> Result<Option<SingleKeyGuard>, Error> {
         let invalid =
-            |detail: &str| Err(self.named(Error::new(ErrorKind::InvalidArgument, operation, detail)));
+            |detail: &str| Err(self.add_context(Error::new(ErrorKind::InvalidArgument, operation, detail)));
         if !(MIN_TTL..=MAX_TTL).contains(&self.ttl) {
             return invalid(&format!("a TTL of {:?} is not between {MIN_TTL:?} and a year", self.ttl));
         }
@@ -136,30 +136,30 @@ impl SharedKeyLock {
             return invalid("a poll interval of zero");
         }
         let (reply, answer) = oneshot::channel();
-        let acquisition = Acquisition { lock: self.clone(), patience };
-        self.keys.driver.spawn(acquisition.run(reply));
+        let acquisition = Acquisition { lock: self.clone(), timeout };
+        self.client.driver.spawn(acquisition.run(reply));
         match answer.await {
-            Ok(answer) => answer.map_err(|error| self.failed(operation, error)),
-            Err(_) => Err(self.driver_gone(operation)),
+            Ok(answer) => answer.map_err(|error| self.backend_error(operation, error)),
+            Err(_) => Err(self.driver_gone_error(operation)),
         }
     }
 
-    pub(super) fn failed(&self, operation: &'static str, error: BackendError) -> Error {
-        self.named(Error::from_backend(operation, Arc::new(error)))
+    pub(super) fn backend_error(&self, operation: &'static str, error: BackendError) -> Error {
+        self.add_context(Error::from_backend(operation, Arc::new(error)))
     }
 
-    pub(super) fn driver_gone(&self, operation: &'static str) -> Error {
-        self.named(Error::new(ErrorKind::DriverGone, operation, LossReason::DriverGone.to_string()))
+    pub(super) fn driver_gone_error(&self, operation: &'static str) -> Error {
+        self.add_context(Error::new(ErrorKind::DriverGone, operation, LossReason::DriverGone.to_string()))
     }
 
-    fn named(&self, error: Error) -> Error {
+    fn add_context(&self, error: Error) -> Error {
         error.with_name(self.key.clone()).with_backend(BACKEND)
     }
 }
 
-impl fmt::Debug for SharedKeyLock {
+impl fmt::Debug for SingleKeyLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SharedKeyLock")
+        f.debug_struct("SingleKeyLock")
             .field("key", &self.key)
             .field("ttl", &self.ttl)
             .finish_non_exhaustive()

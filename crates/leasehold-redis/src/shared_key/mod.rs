@@ -6,7 +6,7 @@
 //! the engine's rules apply, and these take their place:
 //!
 //! * An [acquisition](acquisition) is a task on the library's own thread. It asks for the key again and again, each time
-//!   with a token of its own ([`Claim`](claim::Claim)). A claim whose answer was lost is undone by its token, by a task
+//!   with a token of its own ([`KeyOwner`](claim::KeyOwner)). A claim whose answer was lost is undone by its token, by a task
 //!   that goes on when nobody waits for it any more. The next claim may take the key from it before that.
 //! * A [hold](hold) is the same task later: it renews the key, and removes it when the guard is given up. The
 //!   [`LivenessCell`](leasehold_core::LivenessCell) of the hold is all that guard and task share beside one channel. It
@@ -23,7 +23,7 @@ mod holder;
 mod keys;
 mod lock;
 
-pub use guard::SharedKeyGuard;
-pub use holder::SharedKeyHolder;
-pub use keys::{SharedKeys, SharedKeysBuilder};
-pub use lock::SharedKeyLock;
+pub use guard::SingleKeyGuard;
+pub use holder::SingleKeyHolder;
+pub use keys::{SingleKeyClient, SingleKeyClientBuilder};
+pub use lock::SingleKeyLock;

@@ -13,7 +13,7 @@ use leasehold_core::sync::Mutex;
 use leasehold_core::{BackendError, BackendErrorKind};
 use redis::Value;
 
-use super::survey::survey;
+use super::survey::majority_response;
 use super::unavailable;
 use crate::dial::Dialer;
 use crate::endpoint;
@@ -22,24 +22,24 @@ use crate::error::corrupt;
 const SLOTS: u16 = 16_384;
 
 /// How many nodes are kept beside the configured ones.
-const MOST_LEARNED: usize = 8;
+const MAX_DISCOVERED_NODES: usize = 8;
 
 pub(crate) struct Cluster {
     configured: Vec<String>,
     slot: u16,
-    learned: Mutex<Learned>,
+    discovered: Mutex<DiscoveredNodes>,
 }
 
 #[derive(Default)]
-struct Learned {
+struct DiscoveredNodes {
     /// Who serves the slot, by the word of a node that does not.
-    hint: Option<String>,
+    redirect: Option<String>,
     nodes: BTreeSet<String>,
 }
 
 /// The slots of one primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Range {
+struct SlotRange {
     from: u16,
     to: u16,
     primary: String,
@@ -47,7 +47,7 @@ struct Range {
 
 impl Cluster {
     pub(super) fn new(nodes: &[String], hash_tag: &str) -> Self {
-        Self { configured: nodes.to_vec(), slot: slot_of(hash_tag), learned: Mutex::default() }
+        Self { configured: nodes.to_vec(), slot: slot_of(hash_tag), discovered: Mutex::default() }
     }
 
     pub(super) async fn primary(
@@ -56,7 +56,7 @@ impl Cluster {
         what: &str,
         limit: Duration,
     ) -> Result<String, BackendError> {
-        if let Some(hint) = self.learned.lock().hint.take() {
+        if let Some(hint) = self.discovered.lock().redirect.take() {
             return Ok(hint);
         }
         let ranges = self.slots(dialer, what, limit).await?;
@@ -79,28 +79,34 @@ impl Cluster {
         Ok(primaries.into_iter().collect())
     }
 
-    async fn slots(&self, dialer: &Dialer, what: &str, limit: Duration) -> Result<Vec<Range>, BackendError> {
-        let mut nodes = self.learned.lock().nodes.clone();
+    async fn slots(
+        &self,
+        dialer: &Dialer,
+        what: &str,
+        limit: Duration,
+    ) -> Result<Vec<SlotRange>, BackendError> {
+        let mut nodes = self.discovered.lock().nodes.clone();
         nodes.extend(self.configured.iter().cloned());
-        let ranges = survey(nodes.iter().map(|node| ask(dialer, what, node)), limit).await?;
+        let ranges =
+            majority_response(nodes.iter().map(|node| query_slots(dialer, what, node)), limit).await?;
         let primaries = ranges.iter().map(|range| range.primary.clone());
-        self.learned.lock().nodes = primaries.take(MOST_LEARNED).collect();
+        self.discovered.lock().nodes = primaries.take(MAX_DISCOVERED_NODES).collect();
         Ok(ranges)
     }
 
     /// `refusal` is `MOVED <slot> <endpoint>`, whose host may be left out: then it is the one of who says so.
-    pub(super) fn moved(&self, told_by: &str, refusal: &str) {
-        let told = refusal.split(' ').next_back().and_then(|told| told.rsplit_once(':'));
-        let Some((host, Ok(port))) = told.map(|(host, port)| (host, port.parse())) else { return };
-        let host = if host.is_empty() { endpoint::host(told_by) } else { host };
-        self.learned.lock().hint = Some(endpoint::join(host, port));
+    pub(super) fn on_moved(&self, reported_by: &str, refusal: &str) {
+        let target = refusal.split(' ').next_back().and_then(|target| target.rsplit_once(':'));
+        let Some((host, Ok(port))) = target.map(|(host, port)| (host, port.parse())) else { return };
+        let host = if host.is_empty() { endpoint::host(reported_by) } else { host };
+        self.discovered.lock().redirect = Some(endpoint::join(host, port));
     }
 }
 
-async fn ask(dialer: &Dialer, what: &str, node: &str) -> Result<Vec<Range>, BackendError> {
-    let mut question = redis::cmd("CLUSTER");
-    question.arg("SLOTS");
-    let answer = dialer.ask(dialer.config().credentials(), what, node, &question).await;
+async fn query_slots(dialer: &Dialer, what: &str, node: &str) -> Result<Vec<SlotRange>, BackendError> {
+    let mut command = redis::cmd("CLUSTER");
+    command.arg("SLOTS");
+    let answer = dialer.request_once(dialer.config().credentials(), what, node, &command).await;
     let answer = answer.map_err(|error| {
         if !["cluster support disabled", "unknown command 'CLUSTER'"]
             .iter()
@@ -111,13 +117,13 @@ async fn ask(dialer: &Dialer, what: &str, node: &str) -> Result<Vec<Range>, Back
         let message = format!("{what}: Redis at {node} is no node of a cluster");
         BackendError::new(BackendErrorKind::InvalidConfig, message).with_source(error)
     })?;
-    let mut ranges = read(node, answer).ok_or_else(|| corrupt(what))?;
+    let mut ranges = parse_slots(node, answer).ok_or_else(|| corrupt(what))?;
     ranges.sort_unstable_by_key(|range| range.from);
     Ok(ranges)
 }
 
 /// Reads `[[from, to, [host, port, …], replica…]…]`. A host that is empty or absent is the one that was asked.
-fn read(asked: &str, answer: Value) -> Option<Vec<Range>> {
+fn parse_slots(asked: &str, answer: Value) -> Option<Vec<SlotRange>> {
     let ranges: Vec<Vec<Value>> = redis::from_redis_value(answer).ok()?;
     let range = |range: &Vec<Value>| {
         let [from, to, Value::Array(primary), ..] = range.as_slice() else { return None };
@@ -127,7 +133,7 @@ fn read(asked: &str, answer: Value) -> Option<Vec<Range>> {
         let host = host.as_deref().unwrap_or_else(|| endpoint::host(asked));
         let primary = endpoint::join(host, redis::from_redis_value_ref(port).ok()?);
         let [from, to] = [redis::from_redis_value_ref(from).ok()?, redis::from_redis_value_ref(to).ok()?];
-        Some(Range { from, to, primary })
+        Some(SlotRange { from, to, primary })
     };
     ranges.iter().map(range).collect()
 }
@@ -160,7 +166,7 @@ mod tests {
         Value::BulkString(text.as_bytes().to_vec())
     }
 
-    fn told(from: i64, to: i64, host: Value, port: i64) -> Value {
+    fn slot_reply(from: i64, to: i64, host: Value, port: i64) -> Value {
         let node = Value::Array(vec![host, Value::Int(port), text("id"), Value::Array(vec![])]);
         Value::Array(vec![Value::Int(from), Value::Int(to), node.clone(), node])
     }
@@ -168,33 +174,33 @@ mod tests {
     #[test]
     fn slots_are_read_whatever_form_the_hosts_have() {
         let answer = Value::Array(vec![
-            told(0, 100, text("10.0.0.1"), 1),
-            told(101, 200, text("::1"), 2),
-            told(201, 300, Value::Nil, 3),
-            told(301, 16_383, text(""), 4),
+            slot_reply(0, 100, text("10.0.0.1"), 1),
+            slot_reply(101, 200, text("::1"), 2),
+            slot_reply(201, 300, Value::Nil, 3),
+            slot_reply(301, 16_383, text(""), 4),
         ]);
         let primaries: Vec<String> =
-            read("[fe80::1]:9", answer).unwrap().into_iter().map(|range| range.primary).collect();
+            parse_slots("[fe80::1]:9", answer).unwrap().into_iter().map(|range| range.primary).collect();
         assert_eq!(primaries, ["10.0.0.1:1", "[::1]:2", "[fe80::1]:3", "[fe80::1]:4"]);
-        assert_eq!(read("a:1", Value::Array(vec![Value::Array(vec![Value::Int(1)])])), None);
-        assert_eq!(read("a:1", text("x")), None);
+        assert_eq!(parse_slots("a:1", Value::Array(vec![Value::Array(vec![Value::Int(1)])])), None);
+        assert_eq!(parse_slots("a:1", text("x")), None);
     }
 
     #[tokio::test]
-    async fn the_word_of_a_node_counts_once() {
+    async fn a_moved_redirect_is_used_once() {
         let nodes = ["127.0.0.1:1".to_owned()];
         let dialer = Dialer::new(RedisConfig::cluster(nodes.clone())).unwrap();
         let cluster = Cluster::new(&nodes, "leasehold");
         for (refusal, hint) in
             [("MOVED 1 b:2", "b:2"), ("MOVED 1 :3", "a:3"), ("MOVED 1 fe80::1:4", "[fe80::1]:4")]
         {
-            cluster.moved("a:1", refusal);
+            cluster.on_moved("a:1", refusal);
             let limit = Duration::from_secs(5);
             assert_eq!(cluster.primary(&dialer, "test", limit).await.unwrap(), hint);
             let error = cluster.primary(&dialer, "test", limit).await.unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::Unavailable, "nobody listens there");
         }
-        cluster.moved("a:1", "MOVED");
-        assert_eq!(cluster.learned.lock().hint, None);
+        cluster.on_moved("a:1", "MOVED");
+        assert_eq!(cluster.discovered.lock().redirect, None);
     }
 }

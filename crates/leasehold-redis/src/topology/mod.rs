@@ -74,7 +74,7 @@ impl Topology {
         client: &mut Client,
     ) -> Result<(), BackendError> {
         match self {
-            Self::Sentinel(_) => sentinel::check(what, endpoint, client).await,
+            Self::Sentinel(_) => sentinel::check_primary(what, endpoint, client).await,
             // A single one is told to be the primary by whoever configured it, and refuses writes if it is none; a
             // node of a cluster serves no slot that it has not.
             Self::Single(_) | Self::Cluster(_) => Ok(()),
@@ -82,9 +82,9 @@ impl Topology {
     }
 
     /// A server has told that the keys are elsewhere.
-    pub(crate) fn moved(&self, told_by: &str, refusal: &str) {
+    pub(crate) fn on_moved(&self, reported_by: &str, refusal: &str) {
         if let Self::Cluster(cluster) = self {
-            cluster.moved(told_by, refusal);
+            cluster.on_moved(reported_by, refusal);
         }
     }
 

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use leasehold_core::{BackendError, BackendErrorKind};
 
-use super::survey::survey;
+use super::survey::majority_response;
 use super::unavailable;
 use crate::config::User;
 use crate::dial::{Client, Dialer};
 use crate::endpoint;
-use crate::error::{Effect, backend_error, corrupt};
+use crate::error::{Idempotency, backend_error, corrupt};
 
 pub(crate) struct Sentinels {
     master: String,
@@ -29,14 +29,23 @@ impl Sentinels {
         what: &str,
         limit: Duration,
     ) -> Result<String, BackendError> {
-        survey(self.endpoints.iter().map(|sentinel| self.ask(dialer, what, sentinel)), limit).await
+        majority_response(
+            self.endpoints.iter().map(|sentinel| self.query_primary(dialer, what, sentinel)),
+            limit,
+        )
+        .await
     }
 
-    async fn ask(&self, dialer: &Dialer, what: &str, sentinel: &str) -> Result<String, BackendError> {
+    async fn query_primary(
+        &self,
+        dialer: &Dialer,
+        what: &str,
+        sentinel: &str,
+    ) -> Result<String, BackendError> {
         let Self { master, user, .. } = self;
-        let mut question = redis::cmd("SENTINEL");
-        question.arg("GET-MASTER-ADDR-BY-NAME").arg(master);
-        let answer = dialer.ask(user.as_ref(), what, sentinel, &question).await.map_err(|error| {
+        let mut command = redis::cmd("SENTINEL");
+        command.arg("GET-MASTER-ADDR-BY-NAME").arg(master);
+        let answer = dialer.request_once(user.as_ref(), what, sentinel, &command).await.map_err(|error| {
             if error.kind() != BackendErrorKind::Unsupported {
                 return error;
             }
@@ -58,11 +67,15 @@ impl Sentinels {
 
 /// Refuses a server that is not a primary: sentinels learn of a failover one after the other, and an old primary may
 /// still be asked when it has become a replica.
-pub(super) async fn check(what: &str, endpoint: &str, client: &mut Client) -> Result<(), BackendError> {
-    let mut question = redis::cmd("INFO");
-    question.arg("replication");
-    let answer = client.request(&question).await;
-    let info = answer.map_err(|error| backend_error(what, endpoint, error, Effect::Read))?;
+pub(super) async fn check_primary(
+    what: &str,
+    endpoint: &str,
+    client: &mut Client,
+) -> Result<(), BackendError> {
+    let mut command = redis::cmd("INFO");
+    command.arg("replication");
+    let answer = client.request(&command).await;
+    let info = answer.map_err(|error| backend_error(what, endpoint, error, Idempotency::ReadOnly))?;
     let info: String = redis::from_redis_value(info).map_err(|_| corrupt(what))?;
     match info.lines().find_map(|line| line.strip_prefix("role:")).map(str::trim) {
         Some("master") => Ok(()),

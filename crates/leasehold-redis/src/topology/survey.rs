@@ -14,15 +14,15 @@ use super::unavailable;
 ///
 /// # Errors
 /// If nobody answers, why: a refusal rather than a failure that may pass.
-pub(super) async fn survey<T: PartialEq>(
-    questions: impl IntoIterator<Item = impl Future<Output = Result<T, BackendError>>>,
+pub(super) async fn majority_response<T: PartialEq>(
+    requests: impl IntoIterator<Item = impl Future<Output = Result<T, BackendError>>>,
     limit: Duration,
 ) -> Result<T, BackendError> {
-    let mut questions: FuturesUnordered<_> = questions.into_iter().collect();
-    let (all, deadline) = (questions.len(), Instant::now() + limit);
+    let mut requests: FuturesUnordered<_> = requests.into_iter().collect();
+    let (all, deadline) = (requests.len(), Instant::now() + limit);
     let mut answers: Vec<(T, usize)> = Vec::new();
     let mut failure = None;
-    while let Ok(Some(answer)) = timeout_at(deadline, questions.next()).await {
+    while let Ok(Some(answer)) = timeout_at(deadline, requests.next()).await {
         match answer {
             Ok(answer) => {
                 let at = answers.iter().position(|(known, _)| *known == answer).unwrap_or_else(|| {
@@ -54,7 +54,7 @@ mod tests {
 
     use super::*;
 
-    fn says(answer: &'static str) -> BoxFuture<'static, Result<&'static str, BackendError>> {
+    fn responds(answer: &'static str) -> BoxFuture<'static, Result<&'static str, BackendError>> {
         ready(Ok(answer)).boxed()
     }
 
@@ -65,36 +65,44 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_lags_behind_decides_nothing_while_the_others_answer() {
+    async fn the_majority_outvotes_a_lagging_server() {
         let began = Instant::now();
-        assert_eq!(survey([says("old"), says("new"), says("new")], LIMIT).await.unwrap(), "new");
-        assert_eq!(survey([pending().boxed(), says("new"), says("new")], LIMIT).await.unwrap(), "new");
+        assert_eq!(
+            majority_response([responds("old"), responds("new"), responds("new")], LIMIT).await.unwrap(),
+            "new"
+        );
+        assert_eq!(
+            majority_response([pending().boxed(), responds("new"), responds("new")], LIMIT).await.unwrap(),
+            "new"
+        );
         assert_eq!(began.elapsed(), Duration::ZERO, "nobody waits for the last one");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_does_not_answer_is_passed_over() {
+    async fn silent_and_failing_servers_are_skipped() {
         use BackendErrorKind::Unavailable;
         let silent = || pending().boxed();
         let began = Instant::now();
-        assert_eq!(survey([silent(), says("one"), silent()], LIMIT).await.unwrap(), "one");
+        assert_eq!(majority_response([silent(), responds("one"), silent()], LIMIT).await.unwrap(), "one");
         assert_eq!(began.elapsed(), LIMIT);
         assert_eq!(
-            survey([fails(Unavailable), says("one"), fails(Unavailable)], LIMIT).await.unwrap(),
+            majority_response([fails(Unavailable), responds("one"), fails(Unavailable)], LIMIT)
+                .await
+                .unwrap(),
             "one"
         );
-        assert_eq!(survey([silent(), silent()], LIMIT).await.unwrap_err().kind(), Unavailable);
-        let nobody: [BoxFuture<Result<&str, _>>; 0] = [];
-        let error = survey(nobody, LIMIT).await.unwrap_err();
+        assert_eq!(majority_response([silent(), silent()], LIMIT).await.unwrap_err().kind(), Unavailable);
+        let no_servers: [BoxFuture<Result<&str, _>>; 0] = [];
+        let error = majority_response(no_servers, LIMIT).await.unwrap_err();
         assert_eq!(error.kind(), Unavailable);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_says_more_than_a_failure() {
+    async fn a_permanent_error_is_preferred_to_a_transient_one() {
         use BackendErrorKind::{InvalidConfig, Unavailable};
         for failures in [[Unavailable, InvalidConfig, Unavailable], [InvalidConfig, Unavailable, Unavailable]]
         {
-            let error = survey(failures.map(fails), LIMIT).await.unwrap_err();
+            let error = majority_response(failures.map(fails), LIMIT).await.unwrap_err();
             assert_eq!(error.kind(), InvalidConfig);
         }
     }

@@ -11,7 +11,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use leasehold_testkit::conformance::{Table, directory, document, read};
+use leasehold_testkit::conformance::{BehaviourTable, directory, document, read};
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1).peekable();
@@ -31,7 +31,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let (table, errors) = Table::of(&runs, arguments);
+    let (table, errors) = BehaviourTable::from_runs(&runs, arguments);
     print!("{table}");
     for error in &errors {
         eprintln!("{error}");

@@ -10,18 +10,18 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use leasehold_testkit::conformance::directory;
-use leasehold_testkit::interop::{Table, read};
+use leasehold_testkit::interop::{InteropTable, read};
 
 fn main() -> ExitCode {
     let dir = std::env::args().nth(1).map_or_else(directory, PathBuf::from);
-    let meetings = match read(&dir) {
-        Ok(meetings) => meetings,
+    let runs = match read(&dir) {
+        Ok(runs) => runs,
         Err(error) => {
             eprintln!("{}: {error}", dir.display());
             return ExitCode::FAILURE;
         }
     };
-    let (table, failed) = Table::of(meetings);
+    let (table, failed) = InteropTable::from_runs(runs);
     print!("{table}");
     if failed > 0 {
         eprintln!("{failed} of the tests failed");

@@ -48,7 +48,7 @@ async fn run(storage: Storage, program: OsString, arguments: Vec<OsString>) -> E
     let signals = signal(SignalKind::interrupt()).and_then(|int| Ok((int, signal(SignalKind::terminate())?)));
     let (mut interrupts, mut terminations) = match signals {
         Ok(signals) => signals,
-        Err(error) => return failed(&format!("cannot listen to signals: {error}")),
+        Err(error) => return report_failure(&format!("cannot listen to signals: {error}")),
     };
     let servers = tokio::select! {
         servers = start(storage) => servers,
@@ -59,7 +59,7 @@ async fn run(storage: Storage, program: OsString, arguments: Vec<OsString>) -> E
         Ok(servers) => servers,
         Err(error) => {
             let source = std::error::Error::source(&error).map(|s| format!(": {s}")).unwrap_or_default();
-            return failed(&format!("{error}{source}"));
+            return report_failure(&format!("{error}{source}"));
         }
     };
     let etcd_url = format!("etcd://{}", etcd.endpoint());
@@ -74,7 +74,7 @@ async fn run(storage: Storage, program: OsString, arguments: Vec<OsString>) -> E
         .env("LEASEHOLD_ZOOKEEPER_URL", zookeeper_url)
         .spawn();
     match child {
-        Ok(child) => attend(child, &mut interrupts, &mut terminations).await,
+        Ok(child) => wait_and_forward_signals(child, &mut interrupts, &mut terminations).await,
         Err(error) => {
             eprintln!("cannot run {}: {error}", program.display());
             ExitCode::from(CANNOT_RUN)
@@ -92,14 +92,18 @@ async fn start(storage: Storage) -> Result<(EtcdServer, RedisServer, ZooKeeperSe
 }
 
 /// Waits for the command and passes signals on to it.
-async fn attend(mut child: Child, interrupts: &mut Signals, terminations: &mut Signals) -> ExitCode {
+async fn wait_and_forward_signals(
+    mut child: Child,
+    interrupts: &mut Signals,
+    terminations: &mut Signals,
+) -> ExitCode {
     // The terminal sends Ctrl-C to the command itself; twice would read as impatience.
     let from_terminal = std::io::stdin().is_terminal();
     loop {
         let signal = tokio::select! {
             status = child.wait() => return match status {
                 Ok(status) => exit_code(status),
-                Err(error) => failed(&format!("cannot wait for the command: {error}")),
+                Err(error) => report_failure(&format!("cannot wait for the command: {error}")),
             },
             _ = interrupts.recv() => Signal::INT,
             _ = terminations.recv() => Signal::TERM,
@@ -119,7 +123,7 @@ fn exit_code(status: ExitStatus) -> ExitCode {
     ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }
 
-fn failed(why: &str) -> ExitCode {
+fn report_failure(why: &str) -> ExitCode {
     eprintln!("leasehold-with-servers: {why}");
     ExitCode::FAILURE
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::LocalBoxFuture;
 use leasehold_core::Capabilities;
 
-use crate::contract::World;
+use crate::contract::TestService;
 
 /// One case of a suite.
 pub struct Case {
@@ -18,7 +18,7 @@ pub struct Case {
     /// What the backend must declare, or must not, for the case to make sense.
     pub requires: Option<Requirement>,
     /// Runs it, on the thread of its caller; a failure is a panic.
-    pub run: fn(Arc<dyn World>) -> LocalBoxFuture<'static, ()>,
+    pub run: fn(Arc<dyn TestService>) -> LocalBoxFuture<'static, ()>,
 }
 
 /// Something that a backend [declares](Capabilities) or does not.
@@ -29,13 +29,13 @@ pub struct Requirement {
     /// Whether it has to be declared, or may not be.
     pub declared: bool,
     /// The field.
-    pub of: fn(&Capabilities) -> bool,
+    pub getter: fn(&Capabilities) -> bool,
 }
 
 impl Requirement {
     /// Why a case is not run over a backend that declares this; `None` if it is.
-    pub fn objection(&self, capabilities: &Capabilities) -> Option<String> {
-        match ((self.of)(capabilities), self.declared) {
+    pub fn skip_reason(&self, capabilities: &Capabilities) -> Option<String> {
+        match ((self.getter)(capabilities), self.declared) {
             (false, true) => Some(format!("it does not declare {}", self.capability)),
             (true, false) => Some(format!("it declares {}", self.capability)),
             _ => None,
@@ -58,7 +58,7 @@ macro_rules! requirement {
         Some($crate::conformance::Requirement {
             capability: stringify!($field),
             declared: $declared,
-            of: |capabilities| capabilities.$field,
+            getter: |capabilities| capabilities.$field,
         })
     };
 }
@@ -81,17 +81,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_requirement_objects_where_it_is_not_met_and_names_the_field() {
+    fn unmet_requirement_gives_skip_reason_with_field_name() {
         let full = Capabilities::full(Duration::ZERO, 1);
         let mut less = full;
         less.conditional_writes = false;
         let (needs, lacks): (Option<Requirement>, Option<Requirement>) =
             (requirement!(if conditional_writes), requirement!(unless conditional_writes));
         let (needs, lacks) = (needs.unwrap(), lacks.unwrap());
-        assert_eq!(needs.objection(&full), None);
-        assert_eq!(lacks.objection(&less), None);
-        assert_eq!(needs.objection(&less).unwrap(), "it does not declare conditional_writes");
-        assert_eq!(lacks.objection(&full).unwrap(), "it declares conditional_writes");
+        assert_eq!(needs.skip_reason(&full), None);
+        assert_eq!(lacks.skip_reason(&less), None);
+        assert_eq!(needs.skip_reason(&less).unwrap(), "it does not declare conditional_writes");
+        assert_eq!(lacks.skip_reason(&full).unwrap(), "it declares conditional_writes");
         let none: Option<Requirement> = requirement!();
         assert!(none.is_none());
     }

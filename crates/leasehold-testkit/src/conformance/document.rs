@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::table::{behaviours, nearest, reasons};
+use super::table::{behaviours, find_reason, reasons};
 
 /// Which behaviours are proven over these backends, as Markdown. What it says of a full run, a [`Table`](super::Table) without errors proves.
 pub fn document(backends: &[String]) -> String {
@@ -14,7 +14,7 @@ pub fn document(backends: &[String]) -> String {
     for (number, what) in behaviours() {
         let _ = write!(text, "| {number} | {what} |");
         for backend in backends {
-            let cell = match nearest(&reasons, number, backend) {
+            let cell = match find_reason(&reasons, number, backend) {
                 None => "yes".to_owned(),
                 Some((_, _, reason)) => {
                     let place = notes.iter().position(|note| note == reason).unwrap_or_else(|| {
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_stands_where_nothing_is_proven_and_once_below() {
+    fn unproven_behaviours_share_one_footnote_per_reason() {
         let text = document(&["memory".into(), "redis".into()]);
         assert!(text.contains("| # | behaviour | memory | redis |\n|---|---|---|---|\n"), "{text}");
         assert!(text.contains("| 1 | many contenders, one holder | yes | yes |\n"), "{text}");

@@ -3,14 +3,14 @@
 //! ```no_run
 //! // tests/conformance.rs, with `harness = false` in its [[test]] section
 //! use std::sync::Arc;
-//! use leasehold_testkit::contract::{MemoryWorld, World};
+//! use leasehold_testkit::contract::{MemoryTestService, TestService};
 //!
-//! async fn memory() -> Arc<dyn World> {
-//!     Arc::new(MemoryWorld::new())
+//! async fn memory() -> Arc<dyn TestService> {
+//!     Arc::new(MemoryTestService::new())
 //! }
 //!
 //! fn main() -> std::process::ExitCode {
-//!     leasehold_testkit::conformance::main(&MemoryWorld::new().backend(), memory)
+//!     leasehold_testkit::conformance::main(&MemoryTestService::new().backend(), memory)
 //! }
 //! ```
 //!
@@ -30,7 +30,7 @@
 //!
 //! # Other clients' layouts
 //!
-//! A backend can [speak](leasehold_core::Capabilities::wire) the layouts of other clients. With `LEASEHOLD_NIGHTLY=1`, the mutex's cases also
+//! A backend can [speak](leasehold_core::Capabilities::client_layouts) the layouts of other clients. With `LEASEHOLD_NIGHTLY=1`, the mutex's cases also
 //! run in each of these layouts. Without it, they are not even listed. Each layout has its own column in the table, for example `zookeeper in curator`, which may
 //! lack behaviours.
 //!
@@ -66,18 +66,20 @@ use std::time::{Duration, Instant};
 use leasehold_core::LockBackend;
 use libtest_mimic::{Arguments, Failed, Trial};
 
-use crate::contract::World;
+use crate::contract::TestService;
 pub use case::{Case, Requirement};
 pub(crate) use case::{body, requirement};
 pub use document::document;
 pub use plan::is_nightly;
-use plan::{Planned, plan};
-pub use record::{Cited, Outcome, RECORD, Run, cites, directory, read};
-pub use seed::{Dice, SEED};
-pub use table::{Table, TableError};
+use plan::{PlannedCase, plan};
+pub use record::{
+    BehaviourRecorder, CaseOutcome, CaseRun, RECORD_DIR_VAR, directory, read, record_behaviours,
+};
+pub use seed::{SEED_VAR, SeededRng};
+pub use table::{BehaviourTable, TableError};
 
 /// A case that takes longer than this is printed with its time. On a quiet machine no case takes half of it.
-const SLOW: Duration = Duration::from_secs(60);
+const SLOW_CASE_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// How many cases run at once on each core, unless the arguments say how many in all: cases mostly wait.
 const CASES_PER_CORE: usize = 10;
@@ -86,13 +88,13 @@ const CASES_PER_CORE: usize = 10;
 const CASES_PER_CORE_IN_MEMORY: usize = 100;
 
 /// The longest that a case may take.
-const LIMIT: Duration = Duration::from_secs(300);
+const CASE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs the cases that the arguments ask for, over the backend of the worlds that `world` makes, and answers for the process. The
 /// backend that is given is only asked what it is and what it declares; it need not reach anything.
-pub fn main<F>(backend: &dyn LockBackend, world: fn() -> F) -> ExitCode
+pub fn main<F>(backend: &dyn LockBackend, make_service: fn() -> F) -> ExitCode
 where
-    F: Future<Output = Arc<dyn World>> + 'static,
+    F: Future<Output = Arc<dyn TestService>> + 'static,
 {
     let service = backend.name();
     let planned = plan(service, backend.capabilities(), is_nightly());
@@ -101,9 +103,9 @@ where
     let per_core = if service == "memory" { CASES_PER_CORE_IN_MEMORY } else { CASES_PER_CORE };
     arguments.test_threads.get_or_insert(cores * per_core);
     let count = planned.len() as u64;
-    let not_run: Vec<Run> =
-        planned.iter().filter(|p| p.objection().is_some()).map(|p| p.run.clone()).collect();
-    let trials = planned.into_iter().map(|planned| trial(planned, world)).collect();
+    let not_run: Vec<CaseRun> =
+        planned.iter().filter(|p| p.skip_reason().is_some()).map(|p| p.run.clone()).collect();
+    let trials = planned.into_iter().map(|planned| trial(planned, make_service)).collect();
     let conclusion = libtest_mimic::run(&arguments, trials);
     if arguments.list {
         return ExitCode::SUCCESS;
@@ -111,7 +113,7 @@ where
     let libtest_mimic::Conclusion { num_filtered_out, num_passed, num_failed, num_ignored, .. } = conclusion;
     let everything = arguments.filter.is_none() && arguments.skip.is_empty();
     if everything && !arguments.ignored && !arguments.include_ignored {
-        not_run.iter().for_each(Run::write);
+        not_run.iter().for_each(CaseRun::write);
     }
     println!("conformance of {service}: {num_passed} passed, {num_failed} failed, {num_ignored} not run");
     if num_filtered_out + num_passed + num_failed + num_ignored != count {
@@ -121,33 +123,38 @@ where
     conclusion.exit_code()
 }
 
-fn trial<F>(planned: Planned, world: fn() -> F) -> Trial
+fn trial<F>(planned: PlannedCase, make_service: fn() -> F) -> Trial
 where
-    F: Future<Output = Arc<dyn World>> + 'static,
+    F: Future<Output = Arc<dyn TestService>> + 'static,
 {
     let name = planned.run.case.clone();
-    let objection = planned.objection().map(|reason| format!("not run: {reason}"));
-    let trial = Trial::test(name, move || run(planned, world));
-    match objection {
+    let skip_reason = planned.skip_reason().map(|reason| format!("not run: {reason}"));
+    let trial = Trial::test(name, move || run(planned, make_service));
+    match skip_reason {
         Some(reason) => trial.with_kind(reason).with_ignored_flag(true),
         None => trial,
     }
 }
 
 /// A failure is a panic, which the caller catches.
-fn run<F: Future<Output = Arc<dyn World>>>(planned: Planned, world: fn() -> F) -> Result<(), Failed> {
-    let Planned { run, body } = planned;
+fn run<F: Future<Output = Arc<dyn TestService>>>(
+    planned: PlannedCase,
+    make_service: fn() -> F,
+) -> Result<(), Failed> {
+    let PlannedCase { run, body } = planned;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let start = Instant::now();
-    let timed = async { tokio::time::timeout(LIMIT, body(world().await)).await };
+    let timed = async { tokio::time::timeout(CASE_TIMEOUT, body(make_service().await)).await };
     let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(timed)));
-    let outcome = if matches!(ended, Ok(Ok(()))) { Outcome::Passed } else { Outcome::Failed };
-    if start.elapsed() > SLOW {
+    let outcome = if matches!(ended, Ok(Ok(()))) { CaseOutcome::Passed } else { CaseOutcome::Failed };
+    if start.elapsed() > SLOW_CASE_THRESHOLD {
         eprintln!("{} took {:?}", run.case, start.elapsed());
     }
-    Run { outcome, ..run.clone() }.write();
+    CaseRun { outcome, ..run.clone() }.write();
     match ended {
-        Ok(ended) => ended.map_err(|_| Failed::from(format!("{} has not ended within {LIMIT:?}", run.case))),
+        Ok(ended) => {
+            ended.map_err(|_| Failed::from(format!("{} has not ended within {CASE_TIMEOUT:?}", run.case)))
+        }
         Err(panic) => resume_unwind(panic),
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-use leasehold_core::{Capabilities, WireProfile};
+use leasehold_core::{Capabilities, ClientLayout};
 
-use super::record::{Outcome, Run};
-use crate::contract::World;
-use crate::mutex::exclusive::{ADAPTERS, AsCohort, Exclusive};
-use crate::worlds::LaidOutWorld;
+use super::record::{CaseOutcome, CaseRun};
+use crate::contract::TestService;
+use crate::mutex::exclusive::{ADAPTERS, AsCohort, MutexAdapter};
+use crate::worlds::ForeignLayoutService;
 use crate::{contract, mutex, recipes};
 
 /// The environment variable that has everything run.
@@ -20,23 +20,23 @@ pub fn is_nightly() -> bool {
 }
 
 /// A case over one backend.
-pub(super) struct Planned {
+pub(super) struct PlannedCase {
     /// What it cites, where it runs; the outcome is that of not running it, where there is a reason.
-    pub(super) run: Run,
+    pub(super) run: CaseRun,
     pub(super) body: Body,
 }
 
-type Body = Box<dyn FnOnce(Arc<dyn World>) -> LocalBoxFuture<'static, ()> + Send>;
+type Body = Box<dyn FnOnce(Arc<dyn TestService>) -> LocalBoxFuture<'static, ()> + Send>;
 
 /// What stands in the record between a service and a profile.
-pub(super) const IN_LAYOUT: &str = " in ";
+pub(super) const LAYOUT_SEPARATOR: &str = " in ";
 
-impl Planned {
+impl PlannedCase {
     /// Why it is not run; `None` if it is.
-    pub(super) fn objection(&self) -> Option<&str> {
+    pub(super) fn skip_reason(&self) -> Option<&str> {
         match &self.run.outcome {
-            Outcome::NotRun(reason) => Some(reason),
-            Outcome::Passed | Outcome::Failed => None,
+            CaseOutcome::NotRun(reason) => Some(reason),
+            CaseOutcome::Passed | CaseOutcome::Failed => None,
         }
     }
 }
@@ -45,70 +45,68 @@ impl Planned {
 ///
 /// With `everything`, the mutex's cases run over all adapters and in all layouts. Without it, each of them runs over the mutex and one other adapter, and the
 /// layouts are left out. The memory service is fast, so it always has everything.
-pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) -> Vec<Planned> {
+pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) -> Vec<PlannedCase> {
     let everything = everything || service == "memory";
     let contract = contract::CASES.iter().map(|case| (format!("contract::{}", case.name), case));
     let recipes = recipes::SUITES.iter().flat_map(|(suite, cases)| {
         cases.iter().map(move |case| (format!("recipes::{suite}::{}", case.name), case))
     });
     let plain = |(name, case): (String, &'static super::Case)| {
-        let objection = case.requires.and_then(|requirement| requirement.objection(&capabilities));
-        Planned {
-            run: Run {
+        let skip_reason = case.requires.and_then(|requirement| requirement.skip_reason(&capabilities));
+        PlannedCase {
+            run: CaseRun {
                 case: name,
                 clauses: case.clauses.to_owned(),
                 behaviours: case.behaviours.to_vec(),
                 backend: service.to_owned(),
                 adapter: String::new(),
-                outcome: objection.map_or(Outcome::Passed, Outcome::NotRun),
+                outcome: skip_reason.map_or(CaseOutcome::Passed, CaseOutcome::NotRun),
             },
             body: Box::new(case.run),
         }
     };
-    let mut planned: Vec<Planned> = contract.map(plain).collect();
+    let mut planned: Vec<PlannedCase> = contract.map(plain).collect();
     // The cohort is selected as the first of the others is.
-    let cohort: (usize, &dyn Exclusive) = (1, &AsCohort);
-    for (turn, exclusive) in ADAPTERS.into_iter().enumerate().chain([cohort]) {
+    let cohort: (usize, &dyn MutexAdapter) = (1, &AsCohort);
+    for (adapter_index, exclusive) in ADAPTERS.into_iter().enumerate().chain([cohort]) {
         for (index, case) in mutex::CASES.iter().enumerate() {
-            let objection = case.objection(exclusive).map(str::to_owned);
-            let objection = objection.or_else(|| {
-                (!everything && !is_selected(service, index, turn)).then(|| {
+            let skip_reason = case.skip_reason(exclusive).map(str::to_owned);
+            let skip_reason = skip_reason.or_else(|| {
+                (!everything && !is_selected(service, index, adapter_index)).then(|| {
                     format!("of the adapters this case runs over another here, and over all with {NIGHTLY}=1")
                 })
             });
-            planned.push(over(service, case, exclusive, objection));
+            planned.push(plan_mutex_case(service, case, exclusive, skip_reason));
         }
     }
     planned.extend(recipes.map(plain));
     if everything {
-        planned.extend(in_layouts(service, capabilities));
+        planned.extend(plan_layout_cases(service, capabilities));
     }
     planned
 }
 
 /// The cases that say nothing of another client's layout, or something else than is so there, and the reason.
-const NOT_IN_LAYOUTS: [(&str, &str); 3] = [
-    (
-        "faults::data_of_strangers_is_ignored",
-        "what the other client would not take for sound is refused there",
-    ),
+const SKIPPED_IN_LAYOUTS: [(&str, &str); 3] = [
+    ("faults::foreign_data_is_ignored", "what the other client would not take for sound is refused there"),
     ("names::bad_names_are_refused", "a name is what the other client calls it"),
     ("names::hostile_names_are_kept_apart", "a name is what the other client calls it"),
 ];
 
 /// The cases in which a creation is sent while no reply arrives. In a directory of ZooKeeper's other clients it is sent only after a look.
-const SENT_WITHOUT_A_LOOK: [&str; 3] = [
+const LOST_ENQUEUE_REPLY_CASES: [&str; 3] = [
     "faults::an_enqueue_whose_reply_is_lost",
     "faults::a_cancelled_enqueue_whose_reply_is_lost",
-    "faults::a_ghost_of_a_lost_session_is_not_adopted",
+    "faults::orphaned_entry_of_a_lost_session_is_not_adopted",
 ];
 
 /// The cases of the mutex in the layouts of other clients, as far as the backend speaks them. A semaphore there is more than a queue,
 /// and is not among them.
-fn in_layouts(service: &str, capabilities: Capabilities) -> Vec<Planned> {
-    let profiles = WireProfile::ALL.into_iter().flat_map(|profile| {
-        let spoken = move |exclusive: &&dyn Exclusive| {
-            exclusive.name() != "semaphore" && capabilities.wire.contains(&(profile, exclusive.kind()))
+fn plan_layout_cases(service: &str, capabilities: Capabilities) -> Vec<PlannedCase> {
+    let profiles = ClientLayout::ALL.into_iter().flat_map(|profile| {
+        let spoken = move |exclusive: &&dyn MutexAdapter| {
+            exclusive.name() != "semaphore"
+                && capabilities.client_layouts.contains(&(profile, exclusive.kind()))
         };
         ADAPTERS.into_iter().filter(spoken).map(move |exclusive| (profile, exclusive))
     });
@@ -117,43 +115,45 @@ fn in_layouts(service: &str, capabilities: Capabilities) -> Vec<Planned> {
     for case in mutex::CASES {
         for (profile, exclusive) in layouts.iter().copied() {
             let reason =
-                NOT_IN_LAYOUTS.iter().find(|(name, _)| *name == case.name).map(|(_, reason)| *reason);
-            let looks = profile != WireProfile::EtcdV3 && SENT_WITHOUT_A_LOOK.contains(&case.name);
+                SKIPPED_IN_LAYOUTS.iter().find(|(name, _)| *name == case.name).map(|(_, reason)| *reason);
+            let looks = profile != ClientLayout::EtcdV3 && LOST_ENQUEUE_REPLY_CASES.contains(&case.name);
             let reason = reason.or(looks.then_some("nothing is created there before a look was answered"));
-            let objection = case.objection(exclusive).or(reason).map(str::to_owned);
-            let Planned { run, body } = over(service, case, exclusive, objection);
-            let run = Run {
+            let skip_reason = case.skip_reason(exclusive).or(reason).map(str::to_owned);
+            let PlannedCase { run, body } = plan_mutex_case(service, case, exclusive, skip_reason);
+            let run = CaseRun {
                 case: format!("in_{profile}::{}", run.case),
-                backend: format!("{service}{IN_LAYOUT}{profile}"),
+                backend: format!("{service}{LAYOUT_SEPARATOR}{profile}"),
                 ..run
             };
-            let body: Body = Box::new(move |world| body(Arc::new(LaidOutWorld::new(world, profile))));
-            planned.push(Planned { run, body });
+            let body: Body = Box::new(move |test_service| {
+                body(Arc::new(ForeignLayoutService::new(test_service, profile)))
+            });
+            planned.push(PlannedCase { run, body });
         }
     }
     planned
 }
 
-fn over(
+fn plan_mutex_case(
     service: &str,
-    case: &'static mutex::Case,
-    exclusive: &'static dyn Exclusive,
-    objection: Option<String>,
-) -> Planned {
+    case: &'static mutex::MutexCase,
+    exclusive: &'static dyn MutexAdapter,
+    skip_reason: Option<String>,
+) -> PlannedCase {
     let suite = match exclusive.name() {
         "mutex" => "mutex".to_owned(),
         other => format!("as_{other}"),
     };
-    Planned {
-        run: Run {
+    PlannedCase {
+        run: CaseRun {
             case: format!("{suite}::{}", case.name),
             clauses: String::new(),
             behaviours: case.behaviours.to_vec(),
             backend: service.to_owned(),
             adapter: exclusive.name().to_owned(),
-            outcome: objection.map_or(Outcome::Passed, Outcome::NotRun),
+            outcome: skip_reason.map_or(CaseOutcome::Passed, CaseOutcome::NotRun),
         },
-        body: Box::new(move |world| case.run(world, exclusive)),
+        body: Box::new(move |test_service| case.run(test_service, exclusive)),
     }
 }
 
@@ -172,16 +172,16 @@ mod tests {
 
     use super::*;
 
-    fn ran(service: &str, everything: bool) -> Vec<Planned> {
+    fn unskipped_cases(service: &str, everything: bool) -> Vec<PlannedCase> {
         let mut planned = plan(service, Capabilities::full(Duration::ZERO, 1), everything);
-        planned.retain(|planned| planned.objection().is_none());
+        planned.retain(|planned| planned.skip_reason().is_none());
         planned
     }
 
     #[test]
     fn the_names_of_all_cases_differ() {
         let mut speaks = Capabilities::full(Duration::ZERO, 1);
-        speaks.wire = &[(WireProfile::Curator, Kind::Lock), (WireProfile::Kazoo, Kind::Lock)];
+        speaks.client_layouts = &[(ClientLayout::Curator, Kind::Lock), (ClientLayout::Kazoo, Kind::Lock)];
         let all = plan("x", speaks, true);
         let names: HashSet<_> = all.iter().map(|planned| &planned.run.case).collect();
         assert_eq!(names.len(), all.len());
@@ -189,10 +189,10 @@ mod tests {
 
     #[test]
     fn the_selection_runs_each_case_over_the_mutex_and_one_more() {
-        let all = ran("redis", true);
+        let all = unskipped_cases("redis", true);
         for service in ["etcd", "redis", "zookeeper"] {
-            let selected = ran(service, false);
-            let of = |planned: &[Planned], adapter: &str| {
+            let selected = unskipped_cases(service, false);
+            let of = |planned: &[PlannedCase], adapter: &str| {
                 planned.iter().filter(|planned| planned.run.adapter == adapter).count()
             };
             assert_eq!(of(&selected, ""), of(&all, ""));
@@ -209,47 +209,47 @@ mod tests {
         // The three services together leave out nothing.
         let over_all: HashSet<String> = ["etcd", "redis", "zookeeper"]
             .iter()
-            .flat_map(|service| ran(service, false).into_iter().map(|planned| planned.run.case))
+            .flat_map(|service| unskipped_cases(service, false).into_iter().map(|planned| planned.run.case))
             .collect();
         assert_eq!(over_all.len(), all.len());
     }
 
     #[test]
-    fn each_case_runs_in_all_layouts_that_are_spoken() {
+    fn each_case_runs_in_all_supported_layouts() {
         let mut speaks = Capabilities::full(Duration::ZERO, 1);
-        speaks.wire = &[
-            (WireProfile::Curator, Kind::Lock),
-            (WireProfile::Kazoo, Kind::Lock),
-            (WireProfile::Kazoo, Kind::Election),
-            (WireProfile::Curator, Kind::Semaphore),
+        speaks.client_layouts = &[
+            (ClientLayout::Curator, Kind::Lock),
+            (ClientLayout::Kazoo, Kind::Lock),
+            (ClientLayout::Kazoo, Kind::Election),
+            (ClientLayout::Curator, Kind::Semaphore),
         ];
         let run = |everything| {
             let planned = plan("x", speaks, everything);
-            let in_layouts = planned.iter().filter(|planned| planned.run.backend.contains(IN_LAYOUT));
-            in_layouts.filter(|planned| planned.objection().is_none()).count()
+            let in_layouts = planned.iter().filter(|planned| planned.run.backend.contains(LAYOUT_SEPARATOR));
+            in_layouts.filter(|planned| planned.skip_reason().is_none()).count()
         };
-        let cases = mutex::CASES.len() - NOT_IN_LAYOUTS.len() - SENT_WITHOUT_A_LOOK.len();
+        let cases = mutex::CASES.len() - SKIPPED_IN_LAYOUTS.len() - LOST_ENQUEUE_REPLY_CASES.len();
         // One of them says nothing of an election.
         assert_eq!((run(true), run(false)), (3 * cases - 1, 0));
-        for name in NOT_IN_LAYOUTS.map(|(name, _)| name).into_iter().chain(SENT_WITHOUT_A_LOOK) {
+        for name in SKIPPED_IN_LAYOUTS.map(|(name, _)| name).into_iter().chain(LOST_ENQUEUE_REPLY_CASES) {
             assert!(mutex::CASES.iter().any(|case| case.name == name), "{name}");
         }
     }
 
     #[test]
-    fn what_is_not_declared_is_listed_with_the_reason() {
+    fn case_for_undeclared_capability_is_skipped_with_reason() {
         let mut less = Capabilities::full(Duration::ZERO, 1);
         less.conditional_writes = false;
         let planned = plan("memory", less, true);
         let reason = |name: &str| {
             let case = planned.iter().find(|planned| planned.run.case.ends_with(name)).expect(name);
-            case.objection().map(str::to_owned)
+            case.skip_reason().map(str::to_owned)
         };
         assert_eq!(
-            reason("a_write_on_condition_of_an_entry").unwrap(),
+            reason("conditional_write_succeeds_only_if_the_entry_exists").unwrap(),
             "it does not declare conditional_writes"
         );
-        assert_eq!(reason("a_condition_that_cannot_be_decided_is_refused"), None);
+        assert_eq!(reason("conditional_write_is_refused_if_unsupported"), None);
         assert!(reason("as_election::lifecycle::the_status_follows_the_session").is_some());
     }
 }

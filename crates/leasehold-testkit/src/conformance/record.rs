@@ -6,11 +6,11 @@ use std::{fmt, io};
 use super::lines;
 
 /// The environment variable with the directory of the record.
-pub const RECORD: &str = "LEASEHOLD_RECORD";
+pub const RECORD_DIR_VAR: &str = "LEASEHOLD_RECORD";
 
 /// What came of a case.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CaseOutcome {
     /// It ran and passed.
     Passed,
     /// It ran and failed.
@@ -21,7 +21,7 @@ pub enum Outcome {
 
 /// One run of a case, or that it was not run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Run {
+pub struct CaseRun {
     /// The name of the case, or of the test.
     pub case: String,
     /// The clauses of the contract that it cites.
@@ -33,16 +33,16 @@ pub struct Run {
     /// What stood for the mutex; empty where that is no question.
     pub adapter: String,
     /// What came of it.
-    pub outcome: Outcome,
+    pub outcome: CaseOutcome,
 }
 
-impl fmt::Display for Run {
+impl fmt::Display for CaseRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let behaviours: Vec<_> = self.behaviours.iter().map(u32::to_string).collect();
         let outcome = match &self.outcome {
-            Outcome::Passed => "passed",
-            Outcome::Failed => "failed",
-            Outcome::NotRun(reason) => &format!("not run: {reason}"),
+            CaseOutcome::Passed => "passed",
+            CaseOutcome::Failed => "failed",
+            CaseOutcome::NotRun(reason) => &format!("not run: {reason}"),
         };
         let fields =
             [&self.backend, &self.adapter, &self.case, &behaviours.join(","), &self.clauses, outcome];
@@ -50,7 +50,7 @@ impl fmt::Display for Run {
     }
 }
 
-impl Run {
+impl CaseRun {
     /// Reads a line back; `None` if it is none of ours.
     pub fn parse(line: &str) -> Option<Self> {
         let [backend, adapter, case, behaviours, clauses, outcome] =
@@ -63,9 +63,9 @@ impl Run {
             backend: backend.to_owned(),
             adapter: adapter.to_owned(),
             outcome: match outcome {
-                "passed" => Outcome::Passed,
-                "failed" => Outcome::Failed,
-                other => Outcome::NotRun(other.strip_prefix("not run: ")?.to_owned()),
+                "passed" => CaseOutcome::Passed,
+                "failed" => CaseOutcome::Failed,
+                other => CaseOutcome::NotRun(other.strip_prefix("not run: ")?.to_owned()),
             },
         })
     }
@@ -79,9 +79,9 @@ impl Run {
     }
 }
 
-/// Where the record is: [`RECORD`], or `conformance` in cargo's target directory.
+/// Where the record is: [`RECORD_DIR_VAR`], or `conformance` in cargo's target directory.
 pub fn directory() -> PathBuf {
-    if let Some(dir) = std::env::var_os(RECORD) {
+    if let Some(dir) = std::env::var_os(RECORD_DIR_VAR) {
         return dir.into();
     }
     let exe = std::env::current_exe().unwrap_or_default();
@@ -94,28 +94,28 @@ pub fn directory() -> PathBuf {
 ///
 /// # Errors
 /// If a file cannot be read, or holds a line that is none of ours.
-pub fn read(dir: &Path) -> io::Result<Vec<Run>> {
-    lines::read(dir, Run::parse)
+pub fn read(dir: &Path) -> io::Result<Vec<CaseRun>> {
+    lines::read(dir, CaseRun::parse)
 }
 
 /// The behaviours that a test outside the suites proves over a backend: `let _cited = cites("etcd", &[66, 69]);` at its head. The record
 /// has the test once it has ended, with how it did.
 #[must_use = "the test is recorded when this is dropped"]
-pub fn cites(backend: &str, behaviours: &[u32]) -> Cited {
+pub fn record_behaviours(backend: &str, behaviours: &[u32]) -> BehaviourRecorder {
     let case = std::thread::current().name().unwrap_or("a test").to_owned();
     let (backend, behaviours) = (backend.to_owned(), behaviours.to_vec());
     let (clauses, adapter) = (String::new(), String::new());
-    Cited(Run { case, clauses, behaviours, backend, adapter, outcome: Outcome::Passed })
+    BehaviourRecorder(CaseRun { case, clauses, behaviours, backend, adapter, outcome: CaseOutcome::Passed })
 }
 
-/// See [`cites`].
+/// See [`record_behaviours`].
 #[derive(Debug)]
-pub struct Cited(Run);
+pub struct BehaviourRecorder(CaseRun);
 
-impl Drop for Cited {
+impl Drop for BehaviourRecorder {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.outcome = Outcome::Failed;
+            self.0.outcome = CaseOutcome::Failed;
         }
         self.0.write();
     }
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn lines_read_back_and_nothing_else_is_accepted() {
-        let run = |outcome| Run {
+        let run = |outcome| CaseRun {
             case: "waiting::a".into(),
             clauses: "Queue 1, Queue 4".into(),
             behaviours: vec![3, 40],
@@ -135,13 +135,13 @@ mod tests {
             adapter: String::new(),
             outcome,
         };
-        for outcome in [Outcome::Passed, Outcome::Failed, Outcome::NotRun("why not".into())] {
-            assert_eq!(Run::parse(&run(outcome.clone()).to_string()), Some(run(outcome)));
+        for outcome in [CaseOutcome::Passed, CaseOutcome::Failed, CaseOutcome::NotRun("why not".into())] {
+            assert_eq!(CaseRun::parse(&run(outcome.clone()).to_string()), Some(run(outcome)));
         }
-        let torn = Run { case: "a\tb\nc".into(), ..run(Outcome::Passed) }.to_string();
-        assert_eq!(Run::parse(&torn).unwrap().case, "a b c", "one line, whatever it holds");
+        let torn = CaseRun { case: "a\tb\nc".into(), ..run(CaseOutcome::Passed) }.to_string();
+        assert_eq!(CaseRun::parse(&torn).unwrap().case, "a b c", "one line, whatever it holds");
         for foreign in ["", "a\tb", "a\t\tc\tx\te\tpassed", "a\t\tc\t1\te\tperhaps"] {
-            assert_eq!(Run::parse(foreign), None, "{foreign:?}");
+            assert_eq!(CaseRun::parse(foreign), None, "{foreign:?}");
         }
     }
 }

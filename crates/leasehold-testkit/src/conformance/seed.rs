@@ -3,28 +3,30 @@
 use std::num::ParseIntError;
 
 /// The environment variable with the seed of the randomised cases.
-pub const SEED: &str = "LEASEHOLD_SEED";
+pub const SEED_VAR: &str = "LEASEHOLD_SEED";
 
 /// A source of chance: splitmix64, the same numbers for the same seed everywhere.
 #[derive(Debug, Clone)]
-pub struct Dice(u64);
+pub struct SeededRng(u64);
 
-impl Dice {
-    /// Those of [`SEED`], or of a fresh seed; it says which, so that a failure can be had again.
+impl SeededRng {
+    /// Those of [`SEED_VAR`], or of a fresh seed; it says which, so that a failure can be had again.
     ///
     /// # Panics
     /// If the variable holds no number.
-    pub fn of_the_environment(case: &str) -> Self {
-        let seed = match std::env::var(SEED) {
-            Ok(text) => text.parse().unwrap_or_else(|error: ParseIntError| panic!("{SEED}={text}: {error}")),
+    pub fn from_env(case: &str) -> Self {
+        let seed = match std::env::var(SEED_VAR) {
+            Ok(text) => {
+                text.parse().unwrap_or_else(|error: ParseIntError| panic!("{SEED_VAR}={text}: {error}"))
+            }
             Err(_) => getrandom::u64().expect("randomness"),
         };
-        println!("{case}: to run it again, {SEED}={seed}");
-        Self::of(seed)
+        println!("{case}: to run it again, {SEED_VAR}={seed}");
+        Self::from_seed(seed)
     }
 
     /// Those of a seed.
-    pub fn of(seed: u64) -> Self {
+    pub fn from_seed(seed: u64) -> Self {
         Self(seed)
     }
 
@@ -38,7 +40,7 @@ impl Dice {
     }
 
     /// One of these, of which there is at least one.
-    pub fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }
 }
@@ -50,8 +52,8 @@ mod tests {
     #[test]
     fn a_seed_gives_the_same_numbers_and_they_are_spread() {
         let numbers = |seed| {
-            let mut dice = Dice::of(seed);
-            (0..1_000).map(|_| dice.below(10)).collect::<Vec<_>>()
+            let mut rng = SeededRng::from_seed(seed);
+            (0..1_000).map(|_| rng.below(10)).collect::<Vec<_>>()
         };
         assert_eq!(numbers(7), numbers(7));
         assert_ne!(numbers(7), numbers(8));

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
-use super::plan::IN_LAYOUT;
-use super::record::{Outcome, Run};
+use super::plan::LAYOUT_SEPARATOR;
+use super::record::{CaseOutcome, CaseRun};
 
 /// The behaviours, a row each: number, what, the cases of the suites.
 const BEHAVIOURS: &str = include_str!("behaviours.md");
@@ -17,7 +17,7 @@ type Cell = BTreeMap<String, usize>;
 
 /// How often each behaviour was proven over each backend.
 #[derive(Debug, Clone)]
-pub struct Table {
+pub struct BehaviourTable {
     backends: BTreeSet<String>,
     cells: BTreeMap<(u32, String), Cell>,
     /// Passed, failed and not run, by backend.
@@ -58,32 +58,35 @@ pub enum TableError {
     },
 }
 
-impl Table {
+impl BehaviourTable {
     /// Counts a record, over these backends and whichever ran. Of several runs of one case the last decides whether it failed.
-    pub fn of(runs: &[Run], backends: impl IntoIterator<Item = String>) -> (Self, Vec<TableError>) {
+    pub fn from_runs(
+        runs: &[CaseRun],
+        backends: impl IntoIterator<Item = String>,
+    ) -> (Self, Vec<TableError>) {
         let mut table = Self {
             backends: backends.into_iter().chain(runs.iter().map(|run| run.backend.clone())).collect(),
             cells: BTreeMap::new(),
             totals: BTreeMap::new(),
             reasons: reasons(),
         };
-        let mut last: BTreeMap<(&str, &str), &Run> = BTreeMap::new();
+        let mut last: BTreeMap<(&str, &str), &CaseRun> = BTreeMap::new();
         for run in runs {
             let of = match run.outcome {
-                Outcome::Passed => 0,
-                Outcome::Failed => 1,
-                Outcome::NotRun(_) => 2,
+                CaseOutcome::Passed => 0,
+                CaseOutcome::Failed => 1,
+                CaseOutcome::NotRun(_) => 2,
             };
             table.totals.entry(run.backend.clone()).or_default()[of] += 1;
             last.insert((&run.backend, &run.case), run);
-            if run.outcome == Outcome::Passed {
+            if run.outcome == CaseOutcome::Passed {
                 for behaviour in &run.behaviours {
                     let cell = table.cells.entry((*behaviour, run.backend.clone())).or_default();
                     *cell.entry(run.adapter.clone()).or_default() += 1;
                 }
             }
         }
-        let failed = last.into_values().filter(|run| run.outcome == Outcome::Failed);
+        let failed = last.into_values().filter(|run| run.outcome == CaseOutcome::Failed);
         let failed =
             failed.map(|run| TableError::Failed { case: run.case.clone(), backend: run.backend.clone() });
         let mut errors: Vec<_> = failed.collect();
@@ -93,7 +96,7 @@ impl Table {
                 let backend = backend.clone();
                 match (ran, table.reason(behaviour, &backend)) {
                     // A layout is that of some recipes.
-                    (false, _) if backend.contains(IN_LAYOUT) => {}
+                    (false, _) if backend.contains(LAYOUT_SEPARATOR) => {}
                     (false, None) => errors.push(TableError::Empty { behaviour, backend }),
                     (true, Some((_, of, _))) if of != "*" => {
                         errors.push(TableError::Contradicted { behaviour, backend });
@@ -106,12 +109,12 @@ impl Table {
     }
 
     fn reason(&self, behaviour: u32, backend: &str) -> Option<&Reason> {
-        nearest(&self.reasons, behaviour, backend)
+        find_reason(&self.reasons, behaviour, backend)
     }
 }
 
 /// The reason that is nearest: of this backend, or of all.
-pub(super) fn nearest<'a>(reasons: &'a [Reason], behaviour: u32, backend: &str) -> Option<&'a Reason> {
+pub(super) fn find_reason<'a>(reasons: &'a [Reason], behaviour: u32, backend: &str) -> Option<&'a Reason> {
     let of = |whom: &str| reasons.iter().find(|(number, of, _)| *number == behaviour && of == whom);
     of(backend).or_else(|| of("*"))
 }
@@ -138,7 +141,7 @@ pub(super) fn reasons() -> Vec<Reason> {
     reasons
 }
 
-impl fmt::Display for Table {
+impl fmt::Display for BehaviourTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut line = |cells: &mut dyn Iterator<Item = String>| -> fmt::Result {
             let mut text = String::new();
@@ -153,8 +156,8 @@ impl fmt::Display for Table {
         for (number, what) in behaviours() {
             let cells =
                 self.backends.iter().map(|backend| match self.cells.get(&(number, backend.clone())) {
-                    Some(cell) => shown(cell),
-                    None if backend.contains(IN_LAYOUT) => "–".to_owned(),
+                    Some(cell) => format_cell(cell),
+                    None if backend.contains(LAYOUT_SEPARATOR) => "–".to_owned(),
                     None => match self.reason(number, backend) {
                         Some((_, _, reason)) => format!("– {reason}"),
                         None => "**nothing**".to_owned(),
@@ -171,7 +174,7 @@ impl fmt::Display for Table {
 }
 
 /// The sum, and what the adapters of the mutex have of it.
-fn shown(cell: &Cell) -> String {
+fn format_cell(cell: &Cell) -> String {
     let sum: usize = cell.values().sum();
     let adapters: Vec<_> = cell.iter().filter(|(adapter, _)| !adapter.is_empty()).collect();
     match adapters.as_slice() {
@@ -189,7 +192,7 @@ mod tests {
     use super::*;
 
     /// The cases of the suites that cite a behaviour, as the table of behaviours names them: an adapter's are the mutex's.
-    fn citing(behaviour: u32) -> String {
+    fn cases_citing(behaviour: u32) -> String {
         let capabilities = leasehold_core::Capabilities::full(std::time::Duration::ZERO, 1);
         let planned = plan("memory", capabilities, true);
         let citing =
@@ -200,12 +203,15 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_behaviours_says_what_the_cases_cite_and_leaves_out_none() {
+    fn behaviour_table_is_complete_and_matches_the_cases() {
         let numbers: Vec<u32> = behaviours().map(|(number, _)| number).collect();
         assert_eq!(numbers, (1..=76).collect::<Vec<_>>());
         for (row, (number, what)) in BEHAVIOURS.lines().skip(2).zip(behaviours()) {
             assert!(!what.is_empty(), "{row}");
-            assert_eq!(row, format!("| {number} | {what} | {} |", citing(number)).replace("|  |", "| |"));
+            assert_eq!(
+                row,
+                format!("| {number} | {what} | {} |", cases_citing(number)).replace("|  |", "| |")
+            );
         }
     }
 
@@ -224,22 +230,29 @@ mod tests {
         assert!(cited.iter().all(|clause| all.iter().any(|known| known == clause)), "an unknown clause");
     }
 
-    fn run(case: &str, behaviours: &[u32], backend: &str, adapter: &str, outcome: Outcome) -> Run {
+    fn run(case: &str, behaviours: &[u32], backend: &str, adapter: &str, outcome: CaseOutcome) -> CaseRun {
         let (case, clauses, behaviours) = (case.to_owned(), String::new(), behaviours.to_vec());
-        Run { case, clauses, behaviours, backend: backend.to_owned(), adapter: adapter.to_owned(), outcome }
+        CaseRun {
+            case,
+            clauses,
+            behaviours,
+            backend: backend.to_owned(),
+            adapter: adapter.to_owned(),
+            outcome,
+        }
     }
 
     #[test]
-    fn cells_count_what_passed_and_an_empty_one_needs_a_reason() {
+    fn cells_count_passed_runs_and_empty_cells_need_a_reason() {
         let runs = [
-            run("a", &[1, 2], "new", "mutex", Outcome::Passed),
-            run("b", &[1], "new", "election", Outcome::Passed),
-            run("c", &[3], "new", "", Outcome::NotRun("no".into())),
-            run("d", &[4], "new", "", Outcome::Failed),
-            run("e", &[5], "new", "", Outcome::Failed),
-            run("e", &[5], "new", "", Outcome::Passed),
+            run("a", &[1, 2], "new", "mutex", CaseOutcome::Passed),
+            run("b", &[1], "new", "election", CaseOutcome::Passed),
+            run("c", &[3], "new", "", CaseOutcome::NotRun("no".into())),
+            run("d", &[4], "new", "", CaseOutcome::Failed),
+            run("e", &[5], "new", "", CaseOutcome::Failed),
+            run("e", &[5], "new", "", CaseOutcome::Passed),
         ];
-        let (table, errors) = Table::of(&runs, ["other".to_owned()]);
+        let (table, errors) = BehaviourTable::from_runs(&runs, ["other".to_owned()]);
         let text = table.to_string();
         let row = |number: u32| text.lines().find(|row| row.starts_with(&format!("| {number} |"))).unwrap();
         assert!(row(1).ends_with("| 2 (election 1, mutex 1) | **nothing** |"), "{}", row(1));
@@ -255,10 +268,11 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_of_a_backend_for_what_ran_there_is_told() {
+    fn skip_reason_for_a_behaviour_that_ran_is_an_error() {
         let (number, backend, _) =
             reasons().into_iter().find(|(_, backend, _)| backend != "*").expect("a reason");
-        let (_, errors) = Table::of(&[run("a", &[number], &backend, "", Outcome::Passed)], []);
+        let (_, errors) =
+            BehaviourTable::from_runs(&[run("a", &[number], &backend, "", CaseOutcome::Passed)], []);
         assert!(errors.contains(&TableError::Contradicted { behaviour: number, backend }));
     }
 }

@@ -3,90 +3,90 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{BackendErrorKind, Certainty, Mode, NewEntry, Withdrawn};
+use leasehold_core::{BackendErrorKind, EnqueueStatus, Mode, NewEntry, WithdrawOutcome};
 use tokio::time::sleep;
 
-use super::World;
+use super::TestService;
 use super::stage::*;
 use crate::polls::poll_times;
 
-pub(super) async fn a_withdrawal_removes_exactly_one_entry(world: Arc<dyn World>) {
-    let stage = Stage::new(world);
-    let (seat, other) = (stage.seat().await, stage.seat().await);
-    let [a, b, c] = [stage.attempt(), stage.attempt(), stage.attempt()];
+pub(super) async fn a_withdrawal_removes_exactly_one_entry(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let [a, b, c] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
     for attempt in [a, b, c] {
-        seat.exclusive(attempt).await;
+        client.enqueue_exclusive(attempt).await;
     }
-    assert_eq!(seat.withdraw(b).await, Withdrawn::Removed);
-    assert_eq!(seat.attempts().await, [a, c]);
-    assert_eq!(seat.withdraw(b).await, Withdrawn::WasGone);
-    assert_eq!(other.withdraw(b).await, Withdrawn::WasGone);
-    assert_eq!(seat.withdraw(stage.attempt()).await, Withdrawn::WasGone);
-    other.until("others see it too", &[a, c]).await;
-    stage.no_trace_of(b).await;
+    assert_eq!(client.withdraw(b).await, WithdrawOutcome::Removed);
+    assert_eq!(client.attempts().await, [a, c]);
+    assert_eq!(client.withdraw(b).await, WithdrawOutcome::NotFound);
+    assert_eq!(other.withdraw(b).await, WithdrawOutcome::NotFound);
+    assert_eq!(client.withdraw(fixture.attempt()).await, WithdrawOutcome::NotFound);
+    other.wait_for_attempts("others see it too", &[a, c]).await;
+    fixture.wait_until_no_keys_of(b).await;
 }
 
-pub(super) async fn another_s_entry_can_be_withdrawn(world: Arc<dyn World>) {
-    let stage = Stage::new(world);
-    let (owner, breaker) = (stage.seat().await, stage.seat().await);
-    let [broken, behind] = [stage.attempt(), stage.attempt()];
-    owner.exclusive(broken).await;
-    owner.exclusive(behind).await;
-    owner.until("both are there", &[broken, behind]).await;
-    let (withdrawn, ()) = futures::join!(breaker.withdraw(broken), owner.gone(broken));
-    assert_eq!(withdrawn, Withdrawn::Removed);
+pub(super) async fn entry_of_another_session_can_be_withdrawn(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (owner, breaker) = (fixture.client().await, fixture.client().await);
+    let [broken, behind] = [fixture.attempt(), fixture.attempt()];
+    owner.enqueue_exclusive(broken).await;
+    owner.enqueue_exclusive(behind).await;
+    owner.wait_for_attempts("both are there", &[broken, behind]).await;
+    let (withdrawn, ()) = futures::join!(breaker.withdraw(broken), owner.wait_until_deleted(broken));
+    assert_eq!(withdrawn, WithdrawOutcome::Removed);
     assert_eq!(owner.attempts().await, [behind]);
-    assert_eq!(owner.withdraw(broken).await, Withdrawn::WasGone);
+    assert_eq!(owner.withdraw(broken).await, WithdrawOutcome::NotFound);
     assert!(owner.session.liveness().is_alive(), "its session is not concerned");
 }
 
-pub(super) async fn withdrawn_is_final(world: Arc<dyn World>) {
-    let stage = Stage::new(world);
-    let (seat, other) = (stage.seat().await, stage.seat().await);
-    let [never_there, was_there, bystander] = [stage.attempt(), stage.attempt(), stage.attempt()];
-    seat.exclusive(was_there).await;
-    seat.exclusive(bystander).await;
-    assert_eq!(seat.withdraw_as(never_there, Certainty::Ambiguous).await, Withdrawn::WasGone);
-    assert_eq!(seat.withdraw_as(was_there, Certainty::Ambiguous).await, Withdrawn::Removed);
-    assert_eq!(seat.withdraw_as(was_there, Certainty::Ambiguous).await, Withdrawn::WasGone);
+pub(super) async fn withdrawn_is_final(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let [never_there, was_there, bystander] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
+    client.enqueue_exclusive(was_there).await;
+    client.enqueue_exclusive(bystander).await;
+    assert_eq!(client.withdraw_as(never_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
+    assert_eq!(client.withdraw_as(was_there, EnqueueStatus::Unknown).await, WithdrawOutcome::Removed);
+    assert_eq!(client.withdraw_as(was_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
     for attempt in [never_there, was_there] {
         for only_if_free in [false, true] {
             // What a request does that was on its way all the time.
             let late = NewEntry { only_if_free, ..entry(attempt, Mode::Exclusive) };
-            let error = seat.try_enqueue(late).await.expect_err("it is withdrawn");
+            let error = client.try_enqueue(late).await.expect_err("it is withdrawn");
             assert_eq!(error.kind(), BackendErrorKind::Withdrawn, "{error:?}");
         }
     }
-    for seat in [&seat, &other] {
-        seat.until("what keeps them out is no contender", &[bystander]).await;
-        assert_eq!(seat.entries().await.len(), 1);
+    for client in [&client, &other] {
+        client.wait_for_attempts("what keeps them out is no contender", &[bystander]).await;
+        assert_eq!(client.entries().await.len(), 1);
     }
-    seat.session.close().await;
+    client.session.close().await;
     for attempt in [never_there, was_there, bystander] {
-        stage.no_trace_of(attempt).await;
+        fixture.wait_until_no_keys_of(attempt).await;
     }
 }
 
-pub(super) async fn what_keeps_attempts_out_keeps_nobody_else_out(world: Arc<dyn World>) {
-    let stage = Stage::new(world);
-    let (seat, other) = (stage.seat().await, stage.seat().await);
-    seat.withdraw_as(stage.attempt(), Certainty::Ambiguous).await;
-    assert_eq!(seat.session.queues(leasehold_core::Kind::Lock).await.expect("listed"), []);
-    assert!(seat.enter_if_free(stage.attempt(), Mode::Exclusive).await.is_some(), "the queue is free");
-    assert!(other.exclusive(stage.attempt()).await > 0);
+pub(super) async fn a_tombstone_does_not_block_other_attempts(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    client.withdraw_as(fixture.attempt(), EnqueueStatus::Unknown).await;
+    assert_eq!(client.session.queues(leasehold_core::Kind::Lock).await.expect("listed"), []);
+    assert!(client.enqueue_if_free(fixture.attempt(), Mode::Exclusive).await.is_some(), "the queue is free");
+    assert!(other.enqueue_exclusive(fixture.attempt()).await > 0);
 }
 
-pub(super) async fn a_dropped_enqueue_can_be_withdrawn(world: Arc<dyn World>) {
-    let stage = Stage::new(world);
-    let (seat, other) = (stage.seat().await, stage.seat().await);
+pub(super) async fn a_dropped_enqueue_can_be_withdrawn(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
     let mut dropped = Vec::new();
     for polls in 0..64 {
-        let attempt = stage.attempt();
+        let attempt = fixture.attempt();
         let new = NewEntry { only_if_free: polls % 2 == 1, ..entry(attempt, Mode::Exclusive) };
-        let finished = poll_times(seat.queue.enqueue(new), polls, QUIET / 10).await;
+        let finished = poll_times(client.queue.enqueue(new), polls, QUIET_PERIOD / 10).await;
         dropped.push(attempt);
-        seat.withdraw_as(attempt, Certainty::Ambiguous).await;
-        assert!(seat.look().await.get(attempt).is_none(), "dropped after {polls} polls");
+        client.withdraw_as(attempt, EnqueueStatus::Unknown).await;
+        assert!(client.contenders().await.get(attempt).is_none(), "dropped after {polls} polls");
         if let Some(finished) = finished {
             finished.expect("an enqueue succeeds");
             break;
@@ -94,11 +94,11 @@ pub(super) async fn a_dropped_enqueue_can_be_withdrawn(world: Arc<dyn World>) {
         assert!(polls < 63, "an enqueue ends");
     }
     // Whatever was on its way has arrived by now.
-    sleep(QUIET + Duration::from_millis(100)).await;
-    assert_eq!(seat.attempts().await, []);
-    other.until("nothing is there", &[]).await;
-    seat.session.close().await;
+    sleep(QUIET_PERIOD + Duration::from_millis(100)).await;
+    assert_eq!(client.attempts().await, []);
+    other.wait_for_attempts("nothing is there", &[]).await;
+    client.session.close().await;
     for attempt in dropped {
-        stage.no_trace_of(attempt).await;
+        fixture.wait_until_no_keys_of(attempt).await;
     }
 }

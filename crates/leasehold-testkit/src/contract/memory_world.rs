@@ -7,36 +7,36 @@ use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend};
 use leasehold_memory::{MemoryBackend, MemoryService};
 
-use super::World;
+use super::TestService;
 
 /// A memory service of its own.
-pub struct MemoryWorld {
+pub struct MemoryTestService {
     service: MemoryService,
     backend: MemoryBackend,
 }
 
-impl MemoryWorld {
+impl MemoryTestService {
     /// A fresh service, on real time.
     pub fn new() -> Self {
         let service = MemoryService::new();
         Self { backend: service.backend(), service }
     }
 
-    /// The service, for what a test wants beyond [`World`].
+    /// The service, for what a test wants beyond [`TestService`].
     pub fn memory(&self) -> &MemoryService {
         &self.service
     }
 }
 
-impl Default for MemoryWorld {
+impl Default for MemoryTestService {
     fn default() -> Self {
         Self::new()
     }
 }
 
 #[async_trait]
-impl World for MemoryWorld {
-    fn service(&self) -> &'static str {
+impl TestService for MemoryTestService {
+    fn name(&self) -> &'static str {
         "memory"
     }
 
@@ -45,7 +45,7 @@ impl World for MemoryWorld {
         Arc::new(self.backend.clone())
     }
 
-    fn direct(&self) -> Arc<dyn LockBackend> {
+    fn direct_backend(&self) -> Arc<dyn LockBackend> {
         Arc::new(self.service.backend())
     }
 
@@ -62,9 +62,9 @@ impl World for MemoryWorld {
     }
 
     /// The service's tables are typed: there is nothing foreign that could be put there.
-    async fn plant_foreign(&self, _path: &KeyPath) {}
+    async fn insert_foreign_data(&self, _path: &KeyPath) {}
 
-    async fn listing(&self, prefix: &str) -> Vec<String> {
+    async fn list_keys(&self, prefix: &str) -> Vec<String> {
         self.service.keys(prefix)
     }
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{Certainty, KeyPath, Kind, Mode, Namespace};
+use leasehold_core::{EnqueueStatus, KeyPath, Kind, Mode, Namespace};
 
-use super::World;
+use super::TestService;
 use super::stage::*;
 
 const HOSTILE: [&str; 24] = [
@@ -34,71 +34,76 @@ const HOSTILE: [&str; 24] = [
     "locks",
 ];
 
-pub(super) async fn hostile_names_are_kept_apart(world: Arc<dyn World>) {
-    let stage = Stage::new(world);
-    let (session, other) = (stage.open().await, stage.open().await);
+pub(super) async fn hostile_names_are_kept_apart(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (session, other) = (fixture.open().await, fixture.open().await);
     let longest = "x".repeat(leasehold_core::MAX_NAME_BYTES);
     let widest = "锁".repeat(leasehold_core::MAX_NAME_BYTES / 3);
     let mut paths: Vec<_> =
-        HOSTILE.iter().copied().chain([&longest[..], &widest]).map(|name| stage.path(name)).collect();
+        HOSTILE.iter().copied().chain([&longest[..], &widest]).map(|name| fixture.path(name)).collect();
     for path in &paths {
-        let seat = Seat::new(Arc::clone(&session), path);
-        assert!(seat.enter_if_free(stage.attempt(), Mode::Exclusive).await.is_some(), "{path} is free");
+        let client = QueueClient::new(Arc::clone(&session), path);
+        assert!(client.enqueue_if_free(fixture.attempt(), Mode::Exclusive).await.is_some(), "{path} is free");
     }
     for path in &paths {
-        let seat = Seat::new(Arc::clone(&other), path);
-        assert_eq!(seat.look().await.len(), 1, "{path}");
-        assert_eq!(seat.enter_if_free(stage.attempt(), Mode::Exclusive).await, None, "{path} is busy");
+        let client = QueueClient::new(Arc::clone(&other), path);
+        assert_eq!(client.contenders().await.len(), 1, "{path}");
+        assert_eq!(client.enqueue_if_free(fixture.attempt(), Mode::Exclusive).await, None, "{path} is busy");
     }
     paths.sort();
     assert_eq!(other.queues(Kind::Lock).await.expect("listed"), paths);
 }
 
-pub(super) async fn queues_lists_what_has_contenders(world: Arc<dyn World>) {
-    let stage = Stage::new(world);
-    let session = stage.open().await;
+pub(super) async fn queues_lists_only_paths_with_contenders(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let session = fixture.open().await;
     let listed = async |kind| session.queues(kind).await.expect("listed");
     assert_eq!(listed(Kind::Lock).await, []);
-    let below = Namespace::parse(&format!("{}/locks", stage.namespace.as_str())).expect("a sound namespace");
-    let election = KeyPath::new(&stage.namespace, Kind::Election, "b").expect("a sound name");
+    let below =
+        Namespace::parse(&format!("{}/locks", fixture.namespace.as_str())).expect("a sound namespace");
+    let election = KeyPath::new(&fixture.namespace, Kind::Election, "b").expect("a sound name");
     let nested = KeyPath::new(&below, Kind::Lock, "c").expect("a sound name");
-    let emptied = stage.path("emptied");
-    let paths = [stage.path("b"), stage.path("a"), election.clone(), nested, emptied.clone()];
+    let emptied = fixture.path("emptied");
+    let paths = [fixture.path("b"), fixture.path("a"), election.clone(), nested, emptied.clone()];
     let mut last = None;
     for path in &paths {
-        let attempt = stage.attempt();
-        Seat::new(Arc::clone(&session), path).exclusive(attempt).await;
+        let attempt = fixture.attempt();
+        QueueClient::new(Arc::clone(&session), path).enqueue_exclusive(attempt).await;
         last = Some(attempt);
     }
-    session.write(&stage.path("a register"), write("v", None)).await.expect("written");
-    Seat::new(Arc::clone(&session), &emptied).withdraw(last.expect("an attempt")).await;
-    assert_eq!(listed(Kind::Lock).await, [stage.path("a"), stage.path("b")], "in the order of their text");
+    session.write(&fixture.path("a register"), write("v", None)).await.expect("written");
+    QueueClient::new(Arc::clone(&session), &emptied).withdraw(last.expect("an attempt")).await;
+    assert_eq!(
+        listed(Kind::Lock).await,
+        [fixture.path("a"), fixture.path("b")],
+        "in the order of their text"
+    );
     assert_eq!(listed(Kind::Election).await, [election]);
     assert_eq!(listed(Kind::Group).await, []);
 }
 
-pub(super) async fn foreign_data_is_ignored(world: Arc<dyn World>) {
-    let stage = Stage::new(world);
-    let (seat, other) = (stage.seat().await, stage.seat().await);
-    let path = stage.path("q");
-    stage.world.plant_foreign(&path).await;
-    assert_eq!(seat.attempts().await, []);
-    assert_eq!(seat.entries().await, []);
-    assert_eq!(seat.session.queues(Kind::Lock).await.expect("listed"), []);
-    let [first, second] = [stage.attempt(), stage.attempt()];
-    assert!(seat.enter_if_free(first, Mode::Exclusive).await.is_some(), "the queue is free");
-    other.exclusive(second).await;
-    seat.until("both are there", &[first, second]).await;
+pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let path = fixture.path("q");
+    fixture.service.insert_foreign_data(&path).await;
+    assert_eq!(client.attempts().await, []);
+    assert_eq!(client.entries().await, []);
+    assert_eq!(client.session.queues(Kind::Lock).await.expect("listed"), []);
+    let [first, second] = [fixture.attempt(), fixture.attempt()];
+    assert!(client.enqueue_if_free(first, Mode::Exclusive).await.is_some(), "the queue is free");
+    other.enqueue_exclusive(second).await;
+    client.wait_for_attempts("both are there", &[first, second]).await;
     // And once more while both sessions know the queue.
-    stage.world.plant_foreign(&path).await;
-    futures::join!(other.gone(first), async {
-        seat.publish(first, Mode::Shared, "v").await;
-        seat.withdraw(first).await;
+    fixture.service.insert_foreign_data(&path).await;
+    futures::join!(other.wait_until_deleted(first), async {
+        client.update_entry(first, Mode::Shared, "v").await;
+        client.withdraw(first).await;
     });
     assert_eq!(other.attempts().await, [second]);
     assert_eq!(other.entries().await.len(), 1);
-    other.withdraw_as(second, Certainty::Ambiguous).await;
-    seat.until("it is empty", &[]).await;
-    seat.session.close().await;
+    other.withdraw_as(second, EnqueueStatus::Unknown).await;
+    client.wait_for_attempts("it is empty", &[]).await;
+    client.session.close().await;
     other.session.close().await;
 }

@@ -14,15 +14,15 @@ use leasehold_core::{KeyPath, LockBackend};
 /// # Cancel safety
 /// A case awaits each of these to its end; none has to bear being dropped.
 #[async_trait]
-pub trait World: Send + Sync {
+pub trait TestService: Send + Sync {
     /// What the service is: `memory`, `etcd`, …
-    fn service(&self) -> &'static str;
+    fn name(&self) -> &'static str;
 
     /// A fresh connection, over the network that the world can cut.
     fn backend(&self) -> Arc<dyn LockBackend>;
 
-    /// A fresh connection that [`cut`](World::cut) and [`cut_replies`](World::cut_replies) do not concern.
-    fn direct(&self) -> Arc<dyn LockBackend>;
+    /// A fresh connection that [`cut`](TestService::cut) and [`cut_replies`](TestService::cut_replies) do not concern.
+    fn direct_backend(&self) -> Arc<dyn LockBackend>;
 
     /// The TTL of sessions where one ends or the network is cut. Where nothing is disturbed, the recipes' cases use a minute.
     fn ttl(&self) -> Duration;
@@ -34,11 +34,11 @@ pub trait World: Send + Sync {
     async fn remove_queue(&self, path: &KeyPath);
 
     /// Puts data that is not of our form beside the entries of a queue, with binary values too.
-    async fn plant_foreign(&self, path: &KeyPath);
+    async fn insert_foreign_data(&self, path: &KeyPath);
 
     /// All keys that begin with `prefix`, tombstones included, as an independent client reads them. Left out is what the backend
     /// keeps of each session as such.
-    async fn listing(&self, prefix: &str) -> Vec<String>;
+    async fn list_keys(&self, prefix: &str) -> Vec<String>;
 
     /// Cuts the network between the world's backends and the service.
     async fn cut(&self);

@@ -5,116 +5,116 @@ use std::sync::Arc;
 
 use leasehold_core::Coordinator;
 
-use super::exclusive::{Exclusive, Lock};
-use crate::contract::World;
-use crate::counting::Counts;
-use crate::scene::{self, PATIENCE};
+use super::exclusive::{Lock, MutexAdapter};
+use crate::contract::TestService;
+use crate::counting::CallCounter;
+use crate::scene::{self, TEST_TIMEOUT};
 
 /// A world, and the recipe.
 #[derive(Clone)]
-pub(crate) struct Arena {
-    world: Arc<dyn World>,
-    exclusive: &'static dyn Exclusive,
+pub(crate) struct MutexTestService {
+    service: Arc<dyn TestService>,
+    adapter: &'static dyn MutexAdapter,
 }
 
-impl Arena {
-    pub(crate) fn new(world: Arc<dyn World>, exclusive: &'static dyn Exclusive) -> Self {
-        Self { world, exclusive }
+impl MutexTestService {
+    pub(crate) fn new(service: Arc<dyn TestService>, adapter: &'static dyn MutexAdapter) -> Self {
+        Self { service, adapter }
     }
 }
 
-impl Deref for Arena {
-    type Target = dyn World;
+impl Deref for MutexTestService {
+    type Target = dyn TestService;
 
     fn deref(&self) -> &Self::Target {
-        &*self.world
+        &*self.service
     }
 }
 
 /// A scene whose nodes lock by the recipe.
-pub(super) struct Scene {
-    scene: scene::Scene,
-    exclusive: &'static dyn Exclusive,
+pub(super) struct MutexFixture {
+    base: scene::Fixture,
+    adapter: &'static dyn MutexAdapter,
 }
 
-impl Deref for Scene {
-    type Target = scene::Scene;
+impl Deref for MutexFixture {
+    type Target = scene::Fixture;
 
-    fn deref(&self) -> &scene::Scene {
-        &self.scene
+    fn deref(&self) -> &scene::Fixture {
+        &self.base
     }
 }
 
-impl Scene {
-    pub(super) fn new(arena: &Arena) -> Self {
-        let Arena { world, exclusive } = arena;
-        Self { scene: scene::Scene::of_kind(world, exclusive.kind()), exclusive: *exclusive }
+impl MutexFixture {
+    pub(super) fn new(mutex_service: &MutexTestService) -> Self {
+        let MutexTestService { service, adapter } = mutex_service;
+        Self { base: scene::Fixture::of_kind(service, adapter.kind()), adapter: *adapter }
     }
 
-    /// See [`scene::Scene::ending`].
-    pub(super) fn ending(self) -> Self {
-        Self { scene: self.scene.ending(), ..self }
+    /// See [`scene::MutexFixture::with_session_kills`].
+    pub(super) fn with_session_kills(self) -> Self {
+        Self { base: self.base.with_session_kills(), ..self }
     }
 
-    /// See [`scene::Scene::expiring`].
-    pub(super) fn expiring(self) -> Self {
-        Self { scene: self.scene.expiring(), ..self }
+    /// See [`scene::MutexFixture::with_expiry`].
+    pub(super) fn with_expiry(self) -> Self {
+        Self { base: self.base.with_expiry(), ..self }
     }
 
-    /// See [`scene::Scene::cut_at_times`].
-    pub(super) fn cut_at_times(self) -> Self {
-        Self { scene: self.scene.cut_at_times(), ..self }
+    /// See [`scene::MutexFixture::with_cuts`].
+    pub(super) fn with_cuts(self) -> Self {
+        Self { base: self.base.with_cuts(), ..self }
     }
 
     /// A coordinator that was made by other means.
-    pub(super) fn as_node(&self, coordinator: Coordinator) -> Node {
-        Node { coordinator, exclusive: self.exclusive }
+    pub(super) fn as_node(&self, coordinator: Coordinator) -> MutexNode {
+        MutexNode { coordinator, adapter: self.adapter }
     }
 
-    pub(super) fn exclusive(&self) -> &'static dyn Exclusive {
-        self.exclusive
+    pub(super) fn adapter(&self) -> &'static dyn MutexAdapter {
+        self.adapter
     }
 
-    pub(super) async fn node(&self) -> Node {
-        self.as_node(self.scene.node().await)
+    pub(super) async fn node(&self) -> MutexNode {
+        self.as_node(self.base.node().await)
     }
 
-    pub(super) async fn counted(&self) -> (Node, Arc<Counts>) {
-        let (coordinator, counts) = self.scene.counted().await;
+    pub(super) async fn counting_node(&self) -> (MutexNode, Arc<CallCounter>) {
+        let (coordinator, counts) = self.base.counting_node().await;
         (self.as_node(coordinator), counts)
     }
 
-    pub(super) async fn mortal(&self) -> Mortal {
-        let mortal = self.scene.mortal().await;
-        Mortal { coordinator: self.as_node(mortal.coordinator.clone()), mortal }
+    pub(super) async fn killable_node(&self) -> KillableMutexNode {
+        let killable = self.base.killable_node().await;
+        KillableMutexNode { coordinator: self.as_node(killable.coordinator.clone()), inner: killable }
     }
 
     /// Makes what a service needs above the entries of a queue: the first enqueue of all may take several requests.
     pub(super) async fn warm_up(&self, name: &str) {
         let node = self.node().await;
         node.mutex(name).lock().await.expect("locked").release().await.expect("released");
-        node.shutdown(PATIENCE).await.expect("nothing is held");
+        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
 }
 
 /// A coordinator whose mutexes are of the recipe.
 #[derive(Clone)]
-pub(super) struct Node {
+pub(super) struct MutexNode {
     coordinator: Coordinator,
-    exclusive: &'static dyn Exclusive,
+    adapter: &'static dyn MutexAdapter,
 }
 
-impl Node {
-    pub(super) fn new(coordinator: Coordinator, exclusive: &'static dyn Exclusive) -> Self {
-        Self { coordinator, exclusive }
+impl MutexNode {
+    pub(super) fn new(coordinator: Coordinator, adapter: &'static dyn MutexAdapter) -> Self {
+        Self { coordinator, adapter }
     }
 
     pub(super) fn mutex(&self, name: impl AsRef<str>) -> Lock {
-        Lock::new(self.exclusive, &self.coordinator, name.as_ref())
+        Lock::new(self.adapter, &self.coordinator, name.as_ref())
     }
 }
 
-impl Deref for Node {
+impl Deref for MutexNode {
     type Target = Coordinator;
 
     fn deref(&self) -> &Coordinator {
@@ -122,14 +122,14 @@ impl Deref for Node {
     }
 }
 
-/// See [`scene::Scene::mortal`].
-pub(super) struct Mortal {
-    pub(super) coordinator: Node,
-    mortal: scene::Mortal,
+/// See [`scene::MutexFixture::killable_node`].
+pub(super) struct KillableMutexNode {
+    pub(super) coordinator: MutexNode,
+    inner: scene::KillableNode,
 }
 
-impl Mortal {
+impl KillableMutexNode {
     pub(super) fn kill(&mut self) {
-        self.mortal.kill();
+        self.inner.kill();
     }
 }

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use super::arena::{Arena, Scene};
+use super::arena::{MutexFixture, MutexTestService};
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{BRIEF, assert_out_of_time, soon, spawn};
+use crate::scene::{SHORT_TIMEOUT, assert_timed_out, soon, spawn};
 
-pub(super) async fn cancelled_while_waiting(world: Arena) {
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
+pub(super) async fn cancelled_while_waiting(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
     let mutex = node.mutex("one");
     let held = mutex.lock().await.expect("locked");
     for _ in 0..5 {
@@ -16,47 +16,47 @@ pub(super) async fn cancelled_while_waiting(world: Arena) {
             let mutex = mutex.clone();
             async move { mutex.lock().await }
         });
-        observer.contenders("one", 2).await;
+        observer.wait_for_len("one", 2).await;
         waiting.abort();
-        observer.contenders("one", 1).await;
+        observer.wait_for_len("one", 1).await;
     }
     assert!(held.is_held());
     held.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn out_of_time_while_waiting(world: Arena) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn timeout_while_waiting(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let held = node.mutex("one").lock().await.expect("locked");
     let ahead = spawn({
         let mutex = node.mutex("one");
         async move { mutex.lock().await }
     });
-    observer.contenders("one", 2).await;
+    observer.wait_for_len("one", 2).await;
     let start = Instant::now();
     let mutex = other.mutex("one");
-    let waiting = spawn(async move { mutex.try_lock_for(BRIEF).await });
-    observer.contenders("one", 3).await;
+    let waiting = spawn(async move { mutex.try_lock_for(SHORT_TIMEOUT).await });
+    observer.wait_for_len("one", 3).await;
     ahead.abort();
-    assert_out_of_time(soon("the time runs out", waiting).await.expect("no panic"));
-    assert!(start.elapsed() >= BRIEF, "{:?}", start.elapsed());
-    observer.contenders("one", 1).await;
+    assert_timed_out(soon("the time runs out", waiting).await.expect("no panic"));
+    assert!(start.elapsed() >= SHORT_TIMEOUT, "{:?}", start.elapsed());
+    observer.wait_for_len("one", 1).await;
     assert!(other.mutex("one").try_lock_for(Duration::ZERO).await.expect("answered").is_none());
     held.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     let free = other.mutex("one").try_lock_for(Duration::ZERO).await.expect("answered").expect("free");
     free.release().await.expect("released");
 }
 
-pub(super) async fn out_of_time_racing_the_grant(world: Arena) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn timeout_racing_the_grant(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     for round in 0..40_u64 {
         let held = node.mutex("one").lock().await.expect("locked");
-        let patience = Duration::from_millis(8) + Duration::from_micros(137 * round);
+        let acquire_timeout = Duration::from_millis(8) + Duration::from_micros(137 * round);
         let mutex = other.mutex("one");
-        let racing = spawn(async move { mutex.try_lock_for(patience).await });
+        let racing = spawn(async move { mutex.try_lock_for(acquire_timeout).await });
         tokio::time::sleep(Duration::from_millis(8)).await;
         held.release().await.expect("released");
         match soon("an answer", racing).await.expect("no panic") {
@@ -67,32 +67,32 @@ pub(super) async fn out_of_time_racing_the_grant(world: Arena) {
     }
     let next = soon("nothing is in the way", node.mutex("one").lock()).await.expect("locked");
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn cancelled_before_it_began(world: Arena) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn cancelled_before_it_began(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let node = fixture.node().await;
     let mutex = node.mutex("one");
     drop(mutex.lock());
-    assert!(scene.listing().await.is_empty(), "a future that is not polled does nothing");
+    assert!(fixture.list_keys().await.is_empty(), "a future that is not polled does nothing");
     for _ in 0..20 {
         // On a busy machine a service in memory may answer within the one poll; then the guard is dropped.
         drop(poll_times(mutex.lock(), 1, Duration::ZERO).await);
         drop(poll_times(mutex.try_lock(), 1, Duration::ZERO).await);
         drop(poll_times(mutex.try_lock_for(Duration::from_secs(9)), 1, Duration::ZERO).await);
     }
-    scene.nothing_is_left().await;
-    let other = scene.node().await;
+    fixture.wait_until_empty().await;
+    let other = fixture.node().await;
     let free = soon("free", other.mutex("one").lock()).await.expect("locked");
     free.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
 /// For each of the [`poll_counts`]: the future is dropped after so many polls, paced so that the polls fall into every stage of it.
-pub(super) async fn dropped_at_every_poll(world: Arena) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn dropped_at_every_poll(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let mutex = node.mutex("one");
     let pace = Duration::from_micros(150);
     // Free: until the future ends by itself.
@@ -106,10 +106,10 @@ pub(super) async fn dropped_at_every_poll(world: Arena) {
             break;
         }
         if polls % 16 == 1 {
-            scene.nothing_is_left().await;
+            fixture.wait_until_empty().await;
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     // Held by somebody: past the arming of every watch.
     for polls in (1..40).chain([80, 160, 320, 640]) {
         let held = other.mutex("one").lock().await.expect("locked");
@@ -122,7 +122,7 @@ pub(super) async fn dropped_at_every_poll(world: Arena) {
         let next = soon("the next waiter is granted", next).await.expect("no panic").expect("locked");
         next.release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     // A release goes on when its future is dropped.
     for polls in 1..20 {
         let guard = mutex.lock().await.expect("locked");
@@ -132,12 +132,12 @@ pub(super) async fn dropped_at_every_poll(world: Arena) {
         let next = soon("the next waiter is granted", other.mutex("one").lock()).await.expect("locked");
         next.release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn work_is_dropped_with_its_caller(world: Arena) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn work_is_dropped_with_its_caller(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let node = fixture.node().await;
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let mutex = node.mutex("one");
     let working = spawn(async move {
@@ -151,9 +151,9 @@ pub(super) async fn work_is_dropped_with_its_caller(world: Arena) {
     let held = soon("the work begins", beginning).await.expect("begun");
     assert!(held.is_held());
     working.abort();
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     assert!(!held.is_held());
     let sum = node.mutex("one").with(|_held| async { 1 + 1 }).await.expect("done under the lock");
     assert_eq!(sum, 2);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

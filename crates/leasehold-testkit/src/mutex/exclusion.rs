@@ -6,39 +6,39 @@ use leasehold_core::{FencingToken, LossReason};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::arena::{Arena, Scene};
-use crate::scene::{ARMED, Record, soon, spawn};
+use super::arena::{MutexFixture, MutexTestService};
+use crate::scene::{ExclusionChecker, WATCH_SETUP_TIME, soon, spawn};
 
-pub(super) async fn many_contenders_one_holder(world: Arena) {
-    let scene = Scene::new(&world);
-    let record = Record::default();
+pub(super) async fn many_contenders_one_holder(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let checker = ExclusionChecker::default();
     let mut workers = JoinSet::new();
     for _ in 0..4 {
-        let node = scene.node().await;
+        let node = fixture.node().await;
         for _ in 0..4 {
-            let (mutex, record) = (node.mutex("one"), record.clone());
+            let (mutex, checker) = (node.mutex("one"), checker.clone());
             workers.spawn(async move {
                 for _ in 0..5 {
                     let guard = mutex.lock().await.expect("locked");
-                    record.tenure(&guard).await;
+                    checker.hold_briefly(&guard).await;
                     guard.release().await.expect("released");
                 }
             });
         }
     }
     soon("all have held", workers.join_all()).await;
-    assert_eq!(record.tenures(), 4 * 4 * 5);
-    scene.nothing_is_left().await;
+    assert_eq!(checker.hold_count(), 4 * 4 * 5);
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiter_waits_for_all_ahead(world: Arena) {
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
-    let (other, counts) = scene.counted().await;
+pub(super) async fn a_waiter_waits_for_all_ahead(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let (other, counts) = fixture.counting_node().await;
     let mutex = node.mutex("one");
     let first = mutex.lock().await.expect("locked");
     let second = spawn(async move { mutex.lock().await });
-    observer.contenders("one", 2).await;
+    observer.wait_for_len("one", 2).await;
     let mut third = spawn(async move { other.mutex("one").lock().await });
     let waits_again_after = async |woken| {
         while counts.wake_ups() < woken || counts.waiting() == 0 {
@@ -46,7 +46,7 @@ pub(super) async fn a_waiter_waits_for_all_ahead(world: Arena) {
         }
     };
     soon("the third waits behind both", waits_again_after(0)).await;
-    sleep(ARMED).await;
+    sleep(WATCH_SETUP_TIME).await;
     let woken = counts.wake_ups();
     // The one next ahead of the third goes; the holder stays.
     second.abort();
@@ -56,13 +56,13 @@ pub(super) async fn a_waiter_waits_for_all_ahead(world: Arena) {
     first.release().await.expect("released");
     let third = soon("the third is granted", third).await.expect("no panic").expect("locked");
     third.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn first_come_first_served(world: Arena) {
-    let scene = Scene::new(&world);
-    let observer = scene.observer().await;
-    let nodes = [scene.node().await, scene.node().await, scene.node().await];
+pub(super) async fn first_come_first_served(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let observer = fixture.observer().await;
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let held = nodes[0].mutex("one").lock().await.expect("locked");
     let (granted, mut order) = tokio::sync::mpsc::unbounded_channel();
     for waiter in 0..9 {
@@ -72,49 +72,49 @@ pub(super) async fn first_come_first_served(world: Arena) {
             granted.send(waiter).expect("the case listens");
             guard.release().await.expect("released");
         });
-        observer.contenders("one", waiter + 2).await;
+        observer.wait_for_len("one", waiter + 2).await;
     }
     held.release().await.expect("released");
     for waiter in 0..9 {
         assert_eq!(soon("the next is granted", order.recv()).await, Some(waiter));
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn tasks_of_one_session_exclude_each_other(world: Arena) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn tasks_of_one_session_exclude_each_other(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked");
     assert!(node.mutex("one").try_lock().await.expect("answered").is_none());
     let other = node.clone();
     let second = spawn(async move { other.mutex("one").lock().await });
-    scene.observer().await.contenders("one", 2).await;
+    fixture.observer().await.wait_for_len("one", 2).await;
     assert!(!second.is_finished());
     first.release().await.expect("released");
     let second = soon("the second is granted", second).await.expect("no panic").expect("locked");
     second.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_hundred_tasks(world: Arena) {
-    let scene = Scene::new(&world);
-    let ((node, _), record) = (scene.counted().await, Record::default());
+pub(super) async fn a_hundred_tasks(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let ((node, _), checker) = (fixture.counting_node().await, ExclusionChecker::default());
     let mut workers = JoinSet::new();
     for _ in 0..100 {
-        let (mutex, record) = (node.mutex("one"), record.clone());
+        let (mutex, checker) = (node.mutex("one"), checker.clone());
         workers.spawn(async move {
             let guard = mutex.lock().await.expect("locked");
-            record.tenure(&guard).await;
+            checker.hold_briefly(&guard).await;
         });
     }
     soon("all have held", workers.join_all()).await;
-    assert_eq!(record.tenures(), 100);
-    scene.nothing_is_left().await;
+    assert_eq!(checker.hold_count(), 100);
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn try_lock_from_several_nodes(world: Arena) {
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await, scene.node().await];
+pub(super) async fn try_lock_from_several_nodes(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     for round in 0..10 {
         let name = format!("round {round}");
         let tries = nodes.iter().map(|node| {
@@ -127,23 +127,23 @@ pub(super) async fn try_lock_from_several_nodes(world: Arena) {
         }
         assert_eq!(guards.len(), 1, "exactly one of the three gets it");
         // How many there are, and not what they are called: where a grant is announced, that may still be under way.
-        let before = scene.listing().await.len();
+        let before = fixture.list_keys().await.len();
         for node in &nodes {
             assert!(node.mutex(&name).try_lock().await.expect("answered").is_none(), "it is held");
         }
-        assert_eq!(scene.listing().await.len(), before, "a busy try leaves nothing");
+        assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
         for guard in guards {
             guard.release().await.expect("released");
         }
         let again = nodes[0].mutex(&name).try_lock().await.expect("answered").expect("free again");
         again.release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn try_lock_does_not_overtake(world: Arena) {
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
+pub(super) async fn try_lock_does_not_overtake(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
     for round in 0..20 {
         // A name of its own: what the observer sees may be older than what others have done, and must not be the last round.
         let name = format!("round {round}");
@@ -153,35 +153,35 @@ pub(super) async fn try_lock_does_not_overtake(world: Arena) {
             let mutex = mutex.clone();
             async move { mutex.lock().await.expect("locked") }
         });
-        observer.contenders(&name, 2).await;
+        observer.wait_for_len(&name, 2).await;
         // While the lock changes hands there is no moment in which a try gets in between.
         let (released, tried) = tokio::join!(first.release(), mutex.try_lock());
         released.expect("released");
         assert!(tried.expect("answered").is_none(), "the try overtook the waiter");
         soon("the waiter is granted", waiting).await.expect("no panic").release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_release_is_reported_and_final(world: Arena) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn a_release_is_reported_and_final(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     let stop = held.cancellation_token();
     assert!(held.is_held() && !stop.is_cancelled());
     guard.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     assert!(!held.is_held() && stop.is_cancelled());
     assert_eq!(held.lost().await, LossReason::Released);
     assert!(held.while_held(async {}).await.is_err(), "no work under a released lock");
     drop(node.mutex("one").lock().await.expect("free at once"));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn tokens_rise_over_every_handover(world: Arena) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn tokens_rise_over_every_handover(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let mut last: Option<FencingToken> = None;
     let mut rises = |token: FencingToken, over: &str| {
         assert!(last.is_none_or(|last| token > last), "over {over}: {last:?} then {token:?}");
@@ -199,34 +199,34 @@ pub(super) async fn tokens_rise_over_every_handover(world: Arena) {
 
     let guard = mutex.lock().await.expect("locked");
     rises(guard.fencing_token(), "a drop");
-    scene.expire(&node).await;
+    fixture.expire(&node).await;
 
     let guard = soon("granted after the expiry", other.mutex("one").lock()).await.expect("locked");
     rises(guard.fencing_token(), "an expiry");
     guard.release().await.expect("released");
 
     // As when the parent of an idle queue is reaped.
-    world.remove_queue(&scene.path("one")).await;
+    service.remove_queue(&fixture.path("one")).await;
     let guard = soon("a session follows the lost one", mutex.lock()).await.expect("locked");
     rises(guard.fencing_token(), "the removal of the queue");
-    world.remove_queue(&scene.path("one")).await;
+    service.remove_queue(&fixture.path("one")).await;
     assert_eq!(soon("the loss is told", guard.lost()).await, LossReason::EntryRemoved);
 
     let guard = soon("granted", other.mutex("one").lock()).await.expect("locked");
     rises(guard.fencing_token(), "the removal of a holder");
     guard.release().await.expect("released");
 
-    world.restart().await;
+    service.restart().await;
     let guard = soon("granted after the restart", mutex.lock()).await.expect("locked");
     rises(guard.fencing_token(), "a restart of the service");
     guard.release().await.expect("released");
-    scene.nothing_is_left_of(&node).await;
+    fixture.shut_down_and_wait_until_empty(&node).await;
 }
 
-pub(super) async fn a_release_wakes_one_waiter(world: Arena) {
+pub(super) async fn a_release_wakes_one_waiter(service: MutexTestService) {
     const WAITERS: usize = 50;
-    let scene = Scene::new(&world);
-    let (node, counts) = scene.counted().await;
+    let fixture = MutexFixture::new(&service);
+    let (node, counts) = fixture.counting_node().await;
     let held = node.mutex("one").lock().await.expect("locked");
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for _ in 0..WAITERS {
@@ -235,9 +235,9 @@ pub(super) async fn a_release_wakes_one_waiter(world: Arena) {
             granted.send(mutex.lock().await.expect("locked")).expect("every grant is waited for");
         });
     }
-    scene.observer().await.contenders("one", WAITERS + 1).await;
-    sleep(ARMED).await;
-    let before = (counts.wake_ups(), counts.looks());
+    fixture.observer().await.wait_for_len("one", WAITERS + 1).await;
+    sleep(WATCH_SETUP_TIME).await;
+    let before = (counts.wake_ups(), counts.reads());
     held.release().await.expect("released");
     for _ in 0..WAITERS {
         let next = soon("the next is granted", grants.recv()).await.expect("a grant");
@@ -246,6 +246,6 @@ pub(super) async fn a_release_wakes_one_waiter(world: Arena) {
     // Nobody waits any more, so nothing is woken later, and all that was woken has been counted. In a herd some sleep
     // through several releases; but not all through all of them.
     assert_eq!(counts.wake_ups() - before.0, WAITERS, "one wake-up a release");
-    assert_eq!(counts.looks() - before.1, WAITERS, "one look a wake-up");
-    scene.nothing_is_left().await;
+    assert_eq!(counts.reads() - before.1, WAITERS, "one look a wake-up");
+    fixture.wait_until_empty().await;
 }

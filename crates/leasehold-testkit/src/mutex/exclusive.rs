@@ -16,7 +16,7 @@ use leasehold_core::{Cohort, Coordinator, Error, Held, Kind, ReleaseError};
 ///
 /// # Cancel safety
 /// Of each method, that of the recipe.
-pub trait Exclusive: Send + Sync + 'static {
+pub trait MutexAdapter: Send + Sync + 'static {
     /// What it is called in the names of cases: `mutex`, `semaphore`, …
     fn name(&self) -> &'static str;
 
@@ -24,26 +24,22 @@ pub trait Exclusive: Send + Sync + 'static {
     fn kind(&self) -> Kind;
 
     /// Waits for it.
-    fn lock(
-        &self,
-        coordinator: &Coordinator,
-        name: &str,
-    ) -> BoxFuture<'static, Result<ExclusiveGuard, Error>>;
+    fn lock(&self, coordinator: &Coordinator, name: &str) -> BoxFuture<'static, Result<AdapterGuard, Error>>;
 
     /// Takes it if it is free.
     fn try_lock(
         &self,
         coordinator: &Coordinator,
         name: &str,
-    ) -> BoxFuture<'static, Result<Option<ExclusiveGuard>, Error>>;
+    ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>>;
 
     /// Waits for it, but no longer than that.
     fn try_lock_for(
         &self,
         coordinator: &Coordinator,
         name: &str,
-        patience: Duration,
-    ) -> BoxFuture<'static, Result<Option<ExclusiveGuard>, Error>>;
+        acquire_timeout: Duration,
+    ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>>;
 
     /// Works under it.
     fn with(
@@ -58,7 +54,7 @@ pub trait Exclusive: Send + Sync + 'static {
 pub type Work = Box<dyn FnOnce(Held) -> BoxFuture<'static, ()> + Send>;
 
 /// Those with queues of their own, the mutex first. [`AsCohort`] has the mutex's.
-pub static ADAPTERS: [&dyn Exclusive; 4] = [&AsMutex, &AsSemaphore, &AsWriteLock, &AsElection];
+pub static ADAPTERS: [&dyn MutexAdapter; 4] = [&AsMutex, &AsSemaphore, &AsWriteLock, &AsElection];
 
 macro_rules! exclusive {
     ($(#[$doc:meta])* $adapter:ident $name:literal $kind:ident of $recipe:expr; $lock:ident $try_lock:ident $try_lock_for:ident($($value:expr)?); $with:expr) => {
@@ -66,7 +62,7 @@ macro_rules! exclusive {
         #[derive(Debug, Clone, Copy)]
         pub struct $adapter;
 
-        impl Exclusive for $adapter {
+        impl MutexAdapter for $adapter {
             fn name(&self) -> &'static str {
                 $name
             }
@@ -75,18 +71,18 @@ macro_rules! exclusive {
                 Kind::$kind
             }
 
-            fn lock(&self, coordinator: &Coordinator, name: &str) -> BoxFuture<'static, Result<ExclusiveGuard, Error>> {
+            fn lock(&self, coordinator: &Coordinator, name: &str) -> BoxFuture<'static, Result<AdapterGuard, Error>> {
                 let recipe = $recipe(coordinator, name);
-                Box::pin(async move { recipe.$lock($($value)?).await.map(ExclusiveGuard::new) })
+                Box::pin(async move { recipe.$lock($($value)?).await.map(AdapterGuard::new) })
             }
 
             fn try_lock(
                 &self,
                 coordinator: &Coordinator,
                 name: &str,
-            ) -> BoxFuture<'static, Result<Option<ExclusiveGuard>, Error>> {
+            ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>> {
                 let recipe = $recipe(coordinator, name);
-                Box::pin(async move { Ok(recipe.$try_lock($($value)?).await?.map(ExclusiveGuard::new)) })
+                Box::pin(async move { Ok(recipe.$try_lock($($value)?).await?.map(AdapterGuard::new)) })
             }
 
             fn try_lock_for(
@@ -94,9 +90,9 @@ macro_rules! exclusive {
                 coordinator: &Coordinator,
                 name: &str,
                 patience: Duration,
-            ) -> BoxFuture<'static, Result<Option<ExclusiveGuard>, Error>> {
+            ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>> {
                 let recipe = $recipe(coordinator, name);
-                Box::pin(async move { Ok(recipe.$try_lock_for($($value,)? patience).await?.map(ExclusiveGuard::new)) })
+                Box::pin(async move { Ok(recipe.$try_lock_for($($value,)? patience).await?.map(AdapterGuard::new)) })
             }
 
             fn with(
@@ -156,29 +152,29 @@ exclusive! {
 /// A name, over one coordinator, as one of the recipes.
 #[derive(Clone)]
 pub(super) struct Lock {
-    exclusive: &'static dyn Exclusive,
+    adapter: &'static dyn MutexAdapter,
     coordinator: Coordinator,
     name: String,
 }
 
 impl Lock {
-    pub(super) fn new(exclusive: &'static dyn Exclusive, coordinator: &Coordinator, name: &str) -> Self {
-        Self { exclusive, coordinator: coordinator.clone(), name: name.to_owned() }
+    pub(super) fn new(adapter: &'static dyn MutexAdapter, coordinator: &Coordinator, name: &str) -> Self {
+        Self { adapter, coordinator: coordinator.clone(), name: name.to_owned() }
     }
 
-    pub(super) fn lock(&self) -> BoxFuture<'static, Result<ExclusiveGuard, Error>> {
-        self.exclusive.lock(&self.coordinator, &self.name)
+    pub(super) fn lock(&self) -> BoxFuture<'static, Result<AdapterGuard, Error>> {
+        self.adapter.lock(&self.coordinator, &self.name)
     }
 
-    pub(super) fn try_lock(&self) -> BoxFuture<'static, Result<Option<ExclusiveGuard>, Error>> {
-        self.exclusive.try_lock(&self.coordinator, &self.name)
+    pub(super) fn try_lock(&self) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>> {
+        self.adapter.try_lock(&self.coordinator, &self.name)
     }
 
     pub(super) fn try_lock_for(
         &self,
-        patience: Duration,
-    ) -> BoxFuture<'static, Result<Option<ExclusiveGuard>, Error>> {
-        self.exclusive.try_lock_for(&self.coordinator, &self.name, patience)
+        acquire_timeout: Duration,
+    ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>> {
+        self.adapter.try_lock_for(&self.coordinator, &self.name, acquire_timeout)
     }
 
     /// Works under it; what came of the work.
@@ -198,15 +194,15 @@ impl Lock {
                 *kept.lock() = Some(output);
             })
         });
-        self.exclusive.with(&self.coordinator, &self.name, work).await?;
+        self.adapter.with(&self.coordinator, &self.name, work).await?;
         Ok(done.lock().take().expect("the work was done"))
     }
 }
 
 /// The guard of any of them; dropping it releases.
-pub struct ExclusiveGuard(Box<dyn AnyGuard>);
+pub struct AdapterGuard(Box<dyn AnyGuard>);
 
-impl ExclusiveGuard {
+impl AdapterGuard {
     /// A guard of a recipe.
     pub fn new<G>(guard: G) -> Self
     where
@@ -232,7 +228,7 @@ impl ExclusiveGuard {
     }
 }
 
-impl Deref for ExclusiveGuard {
+impl Deref for AdapterGuard {
     type Target = Held;
 
     fn deref(&self) -> &Held {
@@ -240,9 +236,9 @@ impl Deref for ExclusiveGuard {
     }
 }
 
-impl fmt::Debug for ExclusiveGuard {
+impl fmt::Debug for AdapterGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ExclusiveGuard").field(&**self).finish()
+        f.debug_tuple("AdapterGuard").field(&**self).finish()
     }
 }
 

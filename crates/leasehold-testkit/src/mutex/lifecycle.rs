@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold_core::{ErrorKind, LossReason, State};
+use leasehold_core::{ErrorKind, LossReason, SessionState};
 
-use super::arena::{Arena, Scene};
+use super::arena::{MutexFixture, MutexTestService};
 use crate::scene::{soon, spawn};
 
-pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(world: Arena) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let mutex = node.mutex("one");
     let working = spawn(async move {
@@ -27,9 +27,9 @@ pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(world: Arena) {
         let mutex = node.mutex("one");
         async move { mutex.lock().await }
     });
-    observer.contenders("one", 2).await;
+    observer.wait_for_len("one", 2).await;
     let next = spawn(async move { other.mutex("one").lock().await });
-    observer.contenders("one", 3).await;
+    observer.wait_for_len("one", 3).await;
     soon("the shutdown ends", node.shutdown(Duration::from_secs(20)))
         .await
         .expect("everything ended in time");
@@ -40,15 +40,15 @@ pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(world: Arena) {
     let refused = node.mutex("two").lock().await.expect_err("shut down");
     assert_eq!((refused.kind(), refused.name()), (ErrorKind::Closed, Some("two")));
     assert_eq!(node.mutex("two").try_lock().await.expect_err("shut down").kind(), ErrorKind::Closed);
-    assert_eq!(node.status().borrow().state, State::Closed);
+    assert_eq!(node.status().borrow().state, SessionState::Closed);
     node.shutdown(Duration::ZERO).await.expect("a second time is nothing new");
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_shutdown_does_not_take_locks_from_work_that_goes_on(world: Arena) {
-    let scene = Scene::new(&world).ending();
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn timed_out_shutdown_frees_locks_only_after_the_ttl(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let stubborn = node.mutex("one").lock().await.expect("locked");
     let error = node.shutdown(Duration::from_millis(50)).await.expect_err("the guard is not given up");
     assert_eq!(error.unfinished, 1);
@@ -58,25 +58,25 @@ pub(super) async fn a_shutdown_does_not_take_locks_from_work_that_goes_on(world:
     let next = soon("free after the TTL", other.mutex("one").lock()).await.expect("locked");
     assert!(stubborn.release().await.expect_err("lost").is_lost());
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_last_handle_closes_the_session(world: Arena) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn the_last_handle_closes_the_session(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let node = fixture.node().await;
     let mut status = node.status();
     let guard = node.mutex("one").lock().await.expect("locked");
     drop(node);
     assert!(guard.is_held(), "a guard keeps the session");
-    assert_eq!(status.borrow_and_update().state, State::Live);
+    assert_eq!(status.borrow_and_update().state, SessionState::Live);
     drop(guard);
-    soon("the session is closed", status.wait_for(|s| s.state == State::Closed)).await.expect("told");
-    scene.nothing_is_left().await;
+    soon("the session is closed", status.wait_for(|s| s.state == SessionState::Closed)).await.expect("told");
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn dropped_outside_a_runtime(world: Arena) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn dropped_outside_a_runtime(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let mut waiting = Box::pin({
         let mutex = node.mutex("one");
@@ -91,12 +91,12 @@ pub(super) async fn dropped_outside_a_runtime(world: Arena) {
     })
     .join()
     .expect("no panic");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn one_coordinator_serves_several_runtimes(world: Arena) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn one_coordinator_serves_several_runtimes(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let node = fixture.node().await;
     for _ in 0..3 {
         let mutex = node.mutex("one");
         let worked = std::thread::spawn(move || {
@@ -116,66 +116,66 @@ pub(super) async fn one_coordinator_serves_several_runtimes(world: Arena) {
         .expect("joined")
         .expect("no panic")
         .expect("worked");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_status_follows_the_session(world: Arena) {
-    let scene = Scene::new(&world).expiring();
-    let node = scene.node().await;
+pub(super) async fn the_status_follows_the_session(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service).with_expiry();
+    let node = fixture.node().await;
     let mut status = node.status();
     {
         let now = status.borrow_and_update();
-        assert!(now.is_healthy() && now.backend == world.service() && now.ttl.is_some(), "{now:?}");
+        assert!(now.is_healthy() && now.backend == service.name() && now.ttl.is_some(), "{now:?}");
     }
-    world.cut().await;
+    service.cut().await;
     // On a busy machine the next state may follow before this one is seen.
-    soon("suspect", status.wait_for(|s| matches!(s.state, State::Suspect | State::Connecting)))
+    soon("suspect", status.wait_for(|s| matches!(s.state, SessionState::Suspect | SessionState::Connecting)))
         .await
         .expect("told");
-    soon("lost", status.wait_for(|s| s.state == State::Connecting && s.session.is_none()))
+    soon("lost", status.wait_for(|s| s.state == SessionState::Connecting && s.session.is_none()))
         .await
         .expect("told");
-    world.heal().await;
+    service.heal().await;
     soon("live again", status.wait_for(|s| s.is_healthy())).await.expect("told");
     node.shutdown(Duration::from_secs(5)).await.expect("nothing is held");
-    assert_eq!(status.borrow().state, State::Closed);
+    assert_eq!(status.borrow().state, SessionState::Closed);
 }
 
-pub(super) async fn a_lazy_coordinator_waits_for_its_service(world: Arena) {
-    let scene = Scene::new(&world).cut_at_times();
-    world.cut().await;
-    let error = soon("an answer", scene.builder().connect_timeout(Duration::from_secs(1)).connect()).await;
+pub(super) async fn a_lazy_coordinator_waits_for_its_service(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service).with_cuts();
+    service.cut().await;
+    let error = soon("an answer", fixture.builder().connect_timeout(Duration::from_secs(1)).connect()).await;
     let error = error.expect_err("nobody answers");
-    assert_eq!((error.kind(), error.backend()), (ErrorKind::Unavailable, Some(world.service())));
-    let lazy = scene
+    assert_eq!((error.kind(), error.backend()), (ErrorKind::Unavailable, Some(service.name())));
+    let lazy = fixture
         .builder()
         .connect_timeout(Duration::from_secs(1))
         .connect_lazy()
         .expect("a sound configuration");
-    let lazy = scene.as_node(lazy);
+    let lazy = fixture.as_node(lazy);
     let tried = lazy.mutex("one").try_lock_for(Duration::from_millis(200)).await.expect_err("nobody answers");
     assert_eq!(tried.kind(), ErrorKind::Unavailable);
     let waiting = spawn({
         let mutex = lazy.mutex("one");
         async move { mutex.lock().await }
     });
-    world.heal().await;
+    service.heal().await;
     let guard =
         soon("granted as soon as there is a service", waiting).await.expect("no panic").expect("locked");
     guard.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn another_ttl_is_another_session(world: Arena) {
-    let scene = Scene::new(&world).ending();
-    let node = scene.node().await;
-    let longer = node.session().ttl(world.ttl() * 4).connect().await.expect("the service is reached");
-    let longer = scene.as_node(longer);
+pub(super) async fn another_ttl_is_another_session(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service).with_session_kills();
+    let node = fixture.node().await;
+    let longer = node.session().ttl(service.ttl() * 4).connect().await.expect("the service is reached");
+    let longer = fixture.as_node(longer);
     let (first, second) = (node.status().borrow().clone(), longer.status().borrow().clone());
     assert_ne!(first.session, second.session);
     assert!(second.ttl > first.ttl, "{:?} > {:?}", second.ttl, first.ttl);
     let guard = longer.mutex("one").lock().await.expect("locked");
     assert!(node.mutex("one").try_lock().await.expect("answered").is_none(), "the names are the same");
     guard.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

@@ -2,11 +2,11 @@
 
 use leasehold_core::ErrorKind;
 
-use super::arena::{Arena, Scene};
+use super::arena::{MutexFixture, MutexTestService};
 
-pub(super) async fn bad_names_are_refused(world: Arena) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn bad_names_are_refused(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let node = fixture.node().await;
     let too_long = "n".repeat(256);
     for bad in ["", &too_long, "a\0b", "a\nb", "\u{7f}", "\u{85}"] {
         let mutex = node.mutex(bad);
@@ -16,16 +16,16 @@ pub(super) async fn bad_names_are_refused(world: Arena) {
             mutex.with(|_held| async {}).await.expect_err(bad),
         ] {
             assert_eq!(error.kind(), ErrorKind::InvalidName);
-            assert_eq!((error.name(), error.backend()), (Some(bad), Some(world.service())));
+            assert_eq!((error.name(), error.backend()), (Some(bad), Some(service.name())));
             assert!(std::error::Error::source(&error).is_some(), "it says what is wrong with the name");
         }
     }
-    assert_eq!(scene.listing().await, Vec::<String>::new());
+    assert_eq!(fixture.list_keys().await, Vec::<String>::new());
 }
 
-pub(super) async fn hostile_names_are_kept_apart(world: Arena) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn hostile_names_are_kept_apart(service: MutexTestService) {
+    let fixture = MutexFixture::new(&service);
+    let node = fixture.node().await;
     let longest = "é".repeat(127);
     let names = [
         "a",
@@ -62,12 +62,12 @@ pub(super) async fn hostile_names_are_kept_apart(world: Arena) {
         let guard = node.mutex(name).try_lock().await.expect(name);
         guards.push(guard.unwrap_or_else(|| panic!("{name:?} is another lock than those before")));
     }
-    let other = scene.node().await;
+    let other = fixture.node().await;
     for name in names {
         assert!(other.mutex(name).try_lock().await.expect(name).is_none(), "{name:?} is held");
     }
     for guard in guards {
         guard.release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

@@ -19,14 +19,14 @@ pub enum NetworkError {
         package: &'static str,
     },
     /// The kernel, or what this process is allowed, lacks something.
-    #[error("this machine has no {what}: `{command}` says: {said}")]
+    #[error("this machine has no {what}: `{command}` says: {stderr}")]
     Unsupported {
         /// What is missing: network namespaces, bridges, nftables.
         what: &'static str,
         /// What was tried.
         command: String,
         /// The refusal.
-        said: String,
+        stderr: String,
     },
     /// All subnets are in use by other networks.
     #[error("no free subnet in 198.18.0.0/16: as many networks as it holds are in use")]

@@ -51,11 +51,11 @@ const RULES: &str = "table inet leasehold {
 /// Some members that hear each other and the host, until they are cut apart. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Network {
-    shared: Arc<Shared>,
+    shared: Arc<NetworkResources>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct NetworkResources {
     names: Names,
     subnet: Subnet,
     members: usize,
@@ -84,11 +84,11 @@ impl Network {
             return Err(NetworkError::NotRoot { uid: uid.as_raw() });
         }
         for tool in [IP, NFT, NSENTER] {
-            tool.wanted()?;
+            tool.check_installed()?;
         }
         let names = Names::next();
         // From here on its drop removes what there is.
-        let shared = Arc::new(Shared { names, subnet: Subnet::reserve()?, members });
+        let shared = Arc::new(NetworkResources { names, subnet: Subnet::reserve()?, members });
         shared.build()?;
         Ok(Self { shared })
     }
@@ -103,7 +103,7 @@ impl Network {
     /// # Panics
     /// If there is no such member.
     pub fn address(&self, member: usize) -> Ipv4Addr {
-        self.shared.check(member);
+        self.shared.assert_member(member);
         self.shared.subnet.member(member)
     }
 
@@ -116,9 +116,9 @@ impl Network {
     ///
     /// # Panics
     /// If there is no such member.
-    pub fn prefix(&self, member: usize) -> Vec<OsString> {
-        self.shared.check(member);
-        vec![NSENTER.program.into(), tool::net(&self.shared.names.namespace_path(member))]
+    pub fn command_prefix(&self, member: usize) -> Vec<OsString> {
+        self.shared.assert_member(member);
+        vec![NSENTER.program.into(), tool::namespace_arg(&self.shared.names.namespace_path(member))]
     }
 
     /// Drops what arrives at either of two members from the other. Connections stay open and silent.
@@ -135,7 +135,7 @@ impl Network {
     /// # Panics
     /// If there is no such member, or the machine refuses.
     pub fn cut_one_way(&self, from: usize, to: usize) {
-        self.silence(to, &[self.address(from)]);
+        self.drop_packets_from(to, &[self.address(from)]);
     }
 
     /// Cuts a member off from all other members. Clients stay attached to it.
@@ -145,7 +145,7 @@ impl Network {
     pub fn isolate(&self, member: usize) {
         let others: Vec<usize> = (0..self.members()).filter(|other| *other != member).collect();
         let addresses: Vec<_> = others.iter().map(|other| self.address(*other)).collect();
-        self.silence(member, &addresses);
+        self.drop_packets_from(member, &addresses);
         for other in others {
             self.cut_one_way(member, other);
         }
@@ -156,7 +156,7 @@ impl Network {
     /// # Panics
     /// If there is no such member, or the machine refuses.
     pub fn cut_clients(&self, member: usize) {
-        self.silence(member, &[self.host()]);
+        self.drop_packets_from(member, &[self.host()]);
     }
 
     /// Ends all cuts. What was dropped is sent again when its sender's time for it comes, after a long cut some seconds later.
@@ -169,7 +169,7 @@ impl Network {
         }
     }
 
-    fn silence(&self, member: usize, addresses: &[Ipv4Addr]) {
+    fn drop_packets_from(&self, member: usize, addresses: &[Ipv4Addr]) {
         let list: Vec<_> = addresses.iter().map(Ipv4Addr::to_string).collect();
         if !list.is_empty() {
             self.nft(member, &format!("add element inet leasehold silenced {{ {} }}\n", list.join(", ")));
@@ -177,7 +177,7 @@ impl Network {
     }
 
     fn nft(&self, member: usize, lines: &str) {
-        self.shared.check(member);
+        self.shared.assert_member(member);
         let namespace = self.shared.names.namespace_path(member);
         if let Err(error) = NFT.batch_inside(&namespace, &["-f", "-"], lines) {
             error.panic();
@@ -185,8 +185,8 @@ impl Network {
     }
 }
 
-impl Shared {
-    fn check(&self, member: usize) {
+impl NetworkResources {
+    fn assert_member(&self, member: usize) {
         assert!(member < self.members, "member {member} of a network of {}", self.members);
     }
 
@@ -197,7 +197,7 @@ impl Shared {
         let _ = writeln!(lines, "address add {}/24 dev {bridge}", self.subnet.host());
         let _ = writeln!(lines, "link set {bridge} up");
         for member in 0..self.members {
-            let (namespace, cable) = (names.namespace(member), names.cable(member));
+            let (namespace, cable) = (names.namespace(member), names.veth(member));
             let _ = writeln!(lines, "netns add {namespace}");
             let _ = writeln!(lines, "link add {cable} type veth peer name eth0 netns {namespace}");
             let _ = writeln!(lines, "link set {cable} master {bridge} up");
@@ -214,12 +214,12 @@ impl Shared {
     }
 }
 
-impl Drop for Shared {
+impl Drop for NetworkResources {
     fn drop(&mut self) {
         let mut lines = String::new();
         for member in 0..self.members {
             // A namespace lives for as long as its last connection does not know of its end, and a cable as long as its namespace.
-            let _ = writeln!(lines, "link del {}", self.names.cable(member));
+            let _ = writeln!(lines, "link del {}", self.names.veth(member));
             let _ = writeln!(lines, "netns del {}", self.names.namespace(member));
         }
         let _ = writeln!(lines, "link del {}", self.names.bridge());

@@ -41,7 +41,7 @@ impl Names {
     }
 
     /// The host's end of a member's cable.
-    pub(super) fn cable(self, member: usize) -> String {
+    pub(super) fn veth(self, member: usize) -> String {
         format!("{}m{member}", self.bridge())
     }
 
@@ -97,9 +97,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_tell_whose_they_are_and_fit() {
+    fn names_contain_the_owner_pid_and_fit_the_length_limit() {
         let longest = Names { pid: 4_194_304, number: 4_095 };
-        assert!(longest.cable(9).len() <= 15, "{}", longest.cable(9));
+        assert!(longest.veth(9).len() <= 15, "{}", longest.veth(9));
         assert_eq!(owner_of_interface(&longest.bridge()), Some(longest.pid));
         assert_eq!(owner_of_namespace(&longest.namespace(2)), Some(longest.pid));
         for strange in ["lo", "eth0", "lhx", "lhzx1", "leasehold-", "leasehold-x-1", "docker0"] {

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reserved_subnet_is_nobody_elses_until_dropped() {
+    fn a_subnet_stays_reserved_until_dropped() {
         let (first, second) = (Subnet::reserve().unwrap(), Subnet::reserve().unwrap());
         assert_ne!(first.number, second.number);
         let number = first.number;

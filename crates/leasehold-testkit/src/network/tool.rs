@@ -9,21 +9,21 @@ use super::error::NetworkError;
 pub(super) struct Tool {
     pub(super) program: &'static str,
     package: &'static str,
-    makes: &'static str,
+    feature: &'static str,
 }
 
 pub(super) const IP: Tool =
-    Tool { program: "ip", package: "iproute2", makes: "network namespaces joined by a bridge" };
+    Tool { program: "ip", package: "iproute2", feature: "network namespaces joined by a bridge" };
 
 pub(super) const NFT: Tool =
-    Tool { program: "nft", package: "nftables", makes: "nftables in network namespaces" };
+    Tool { program: "nft", package: "nftables", feature: "nftables in network namespaces" };
 
 pub(super) const NSENTER: Tool =
-    Tool { program: "nsenter", package: "util-linux", makes: "way into a network namespace" };
+    Tool { program: "nsenter", package: "util-linux", feature: "way into a network namespace" };
 
 impl Tool {
     /// An error unless it is installed. `/usr/sbin` counts, which not every user's `PATH` has.
-    pub(super) fn wanted(self) -> Result<(), NetworkError> {
+    pub(super) fn check_installed(self) -> Result<(), NetworkError> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let found = std::env::split_paths(&path).any(|dir| dir.join(self.program).is_file());
         if found {
@@ -35,7 +35,7 @@ impl Tool {
 
     /// Runs it with these lines as its input.
     pub(super) fn batch(self, args: &[&str], lines: &str) -> Result<(), NetworkError> {
-        self.fed(Command::new(self.program).args(args), lines)
+        self.run_with_input(Command::new(self.program).args(args), lines)
     }
 
     /// The same inside a namespace.
@@ -46,11 +46,11 @@ impl Tool {
         lines: &str,
     ) -> Result<(), NetworkError> {
         let mut command = Command::new(NSENTER.program);
-        command.arg(net(namespace)).arg(self.program).args(args);
-        self.fed(&mut command, lines)
+        command.arg(namespace_arg(namespace)).arg(self.program).args(args);
+        self.run_with_input(&mut command, lines)
     }
 
-    fn fed(self, command: &mut Command, lines: &str) -> Result<(), NetworkError> {
+    fn run_with_input(self, command: &mut Command, lines: &str) -> Result<(), NetworkError> {
         let shown = format!("{} {lines:?}", self.program);
         let cannot = || NetworkError::io(format!("cannot run {shown}"));
         let mut child = command
@@ -67,13 +67,13 @@ impl Tool {
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(NetworkError::Unsupported { what: self.makes, command: shown, said })
+        let output_text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        Err(NetworkError::Unsupported { what: self.feature, command: shown, stderr: output_text })
     }
 }
 
 /// `nsenter`'s argument.
-pub(super) fn net(namespace: &Path) -> std::ffi::OsString {
+pub(super) fn namespace_arg(namespace: &Path) -> std::ffi::OsString {
     let mut argument = std::ffi::OsString::from("--net=");
     argument.push(namespace);
     argument

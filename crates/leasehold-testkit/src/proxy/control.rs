@@ -8,9 +8,9 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, LocalSet};
 
-use super::Counts;
-use super::door::Door;
-use super::relay::{self, Direction, Ending, Flow, Orders, Wire};
+use super::ProxyCounts;
+use super::door::Listener;
+use super::relay::{self, CloseMode, Direction, Flow, RelayPolicy, RelayState};
 use crate::servers::Port;
 
 /// How many ports are tried: a stranger may take one after it was reserved.
@@ -32,7 +32,7 @@ pub(super) enum Fault {
     Heal,
 }
 
-pub(super) struct Request {
+pub(super) struct FaultRequest {
     pub(super) fault: Fault,
     /// Answered when the fault is in force.
     pub(super) done: blocking::Sender<io::Result<()>>,
@@ -41,8 +41,8 @@ pub(super) struct Request {
 /// The proxy's thread, until the requests' sender is dropped.
 pub(super) fn run(
     upstream: String,
-    requests: mpsc::UnboundedReceiver<Request>,
-    counts: watch::Sender<Counts>,
+    requests: mpsc::UnboundedReceiver<FaultRequest>,
+    counts: watch::Sender<ProxyCounts>,
     started: oneshot::Sender<io::Result<String>>,
 ) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -51,58 +51,58 @@ pub(super) fn run(
     };
     LocalSet::new().block_on(&runtime, async {
         match open() {
-            Ok((port, door)) => {
+            Ok((port, listener)) => {
                 let _ = started.send(Ok(port.endpoint()));
-                Control::new(upstream, port, door, counts).run(requests).await;
+                ControlTask::new(upstream, port, listener, counts).run(requests).await;
             }
             Err(error) => drop(started.send(Err(error))),
         }
     });
 }
 
-fn open() -> io::Result<(Port, Door)> {
+fn open() -> io::Result<(Port, Listener)> {
     let mut attempt = 1;
     loop {
         let port = Port::reserve().map_err(io::Error::other)?;
-        match Door::open(&port.endpoint()) {
+        match Listener::bind(&port.endpoint()) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && attempt < PORT_ATTEMPTS => attempt += 1,
-            result => return result.map(|door| (port, door)),
+            result => return result.map(|listener| (port, listener)),
         }
     }
 }
 
 /// Where a new connection is to be cut.
 #[derive(Debug, Clone, Copy)]
-struct Limit {
+struct ByteLimit {
     bytes: usize,
     once: bool,
 }
 
 /// One connection, as the control task knows it.
 struct Connection {
-    wire: Rc<Wire>,
+    state: Rc<RelayState>,
     task: JoinHandle<()>,
 }
 
 /// What the counts are made of. Relays publish, control changes.
-pub(super) struct Ledger {
-    wires: RefCell<Vec<Rc<Wire>>>,
+pub(super) struct TrafficCounters {
+    connections: RefCell<Vec<Rc<RelayState>>>,
     accepted: Cell<usize>,
     swallowed: Cell<usize>,
     request_bytes: Cell<usize>,
     reply_bytes: Cell<usize>,
     cut_after_bytes: Cell<usize>,
-    counts: watch::Sender<Counts>,
+    counts: watch::Sender<ProxyCounts>,
 }
 
-impl Ledger {
+impl TrafficCounters {
     /// Counts anew, and tells those who wait if it made a difference.
     pub(super) fn publish(&self) {
-        let wires = self.wires.borrow();
-        let now = Counts {
-            connections: wires.len(),
+        let states = self.connections.borrow();
+        let now = ProxyCounts {
+            connections: states.len(),
             accepted: self.accepted.get(),
-            held_bytes: wires.iter().map(|wire| wire.held_bytes()).sum(),
+            held_bytes: states.iter().map(|state| state.held_bytes()).sum(),
             swallowed_bytes: self.swallowed.get(),
             request_bytes: self.request_bytes.get(),
             reply_bytes: self.reply_bytes.get(),
@@ -111,11 +111,11 @@ impl Ledger {
         self.counts.send_if_modified(|counts| std::mem::replace(counts, now) != now);
     }
 
-    pub(super) fn swallowed(&self, bytes: usize) {
+    pub(super) fn record_swallowed(&self, bytes: usize) {
         self.swallowed.set(self.swallowed.get() + bytes);
     }
 
-    pub(super) fn delivered(&self, direction: Direction, bytes: usize) {
+    pub(super) fn record_delivered(&self, direction: Direction, bytes: usize) {
         let counter = match direction {
             Direction::Requests => &self.request_bytes,
             Direction::Replies => &self.reply_bytes,
@@ -123,48 +123,48 @@ impl Ledger {
         counter.set(counter.get() + bytes);
     }
 
-    pub(super) fn cut_after_bytes(&self) {
+    pub(super) fn record_cut_after_bytes(&self) {
         self.cut_after_bytes.set(self.cut_after_bytes.get() + 1);
     }
 
-    pub(super) fn closed(&self, wire: &Rc<Wire>) {
-        self.wires.borrow_mut().retain(|other| !Rc::ptr_eq(other, wire));
+    pub(super) fn remove_connection(&self, state: &Rc<RelayState>) {
+        self.connections.borrow_mut().retain(|other| !Rc::ptr_eq(other, state));
         self.publish();
     }
 
-    fn opened(&self, wire: &Rc<Wire>) {
-        self.wires.borrow_mut().push(Rc::clone(wire));
+    fn add_connection(&self, state: &Rc<RelayState>) {
+        self.connections.borrow_mut().push(Rc::clone(state));
         self.accepted.set(self.accepted.get() + 1);
         self.publish();
     }
 }
 
-struct Control {
+struct ControlTask {
     upstream: Rc<str>,
     port: Port,
     /// `None` while connections are refused.
-    door: Option<Door>,
+    listener: Option<Listener>,
     connections: Vec<Connection>,
     black_hole: bool,
     delay: Rc<Cell<Duration>>,
-    reply_limit: Option<Limit>,
-    request_limit: Option<Limit>,
-    ledger: Rc<Ledger>,
+    reply_limit: Option<ByteLimit>,
+    request_limit: Option<ByteLimit>,
+    counters: Rc<TrafficCounters>,
 }
 
-impl Control {
-    fn new(upstream: String, port: Port, door: Door, counts: watch::Sender<Counts>) -> Self {
+impl ControlTask {
+    fn new(upstream: String, port: Port, listener: Listener, counts: watch::Sender<ProxyCounts>) -> Self {
         Self {
             upstream: upstream.into(),
             port,
-            door: Some(door),
+            listener: Some(listener),
             connections: Vec::new(),
             black_hole: false,
             delay: Rc::default(),
             reply_limit: None,
             request_limit: None,
-            ledger: Rc::new(Ledger {
-                wires: RefCell::default(),
+            counters: Rc::new(TrafficCounters {
+                connections: RefCell::default(),
                 accepted: Cell::new(0),
                 swallowed: Cell::new(0),
                 request_bytes: Cell::new(0),
@@ -175,71 +175,74 @@ impl Control {
         }
     }
 
-    async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
+    async fn run(mut self, mut requests: mpsc::UnboundedReceiver<FaultRequest>) {
         loop {
             tokio::select! {
                 request = requests.recv() => match request {
-                    Some(Request { fault, done }) => {
-                        self.let_in_who_is_connected();
+                    Some(FaultRequest { fault, done }) => {
+                        self.accept_pending();
                         let result = self.apply(fault).await;
-                        self.ledger.publish();
+                        self.counters.publish();
                         // The caller waits for it, unless it panics already.
                         let _ = done.send(result);
                     }
                     None => return,
                 },
-                client = next_client(self.door.as_ref()) => self.opened(client),
+                client = next_client(self.listener.as_ref()) => self.spawn_relay(client),
             }
         }
     }
 
     /// Who was connected before a fault was asked for has an existing connection.
-    fn let_in_who_is_connected(&mut self) {
-        while let Some(client) = self.door.as_ref().and_then(Door::waiting) {
-            self.opened(client);
+    fn accept_pending(&mut self) {
+        while let Some(client) = self.listener.as_ref().and_then(Listener::try_accept) {
+            self.spawn_relay(client);
         }
     }
 
-    fn opened(&mut self, client: TcpStream) {
+    fn spawn_relay(&mut self, client: TcpStream) {
         self.connections.retain(|connection| !connection.task.is_finished());
         let flow = if self.black_hole { Flow::Hold } else { Flow::Pass };
-        let orders = Orders { requests: flow, replies: flow, ..Orders::default() };
-        let wire = Rc::new(Wire::new(
-            orders,
-            take(&mut self.request_limit),
-            take(&mut self.reply_limit),
+        let policy = RelayPolicy { requests: flow, replies: flow, ..RelayPolicy::default() };
+        let state = Rc::new(RelayState::new(
+            policy,
+            take_limit(&mut self.request_limit),
+            take_limit(&mut self.reply_limit),
             Rc::clone(&self.delay),
         ));
-        self.ledger.opened(&wire);
-        let relay = relay::run(client, Rc::clone(&self.upstream), Rc::clone(&wire), Rc::clone(&self.ledger));
-        self.connections.push(Connection { wire, task: tokio::task::spawn_local(relay) });
+        self.counters.add_connection(&state);
+        let relay =
+            relay::run(client, Rc::clone(&self.upstream), Rc::clone(&state), Rc::clone(&self.counters));
+        self.connections.push(Connection { state, task: tokio::task::spawn_local(relay) });
     }
 
     async fn apply(&mut self, fault: Fault) -> io::Result<()> {
         match fault {
             Fault::Cut => {
-                self.door = None;
-                self.end(Ending::Close, |_| true).await;
+                self.listener = None;
+                self.close_connections(CloseMode::Close, |_| true).await;
             }
             Fault::Reset => {
-                self.door = None;
-                self.end(Ending::Reset, |_| true).await;
+                self.listener = None;
+                self.close_connections(CloseMode::Reset, |_| true).await;
             }
             Fault::BlackHole => {
                 self.black_hole = true;
-                self.order(|orders| {
-                    orders.requests = Flow::Hold;
-                    orders.replies = Flow::Hold;
+                self.update_policies(|policy| {
+                    policy.requests = Flow::Hold;
+                    policy.replies = Flow::Hold;
                 });
             }
-            Fault::HoldRequests => self.order(|orders| orders.requests = Flow::Hold),
+            Fault::HoldRequests => self.update_policies(|policy| policy.requests = Flow::Hold),
             Fault::Release if self.black_hole => {}
-            Fault::Release => self.order(|orders| orders.requests = Flow::Pass),
-            Fault::CloseClients => self.order(|orders| orders.clientless = true),
-            Fault::DropReplies => self.order(|orders| orders.replies = Flow::Swallow),
+            Fault::Release => self.update_policies(|policy| policy.requests = Flow::Pass),
+            Fault::CloseClients => self.update_policies(|policy| policy.client_closed = true),
+            Fault::DropReplies => self.update_policies(|policy| policy.replies = Flow::Swallow),
             Fault::Delay(delay) => self.delay.set(delay),
-            Fault::CutAfterReplyBytes { bytes, once } => self.reply_limit = Some(Limit { bytes, once }),
-            Fault::CutAfterRequestBytes { bytes, once } => self.request_limit = Some(Limit { bytes, once }),
+            Fault::CutAfterReplyBytes { bytes, once } => self.reply_limit = Some(ByteLimit { bytes, once }),
+            Fault::CutAfterRequestBytes { bytes, once } => {
+                self.request_limit = Some(ByteLimit { bytes, once })
+            }
             Fault::Heal => self.heal().await?,
         }
         Ok(())
@@ -250,31 +253,31 @@ impl Control {
         self.delay.set(Duration::ZERO);
         self.reply_limit = None;
         self.request_limit = None;
-        self.end(Ending::Close, |wire| wire.broken.get()).await;
-        self.order(|orders| {
-            orders.requests = Flow::Pass;
-            orders.replies = Flow::Pass;
+        self.close_connections(CloseMode::Close, |state| state.broken.get()).await;
+        self.update_policies(|policy| {
+            policy.requests = Flow::Pass;
+            policy.replies = Flow::Pass;
         });
-        if self.door.is_none() {
-            self.door = Some(Door::open(&self.port.endpoint())?);
+        if self.listener.is_none() {
+            self.listener = Some(Listener::bind(&self.port.endpoint())?);
         }
         Ok(())
     }
 
     /// Gives all connections their orders; no relay forwards a chunk against them from here on.
-    fn order(&self, mut change: impl FnMut(&mut Orders)) {
+    fn update_policies(&self, mut change: impl FnMut(&mut RelayPolicy)) {
         for connection in &self.connections {
-            connection.wire.orders.send_modify(&mut change);
+            connection.state.policy.send_modify(&mut change);
         }
     }
 
     /// Ends some connections and returns when their sockets are closed.
-    async fn end(&mut self, ending: Ending, which: impl Fn(&Wire) -> bool) {
+    async fn close_connections(&mut self, close_mode: CloseMode, which: impl Fn(&RelayState) -> bool) {
         let (ending_now, staying) =
-            std::mem::take(&mut self.connections).into_iter().partition(|c: &Connection| which(&c.wire));
+            std::mem::take(&mut self.connections).into_iter().partition(|c: &Connection| which(&c.state));
         self.connections = staying;
         for connection in &ending_now {
-            connection.wire.orders.send_modify(|orders| orders.ending = Some(ending));
+            connection.state.policy.send_modify(|policy| policy.close_mode = Some(close_mode));
         }
         for connection in ending_now {
             // A relay does not panic; if one did, its sockets are closed all the same.
@@ -284,15 +287,15 @@ impl Control {
 }
 
 /// Never one while connections are refused.
-async fn next_client(door: Option<&Door>) -> TcpStream {
-    match door {
-        Some(door) => door.next().await,
+async fn next_client(listener: Option<&Listener>) -> TcpStream {
+    match listener {
+        Some(listener) => listener.accept().await,
         None => std::future::pending().await,
     }
 }
 
-fn take(limit: &mut Option<Limit>) -> Option<usize> {
-    let Limit { bytes, once } = (*limit)?;
+fn take_limit(limit: &mut Option<ByteLimit>) -> Option<usize> {
+    let ByteLimit { bytes, once } = (*limit)?;
     if once {
         *limit = None;
     }

@@ -5,47 +5,47 @@ use rustix::net::{Shutdown, shutdown};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Between attempts to accept while the machine is out of something.
-const PAUSE: Duration = Duration::from_millis(10);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Where clients come in.
-pub(super) struct Door {
+pub(super) struct Listener {
     /// Another handle of the listener, to ask the kernel without waiting: the runtime may not have heard of a client that
     /// is connected already.
-    direct: std::net::TcpListener,
+    std_listener: std::net::TcpListener,
     listener: TcpListener,
 }
 
-impl Door {
-    pub(super) fn open(endpoint: &str) -> io::Result<Self> {
+impl Listener {
+    pub(super) fn bind(endpoint: &str) -> io::Result<Self> {
         let direct = std::net::TcpListener::bind(endpoint)?;
         direct.set_nonblocking(true)?;
         let listener = TcpListener::from_std(direct.try_clone()?)?;
-        Ok(Self { direct, listener })
+        Ok(Self { std_listener: direct, listener })
     }
 
     /// The next client. Errors of accepting concern one client and no other.
-    pub(super) async fn next(&self) -> TcpStream {
+    pub(super) async fn accept(&self) -> TcpStream {
         loop {
             match self.listener.accept().await {
                 Ok((client, _)) => return client,
-                Err(_) => tokio::time::sleep(PAUSE).await,
+                Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
             }
         }
     }
 
     /// A client that is connected already.
-    pub(super) fn waiting(&self) -> Option<TcpStream> {
-        let (client, _) = self.direct.accept().ok()?;
+    pub(super) fn try_accept(&self) -> Option<TcpStream> {
+        let (client, _) = self.std_listener.accept().ok()?;
         client.set_nonblocking(true).ok()?;
         TcpStream::from_std(client).ok()
     }
 }
 
-impl Drop for Door {
+impl Drop for Listener {
     /// Refuses clients from now on. Closing the listener is not enough: a child process keeps a copy of it until it executes its program.
     fn drop(&mut self) {
         // It fails for no socket that listens.
-        let _ = shutdown(&self.direct, Shutdown::Both);
+        let _ = shutdown(&self.std_listener, Shutdown::Both);
     }
 }
 
@@ -55,14 +55,14 @@ mod tests {
     use crate::servers::Port;
 
     #[tokio::test]
-    async fn a_closed_door_refuses_clients_despite_a_copy_of_its_handle() {
+    async fn a_closed_listener_refuses_clients_despite_a_copied_handle() {
         let port = Port::reserve().unwrap();
-        let door = Door::open(&port.endpoint()).unwrap();
-        let copy = door.direct.try_clone().unwrap();
-        drop(door);
+        let listener = Listener::bind(&port.endpoint()).unwrap();
+        let copy = listener.std_listener.try_clone().unwrap();
+        drop(listener);
         let refused = TcpStream::connect(port.endpoint()).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
-        Door::open(&port.endpoint()).expect("a new door on the same port");
+        Listener::bind(&port.endpoint()).expect("a new door on the same port");
         drop(copy);
     }
 }

@@ -49,12 +49,12 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
-use control::{Fault, Request};
+use control::{Fault, FaultRequest};
 
 /// What a proxy has in hand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
-pub struct Counts {
+pub struct ProxyCounts {
     /// Connections that are open.
     pub connections: usize,
     /// Connections that were accepted since the start.
@@ -75,9 +75,9 @@ pub struct Counts {
 #[derive(Debug)]
 pub struct Proxy {
     endpoint: String,
-    counts: watch::Receiver<Counts>,
+    counts: watch::Receiver<ProxyCounts>,
     /// `None` once dropped.
-    commands: Option<mpsc::UnboundedSender<Request>>,
+    commands: Option<mpsc::UnboundedSender<FaultRequest>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -94,7 +94,7 @@ impl Proxy {
     /// Dropping the future ends the proxy.
     pub async fn start(upstream: &str) -> Self {
         let (commands, requests) = mpsc::unbounded_channel();
-        let (counts_sender, counts) = watch::channel(Counts::default());
+        let (counts_sender, counts) = watch::channel(ProxyCounts::default());
         let (started, start) = oneshot::channel();
         let upstream = upstream.to_owned();
         let thread = std::thread::Builder::new()
@@ -117,28 +117,28 @@ impl Proxy {
     ///
     /// Clients see an orderly end, unless bytes of theirs were unread: then a reset.
     pub fn cut(&self) {
-        self.fault(Fault::Cut);
+        self.inject_fault(Fault::Cut);
     }
 
     /// As [`cut`](Self::cut), but clients and server see a reset.
     pub fn reset(&self) {
-        self.fault(Fault::Reset);
+        self.inject_fault(Fault::Reset);
     }
 
     /// Forwards nothing either way, not even that a side closed; new connections are accepted and as silent. As with packets
     /// that are dropped and sent again, everything arrives after [`heal`](Self::heal).
     pub fn black_hole(&self) {
-        self.fault(Fault::BlackHole);
+        self.inject_fault(Fault::BlackHole);
     }
 
     /// Holds back what the clients of the existing connections send; replies and new connections pass.
     pub fn hold_requests(&self) {
-        self.fault(Fault::HoldRequests);
+        self.inject_fault(Fault::HoldRequests);
     }
 
     /// Delivers what was held back, and holds no more.
     pub fn release(&self) {
-        self.fault(Fault::Release);
+        self.inject_fault(Fault::Release);
     }
 
     /// Closes the clients' end of the existing connections and keeps the server's, with what is held back for it: after
@@ -146,7 +146,7 @@ impl Proxy {
     ///
     /// The server's end then stays open until the server closes it, or to the next [`cut`](Self::cut).
     pub fn close_clients(&self) {
-        self.fault(Fault::CloseClients);
+        self.inject_fault(Fault::CloseClients);
     }
 
     /// Loses the replies of the existing connections from now on; their requests pass, and so do new connections.
@@ -154,34 +154,34 @@ impl Proxy {
     /// A connection that lost a reply, or has passed on a request whose reply would be lost, has no way back:
     /// [`heal`](Self::heal) closes it.
     pub fn drop_replies(&self) {
-        self.fault(Fault::DropReplies);
+        self.inject_fault(Fault::DropReplies);
     }
 
     /// Delivers everything that is read from now on so much later, both ways; zero ends that.
     pub fn delay(&self, delay: Duration) {
-        self.fault(Fault::Delay(delay));
+        self.inject_fault(Fault::Delay(delay));
     }
 
     /// Delivers `bytes` bytes of replies on every new connection and cuts it when there is one more: then the server
     /// has done what the client never hears of. Until [`heal`](Self::heal).
     pub fn cut_after_reply_bytes(&self, bytes: usize) {
-        self.fault(Fault::CutAfterReplyBytes { bytes, once: false });
+        self.inject_fault(Fault::CutAfterReplyBytes { bytes, once: false });
     }
 
     /// As [`cut_after_reply_bytes`](Self::cut_after_reply_bytes), for the next connection only.
     pub fn cut_once_after_reply_bytes(&self, bytes: usize) {
-        self.fault(Fault::CutAfterReplyBytes { bytes, once: true });
+        self.inject_fault(Fault::CutAfterReplyBytes { bytes, once: true });
     }
 
     /// Delivers `bytes` bytes of requests on every new connection and cuts it when there is one more. Until
     /// [`heal`](Self::heal).
     pub fn cut_after_request_bytes(&self, bytes: usize) {
-        self.fault(Fault::CutAfterRequestBytes { bytes, once: false });
+        self.inject_fault(Fault::CutAfterRequestBytes { bytes, once: false });
     }
 
     /// As [`cut_after_request_bytes`](Self::cut_after_request_bytes), for the next connection only.
     pub fn cut_once_after_request_bytes(&self, bytes: usize) {
-        self.fault(Fault::CutAfterRequestBytes { bytes, once: true });
+        self.inject_fault(Fault::CutAfterRequestBytes { bytes, once: true });
     }
 
     /// Ends every fault: new connections are accepted, what was held back is delivered, connections without a way back
@@ -190,7 +190,7 @@ impl Proxy {
     /// # Panics
     /// If the port was taken while connections were refused.
     pub fn heal(&self) {
-        self.fault(Fault::Heal);
+        self.inject_fault(Fault::Heal);
     }
 
     /// How many connections are open.
@@ -199,7 +199,7 @@ impl Proxy {
     }
 
     /// What it has in hand now.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> ProxyCounts {
         *self.counts.borrow()
     }
 
@@ -207,17 +207,19 @@ impl Proxy {
     ///
     /// # Cancel safety
     /// Dropping it changes nothing.
-    pub async fn until(&self, such: impl FnMut(&Counts) -> bool) -> Counts {
-        match self.counts.clone().wait_for(such).await {
+    pub async fn wait_until(&self, predicate: impl FnMut(&ProxyCounts) -> bool) -> ProxyCounts {
+        match self.counts.clone().wait_for(predicate).await {
             Ok(counts) => *counts,
             Err(_) => panic!("the proxy's thread ended"),
         }
     }
 
-    fn fault(&self, fault: Fault) {
+    fn inject_fault(&self, fault: Fault) {
         let (done, acknowledged) = blocking::channel();
-        let sent =
-            self.commands.as_ref().is_some_and(|commands| commands.send(Request { fault, done }).is_ok());
+        let sent = self
+            .commands
+            .as_ref()
+            .is_some_and(|commands| commands.send(FaultRequest { fault, done }).is_ok());
         match acknowledged.recv() {
             Ok(Ok(())) if sent => {}
             Ok(Err(error)) => panic!("the proxy cannot {fault:?}: {error}"),

@@ -4,7 +4,7 @@
 //!
 //! Each direction is a reader, a bounded queue of chunks and a writer, so that bytes come in (and a test sees that they
 //! did) while they are delayed or held back. The four run in one task, on the proxy's thread, and consult the connection's
-//! [`Orders`] before each chunk; whoever waits for a chunk to be let through waits for the orders to change. The task ends
+//! [`RelayPolicy`] before each chunk; whoever waits for a chunk to be let through waits for the orders to change. The task ends
 //! when both directions have reached their end, when a limit is reached, or when it is ordered to; its sockets are then closed.
 //!
 //! The end of one direction is passed on as such (half-closed), after the bytes before it. A side that has vanished
@@ -21,13 +21,13 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::control::Ledger;
+use super::control::TrafficCounters;
 
 /// The size of a chunk, at most.
-const CHUNK: usize = 16 << 10;
+const MAX_CHUNK_BYTES: usize = 16 << 10;
 
 /// How many chunks a direction keeps; then it stops reading, and the sender feels it.
-const QUEUED: usize = 1024;
+const MAX_QUEUED_CHUNKS: usize = 1024;
 
 /// What happens to the chunks of a direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,24 +39,24 @@ pub(super) enum Flow {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum CloseMode {
     Close,
     Reset,
 }
 
 /// What a connection has to do.
 #[derive(Debug, Default)]
-pub(super) struct Orders {
+pub(super) struct RelayPolicy {
     pub(super) requests: Flow,
     pub(super) replies: Flow,
     /// The client is told that the connection has ended; the server is not.
-    pub(super) clientless: bool,
-    pub(super) ending: Option<Ending>,
+    pub(super) client_closed: bool,
+    pub(super) close_mode: Option<CloseMode>,
 }
 
 /// What the control task and the relay share.
-pub(super) struct Wire {
-    pub(super) orders: watch::Sender<Orders>,
+pub(super) struct RelayState {
+    pub(super) policy: watch::Sender<RelayPolicy>,
     /// Replies were lost, or are about to be.
     pub(super) broken: Cell<bool>,
     /// Bytes of requests that were read and not delivered yet.
@@ -66,15 +66,15 @@ pub(super) struct Wire {
     delay: Rc<Cell<Duration>>,
 }
 
-impl Wire {
+impl RelayState {
     pub(super) fn new(
-        orders: Orders,
+        policy: RelayPolicy,
         request_limit: Option<usize>,
         reply_limit: Option<usize>,
         delay: Rc<Cell<Duration>>,
     ) -> Self {
         Self {
-            orders: watch::Sender::new(orders),
+            policy: watch::Sender::new(policy),
             broken: Cell::new(false),
             undelivered: Cell::new(0),
             request_limit,
@@ -84,7 +84,7 @@ impl Wire {
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        if self.orders.borrow().requests == Flow::Hold { self.undelivered.get() } else { 0 }
+        if self.policy.borrow().requests == Flow::Hold { self.undelivered.get() } else { 0 }
     }
 }
 
@@ -101,31 +101,36 @@ pub(super) enum Direction {
 }
 
 /// A limit was reached.
-struct Cut;
+struct LimitReached;
 
 /// Relays one connection to its end.
-pub(super) async fn run(mut client: TcpStream, upstream: Rc<str>, wire: Rc<Wire>, ledger: Rc<Ledger>) {
-    let mut orders = wire.orders.subscribe();
+pub(super) async fn run(
+    mut client: TcpStream,
+    upstream: Rc<str>,
+    state: Rc<RelayState>,
+    counters: Rc<TrafficCounters>,
+) {
+    let mut policy = state.policy.subscribe();
     let mut server = None;
-    let ending = tokio::select! {
+    let close_mode = tokio::select! {
         biased;
-        ending = ordered_to_end(&mut orders) => ending,
-        ending = relay(&mut client, &mut server, &upstream, &wire, &ledger) => ending,
+        close_mode = wait_for_close_request(&mut policy) => close_mode,
+        close_mode = relay(&mut client, &mut server, &upstream, &state, &counters) => close_mode,
     };
-    if ending == Ending::Reset {
+    if close_mode == CloseMode::Reset {
         for socket in [Some(&client), server.as_ref()].into_iter().flatten() {
             // Fails on a socket that has been reset from the other side already.
             let _ = socket.set_zero_linger();
         }
     }
     drop((client, server));
-    ledger.closed(&wire);
+    counters.remove_connection(&state);
 }
 
-async fn ordered_to_end(orders: &mut watch::Receiver<Orders>) -> Ending {
-    match orders.wait_for(|orders| orders.ending.is_some()).await {
-        Ok(orders) => orders.ending.unwrap_or(Ending::Close),
-        Err(_) => Ending::Close,
+async fn wait_for_close_request(policy: &mut watch::Receiver<RelayPolicy>) -> CloseMode {
+    match policy.wait_for(|policy| policy.close_mode.is_some()).await {
+        Ok(policy) => policy.close_mode.unwrap_or(CloseMode::Close),
+        Err(_) => CloseMode::Close,
     }
 }
 
@@ -134,52 +139,52 @@ async fn relay(
     client: &mut TcpStream,
     server: &mut Option<TcpStream>,
     upstream: &str,
-    wire: &Wire,
-    ledger: &Ledger,
-) -> Ending {
+    state: &RelayState,
+    counters: &TrafficCounters,
+) -> CloseMode {
     // In a black hole, which alone holds replies, the server does not hear of the connection.
-    pass_or_swallow(wire, Direction::Replies).await;
-    let Ok(stream) = TcpStream::connect(upstream).await else { return Ending::Reset };
+    pass_or_swallow(state, Direction::Replies).await;
+    let Ok(stream) = TcpStream::connect(upstream).await else { return CloseMode::Reset };
     let server = server.insert(stream);
     // Without this, one chunk would wait until the one before it was acknowledged.
     if client.set_nodelay(true).and_then(|()| server.set_nodelay(true)).is_err() {
-        return Ending::Reset;
+        return CloseMode::Reset;
     }
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
-    let (requests, requests_out) = mpsc::channel(QUEUED);
-    let (replies, replies_out) = mpsc::channel(QUEUED);
+    let (requests, requests_out) = mpsc::channel(MAX_QUEUED_CHUNKS);
+    let (replies, replies_out) = mpsc::channel(MAX_QUEUED_CHUNKS);
     let both = async {
         tokio::try_join!(
-            read(from_client, requests, wire, ledger, Direction::Requests),
-            write(to_server, requests_out, wire, ledger, Direction::Requests),
-            read(from_server, replies, wire, ledger, Direction::Replies),
-            write(to_client, replies_out, wire, ledger, Direction::Replies),
+            read(from_client, requests, state, counters, Direction::Requests),
+            write(to_server, requests_out, state, counters, Direction::Requests),
+            read(from_server, replies, state, counters, Direction::Replies),
+            write(to_client, replies_out, state, counters, Direction::Replies),
         )
     };
     // However it comes to its end.
     let _ = both.await;
-    Ending::Close
+    CloseMode::Close
 }
 
 /// Takes in what one side sends, up to its end.
 async fn read(
     mut from: ReadHalf<'_>,
     chunks: mpsc::Sender<Chunk>,
-    wire: &Wire,
-    ledger: &Ledger,
+    state: &RelayState,
+    counters: &TrafficCounters,
     direction: Direction,
-) -> Result<(), Cut> {
-    let mut buffer = vec![0; CHUNK];
+) -> Result<(), LimitReached> {
+    let mut buffer = vec![0; MAX_CHUNK_BYTES];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
         if direction == Direction::Requests {
-            if wire.orders.borrow().clientless {
+            if state.policy.borrow().client_closed {
                 continue;
             }
-            wire.undelivered.set(wire.undelivered.get() + length);
-            ledger.publish();
+            state.undelivered.set(state.undelivered.get() + length);
+            counters.publish();
         }
-        let due = Instant::now() + wire.delay.get();
+        let due = Instant::now() + state.delay.get();
         if chunks.send(Chunk { bytes: buffer[..length].to_vec(), due }).await.is_err() {
             break;
         }
@@ -191,20 +196,20 @@ async fn read(
 async fn write(
     mut to: WriteHalf<'_>,
     mut chunks: mpsc::Receiver<Chunk>,
-    wire: &Wire,
-    ledger: &Ledger,
+    state: &RelayState,
+    counters: &TrafficCounters,
     direction: Direction,
-) -> Result<(), Cut> {
-    let mut orders = wire.orders.subscribe();
+) -> Result<(), LimitReached> {
+    let mut policy = state.policy.subscribe();
     let mut allowance = match direction {
-        Direction::Requests => wire.request_limit,
-        Direction::Replies => wire.reply_limit,
+        Direction::Requests => state.request_limit,
+        Direction::Replies => state.reply_limit,
     };
     let mut vanished = false;
     loop {
         let chunk = tokio::select! {
             chunk = chunks.recv() => chunk,
-            _ = orders.wait_for(|orders| orders.clientless),
+            _ = policy.wait_for(|policy| policy.client_closed),
                 if direction == Direction::Replies && !vanished =>
             {
                 let _ = to.shutdown().await;
@@ -214,34 +219,34 @@ async fn write(
         };
         let Some(chunk) = chunk else { break };
         tokio::time::sleep_until(chunk.due).await;
-        let passes = pass_or_swallow(wire, direction).await;
+        let passes = pass_or_swallow(state, direction).await;
         let within = allowance.map_or(chunk.bytes.len(), |left| left.min(chunk.bytes.len()));
         if !passes {
-            wire.broken.set(true);
-            ledger.swallowed(chunk.bytes.len());
+            state.broken.set(true);
+            counters.record_swallowed(chunk.bytes.len());
         } else if !vanished {
-            if direction == Direction::Requests && wire.orders.borrow().replies == Flow::Swallow {
+            if direction == Direction::Requests && state.policy.borrow().replies == Flow::Swallow {
                 // Its reply is to be lost, also one that has not come by when that is over.
-                wire.broken.set(true);
+                state.broken.set(true);
             }
             vanished = to.write_all(&chunk.bytes[..within]).await.is_err();
             if !vanished {
-                ledger.delivered(direction, within);
+                counters.record_delivered(direction, within);
             }
         }
         if direction == Direction::Requests {
-            wire.undelivered.set(wire.undelivered.get() - chunk.bytes.len());
+            state.undelivered.set(state.undelivered.get() - chunk.bytes.len());
         }
         if within < chunk.bytes.len() {
-            ledger.cut_after_bytes();
-            ledger.publish();
-            return Err(Cut);
+            counters.record_cut_after_bytes();
+            counters.publish();
+            return Err(LimitReached);
         }
-        ledger.publish();
+        counters.publish();
         allowance = allowance.map(|left| left - within);
     }
-    pass_or_swallow(wire, direction).await;
-    if !(direction == Direction::Requests && wire.orders.borrow().clientless) {
+    pass_or_swallow(state, direction).await;
+    if !(direction == Direction::Requests && state.policy.borrow().client_closed) {
         // Nobody is there to be told that it has ended, if it fails.
         let _: io::Result<()> = to.shutdown().await;
     }
@@ -249,14 +254,14 @@ async fn write(
 }
 
 /// Waits while the direction is held back; then whether its chunks pass or are lost.
-async fn pass_or_swallow(wire: &Wire, direction: Direction) -> bool {
-    let flow = |orders: &Orders| match direction {
-        Direction::Requests => orders.requests,
-        Direction::Replies => orders.replies,
+async fn pass_or_swallow(state: &RelayState, direction: Direction) -> bool {
+    let flow = |policy: &RelayPolicy| match direction {
+        Direction::Requests => policy.requests,
+        Direction::Replies => policy.replies,
     };
-    let mut orders = wire.orders.subscribe();
-    match orders.wait_for(|orders| flow(orders) != Flow::Hold).await {
-        Ok(orders) => flow(&orders) == Flow::Pass,
+    let mut policy = state.policy.subscribe();
+    match policy.wait_for(|policy| flow(policy) != Flow::Hold).await {
+        Ok(policy) => flow(&policy) == Flow::Pass,
         // The sender is in the wire.
         Err(_) => false,
     }

@@ -2,14 +2,14 @@
 //!
 //! | case | what it proves |
 //! |---|---|
-//! | `a_barrier_that_was_never_set`, `a_latch_that_nobody_has_used` | waiting on one that does not exist |
+//! | `a_barrier_that_was_never_set`, `an_unused_latch_starts_at_its_full_count` | waiting on one that does not exist |
 //! | `a_restart_while_waiting_at_a_barrier`, `a_restart_while_waiting_for_a_latch` | the server crashes while clients wait |
 //! | `many_wait_at_a_barrier`, `many_count_a_latch_down` | many clients |
 //! | `spurious_wake_ups_at_a_barrier`, `spurious_wake_ups_at_a_latch` | waiters are woken and have to look |
 //!
 //! Beyond those of the table: `a_barrier_is_set_and_lifted`, `waits_outlast_cuts_and_lost_sessions`, `disagreeing_counts_are_refused`,
 //! `a_latch_is_used_again` (a reset misses no waiter), `a_dropped_count_is_counted_at_most_once` (dropped at every poll),
-//! `a_latch_is_exact_over_lost_replies`, `a_shutdown_ends_the_waits`, `strangers_and_bad_names`.
+//! `a_latch_is_exact_over_lost_replies`, `a_shutdown_ends_the_waits`, `foreign_data_and_bad_names_are_errors`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,9 +24,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::table;
-use crate::contract::World;
+use crate::contract::TestService;
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{BRIEF, PATIENCE, Scene, not_yet, soon, spawn};
+use crate::scene::{Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_pending, soon, spawn};
 
 table! {
     a_barrier_that_was_never_set [60]
@@ -34,7 +34,7 @@ table! {
     a_restart_while_waiting_at_a_barrier [61]
     many_wait_at_a_barrier [62]
     spurious_wake_ups_at_a_barrier [64]
-    a_latch_that_nobody_has_used [60]
+    an_unused_latch_starts_at_its_full_count [60]
     a_restart_while_waiting_for_a_latch [61]
     many_count_a_latch_down [62]
     spurious_wake_ups_at_a_latch [64]
@@ -44,21 +44,23 @@ table! {
     a_dropped_count_is_counted_at_most_once
     a_latch_is_exact_over_lost_replies
     a_shutdown_ends_the_waits
-    strangers_and_bad_names
+    foreign_data_and_bad_names_are_errors
 }
 
-fn at_barrier(node: &Coordinator) -> JoinHandle<Result<(), leasehold_core::Error>> {
+fn spawn_barrier_wait(node: &Coordinator) -> JoinHandle<Result<(), leasehold_core::Error>> {
     let barrier = node.barrier("one");
     spawn(async move { barrier.wait().await })
 }
 
-fn at_latch(node: &Coordinator, count: u32) -> JoinHandle<Result<(), leasehold_core::Error>> {
+fn spawn_latch_wait(node: &Coordinator, count: u32) -> JoinHandle<Result<(), leasehold_core::Error>> {
     let latch = node.latch("one", count);
     spawn(async move { latch.wait().await })
 }
 
 /// The waits go on; if one does not, how it ended is told.
-fn still<'a>(waiting: impl IntoIterator<Item = &'a mut JoinHandle<Result<(), leasehold_core::Error>>>) {
+fn assert_still_waiting<'a>(
+    waiting: impl IntoIterator<Item = &'a mut JoinHandle<Result<(), leasehold_core::Error>>>,
+) {
     for waiting in waiting {
         if let Some(ended) = waiting.now_or_never() {
             panic!("the wait is over: {ended:?}");
@@ -66,12 +68,12 @@ fn still<'a>(waiting: impl IntoIterator<Item = &'a mut JoinHandle<Result<(), lea
     }
 }
 
-async fn pass(waiting: JoinHandle<Result<(), leasehold_core::Error>>) {
+async fn expect_wait_ends(waiting: JoinHandle<Result<(), leasehold_core::Error>>) {
     soon("the waiter goes on", waiting).await.expect("no panic").expect("the wait ends well");
 }
 
 /// Does what may meet a service that is about to start, until it is done.
-async fn insist<H, T, F>(what: &str, handle: H, operation: impl Fn(H) -> F + Sync) -> T
+async fn retry_unavailable<H, T, F>(what: &str, handle: H, operation: impl Fn(H) -> F + Sync) -> T
 where
     H: Clone + Send + Sync,
     T: Send,
@@ -88,70 +90,73 @@ where
     .await
 }
 
-async fn a_barrier_that_was_never_set(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+async fn a_barrier_that_was_never_set(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let barrier = node.barrier("one");
     assert!(!barrier.is_set().await.expect("read"));
     soon("it lets pass", barrier.wait()).await.expect("the wait ends well");
     assert!(barrier.wait_for(Duration::ZERO).await.expect("answered"));
     barrier.lift().await.expect("there is nothing to lift");
     assert!(
-        scene.world.listing(scene.path_of(Kind::Barrier, "one").as_str()).await.is_empty(),
+        fixture.service.list_keys(fixture.path_of(Kind::Barrier, "one").as_str()).await.is_empty(),
         "nothing is written"
     );
 }
 
-async fn a_barrier_is_set_and_lifted(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.direct_node().await);
+async fn a_barrier_is_set_and_lifted(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let (barrier, theirs) = (node.barrier("one"), other.barrier("one"));
     for _ in 0..3 {
         theirs.set().await.expect("set");
         theirs.set().await.expect("it is set");
         soon("it is seen", async { while !barrier.is_set().await.expect("read") {} }).await;
-        let mut waiting = at_barrier(&node);
-        not_yet("it is set", barrier.wait()).await;
+        let mut waiting = spawn_barrier_wait(&node);
+        assert_pending("it is set", barrier.wait()).await;
         assert!(!barrier.wait_for(Duration::ZERO).await.expect("answered"));
-        still([&mut waiting]);
+        assert_still_waiting([&mut waiting]);
         theirs.lift().await.expect("lifted");
-        pass(waiting).await;
+        expect_wait_ends(waiting).await;
         soon("it lets pass", barrier.wait()).await.expect("the wait ends well");
         theirs.lift().await.expect("it is lifted");
     }
     theirs.set().await.expect("set");
     let start = Instant::now();
-    assert!(!theirs.wait_for(BRIEF).await.expect("answered"));
-    assert!(start.elapsed() >= BRIEF);
+    assert!(!theirs.wait_for(SHORT_TIMEOUT).await.expect("answered"));
+    assert!(start.elapsed() >= SHORT_TIMEOUT);
     theirs.lift().await.expect("lifted");
 }
 
-async fn a_restart_while_waiting_at_a_barrier(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let nodes = [scene.node().await, scene.node().await];
+async fn a_restart_while_waiting_at_a_barrier(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let nodes = [fixture.node().await, fixture.node().await];
     nodes[0].barrier("one").set().await.expect("set");
-    let mut waiting = nodes.each_ref().map(at_barrier);
-    not_yet("it is set", nodes[1].barrier("one").wait()).await;
-    world.restart().await;
-    assert!(insist("it is still set", nodes[0].barrier("one"), |it| async move { it.is_set().await }).await);
-    still(&mut waiting);
-    insist("it is lifted", nodes[1].barrier("one"), |it| async move { it.lift().await }).await;
+    let mut waiting = nodes.each_ref().map(spawn_barrier_wait);
+    assert_pending("it is set", nodes[1].barrier("one").wait()).await;
+    service.restart().await;
+    assert!(
+        retry_unavailable("it is still set", nodes[0].barrier("one"), |it| async move { it.is_set().await })
+            .await
+    );
+    assert_still_waiting(&mut waiting);
+    retry_unavailable("it is lifted", nodes[1].barrier("one"), |it| async move { it.lift().await }).await;
     for waiting in waiting {
-        pass(waiting).await;
+        expect_wait_ends(waiting).await;
     }
 }
 
-async fn many_wait_at_a_barrier(world: Arc<dyn World>) {
+async fn many_wait_at_a_barrier(service: Arc<dyn TestService>) {
     const WAITERS: usize = 100;
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await, scene.direct_node().await];
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     nodes[0].barrier("one").set().await.expect("set");
-    let mut waiting: Vec<_> = nodes.iter().cycle().take(WAITERS).map(at_barrier).collect();
-    not_yet("it is set", nodes[1].barrier("one").wait()).await;
-    still(&mut waiting);
+    let mut waiting: Vec<_> = nodes.iter().cycle().take(WAITERS).map(spawn_barrier_wait).collect();
+    assert_pending("it is set", nodes[1].barrier("one").wait()).await;
+    assert_still_waiting(&mut waiting);
     nodes[2].barrier("one").lift().await.expect("lifted");
     for waiting in waiting {
-        pass(waiting).await;
+        expect_wait_ends(waiting).await;
     }
 }
 
@@ -170,72 +175,79 @@ async fn touch(session: &Arc<dyn Session>, path: &KeyPath) {
     session.write(path, write).await.expect("written");
 }
 
-async fn spurious_wake_ups_at_a_barrier(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, stranger) = (scene.node().await, scene.stranger().await);
+async fn spurious_wake_ups_at_a_barrier(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, foreign_client) = (fixture.node().await, fixture.raw_session().await);
     let barrier = node.barrier("one");
     barrier.set().await.expect("set");
-    let mut waiting = at_barrier(&node);
+    let mut waiting = spawn_barrier_wait(&node);
     for _ in 0..10 {
-        touch(&stranger, &scene.path_of(Kind::Barrier, "one")).await;
+        touch(&foreign_client, &fixture.path_of(Kind::Barrier, "one")).await;
         sleep(Duration::from_millis(5)).await;
     }
-    not_yet("it is set", barrier.wait()).await;
-    still([&mut waiting]);
+    assert_pending("it is set", barrier.wait()).await;
+    assert_still_waiting([&mut waiting]);
     barrier.lift().await.expect("lifted");
-    pass(waiting).await;
+    expect_wait_ends(waiting).await;
 }
 
-async fn a_latch_that_nobody_has_used(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.direct_node().await);
+async fn an_unused_latch_starts_at_its_full_count(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let latch = node.latch("one", 2);
     assert_eq!(latch.count().await.expect("read"), 2);
     assert!(
-        scene.world.listing(scene.path_of(Kind::Latch, "one").as_str()).await.is_empty(),
+        fixture.service.list_keys(fixture.path_of(Kind::Latch, "one").as_str()).await.is_empty(),
         "nothing is written"
     );
     assert!(!latch.wait_for(Duration::ZERO).await.expect("answered"));
-    let mut waiting = at_latch(&node, 2);
-    not_yet("everything is left", latch.wait()).await;
+    let mut waiting = spawn_latch_wait(&node, 2);
+    assert_pending("everything is left", latch.wait()).await;
     let theirs = other.latch("one", 2);
     assert_eq!(theirs.count_down().await.expect("counted"), 1);
-    not_yet("one is left", latch.wait()).await;
-    still([&mut waiting]);
+    assert_pending("one is left", latch.wait()).await;
+    assert_still_waiting([&mut waiting]);
     assert_eq!(theirs.count_down().await.expect("counted"), 0);
-    pass(waiting).await;
+    expect_wait_ends(waiting).await;
     assert_eq!(theirs.count_down().await.expect("counted"), 0, "at zero it stays");
     soon("at once", latch.wait()).await.expect("the wait ends well");
     assert!(latch.wait_for(Duration::ZERO).await.expect("answered"));
     assert_eq!(latch.count().await.expect("read"), 0);
 }
 
-async fn a_restart_while_waiting_for_a_latch(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let nodes = [scene.node().await, scene.node().await];
+async fn a_restart_while_waiting_for_a_latch(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let nodes = [fixture.node().await, fixture.node().await];
     assert_eq!(nodes[0].latch("one", 2).count_down().await.expect("counted"), 1);
-    let mut waiting = nodes.each_ref().map(|node| at_latch(node, 2));
-    not_yet("one is left", nodes[1].latch("one", 2).wait()).await;
-    world.restart().await;
+    let mut waiting = nodes.each_ref().map(|node| spawn_latch_wait(node, 2));
+    assert_pending("one is left", nodes[1].latch("one", 2).wait()).await;
+    service.restart().await;
     assert_eq!(
-        insist("one is still left", nodes[0].latch("one", 2), |it| async move { it.count().await }).await,
+        retry_unavailable(
+            "one is still left",
+            nodes[0].latch("one", 2),
+            |it| async move { it.count().await }
+        )
+        .await,
         1
     );
-    still(&mut waiting);
+    assert_still_waiting(&mut waiting);
     assert_eq!(
-        insist("counted", nodes[1].latch("one", 2), |it| async move { it.count_down().await }).await,
+        retry_unavailable("counted", nodes[1].latch("one", 2), |it| async move { it.count_down().await })
+            .await,
         0
     );
     for waiting in waiting {
-        pass(waiting).await;
+        expect_wait_ends(waiting).await;
     }
 }
 
-async fn many_count_a_latch_down(world: Arc<dyn World>) {
+async fn many_count_a_latch_down(service: Arc<dyn TestService>) {
     const COUNT: u32 = 60;
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await, scene.direct_node().await];
-    let mut waiting: Vec<_> = nodes.iter().cycle().take(30).map(|node| at_latch(node, COUNT)).collect();
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
+    let mut waiting: Vec<_> =
+        nodes.iter().cycle().take(30).map(|node| spawn_latch_wait(node, COUNT)).collect();
     let counting = nodes.iter().cycle().take(COUNT as usize - 1).map(|node| {
         let latch = node.latch("one", COUNT);
         async move { latch.count_down().await.expect("counted") }
@@ -243,58 +255,58 @@ async fn many_count_a_latch_down(world: Arc<dyn World>) {
     let mut left = soon("all have counted", join_all(counting)).await;
     left.sort_unstable();
     assert!(left.into_iter().eq(1..COUNT), "each count was counted once");
-    not_yet("one is left", nodes[0].latch("one", COUNT).wait()).await;
-    still(&mut waiting);
+    assert_pending("one is left", nodes[0].latch("one", COUNT).wait()).await;
+    assert_still_waiting(&mut waiting);
     assert_eq!(nodes[1].latch("one", COUNT).count_down().await.expect("counted"), 0);
     for waiting in waiting {
-        pass(waiting).await;
+        expect_wait_ends(waiting).await;
     }
 }
 
-async fn spurious_wake_ups_at_a_latch(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, stranger) = (scene.node().await, scene.stranger().await);
+async fn spurious_wake_ups_at_a_latch(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, foreign_client) = (fixture.node().await, fixture.raw_session().await);
     let latch = node.latch("one", 1);
-    let mut waiting = at_latch(&node, 1);
-    not_yet("one is left", latch.wait()).await;
+    let mut waiting = spawn_latch_wait(&node, 1);
+    assert_pending("one is left", latch.wait()).await;
     for _ in 0..10 {
-        touch(&stranger, &scene.path_of(Kind::Latch, "one")).await;
+        touch(&foreign_client, &fixture.path_of(Kind::Latch, "one")).await;
         sleep(Duration::from_millis(5)).await;
     }
-    not_yet("one is left", latch.wait()).await;
-    still([&mut waiting]);
+    assert_pending("one is left", latch.wait()).await;
+    assert_still_waiting([&mut waiting]);
     assert_eq!(latch.count_down().await.expect("counted"), 0);
-    pass(waiting).await;
+    expect_wait_ends(waiting).await;
 }
 
-async fn waits_outlast_cuts_and_lost_sessions(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).expiring();
-    let (node, other) = (scene.node().await, scene.direct_node().await);
+async fn waits_outlast_cuts_and_lost_sessions(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_expiry();
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
     other.barrier("one").set().await.expect("set");
-    let (mut barrier, mut latch) = (at_barrier(&node), at_latch(&node, 1));
-    not_yet("it is set", node.barrier("one").wait()).await;
-    scene.expire(&node).await;
+    let (mut barrier, mut latch) = (spawn_barrier_wait(&node), spawn_latch_wait(&node, 1));
+    assert_pending("it is set", node.barrier("one").wait()).await;
+    fixture.expire(&node).await;
     sleep(Duration::from_millis(50)).await;
-    world.cut().await;
-    let mut begun_meanwhile = [at_barrier(&node), at_latch(&node, 1)];
+    service.cut().await;
+    let mut begun_meanwhile = [spawn_barrier_wait(&node), spawn_latch_wait(&node, 1)];
     // Longer than the session lasts: what goes on waits in the one after the next.
-    sleep(scene.longer_than_the_ttl()).await;
-    still([&mut barrier, &mut latch]);
-    still(&mut begun_meanwhile);
+    sleep(fixture.longer_than_the_ttl()).await;
+    assert_still_waiting([&mut barrier, &mut latch]);
+    assert_still_waiting(&mut begun_meanwhile);
     let unreached =
         node.barrier("one").wait_for(Duration::from_millis(100)).await.expect_err("nobody answers");
     assert_eq!(unreached.kind(), ErrorKind::Unavailable, "{unreached}");
     other.barrier("one").lift().await.expect("lifted");
     other.latch("one", 1).count_down().await.expect("counted");
-    world.heal().await;
+    service.heal().await;
     for waiting in [barrier, latch].into_iter().chain(begun_meanwhile) {
-        pass(waiting).await;
+        expect_wait_ends(waiting).await;
     }
 }
 
-async fn disagreeing_counts_are_refused(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+async fn disagreeing_counts_are_refused(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let refused = async |latch: CountDownLatch, kind: ErrorKind| {
         for error in [
             latch.count().await.expect_err("refused"),
@@ -306,31 +318,31 @@ async fn disagreeing_counts_are_refused(world: Arc<dyn World>) {
             assert_eq!((error.kind(), error.name()), (kind, Some("one")), "{error}");
         }
     };
-    let path = scene.path_of(Kind::Latch, "one");
-    let written = async || !scene.world.listing(path.as_str()).await.is_empty();
+    let path = fixture.path_of(Kind::Latch, "one");
+    let written = async || !fixture.service.list_keys(path.as_str()).await.is_empty();
     refused(node.latch("one", 0), ErrorKind::InvalidArgument).await;
     assert!(!written().await, "nothing is written");
-    let mut waiting = at_latch(&node, 2);
+    let mut waiting = spawn_latch_wait(&node, 2);
     soon("whoever waits first creates it", async {
         while !written().await {
             sleep(Duration::from_millis(20)).await;
         }
     })
     .await;
-    not_yet("everything is left", node.latch("one", 2).wait()).await;
+    assert_pending("everything is left", node.latch("one", 2).wait()).await;
     refused(other.latch("one", 3), ErrorKind::Mismatch).await;
     assert_eq!(node.latch("one", 2).count().await.expect("read"), 2, "the others count on");
-    still([&mut waiting]);
+    assert_still_waiting([&mut waiting]);
     waiting.abort();
 }
 
-async fn a_latch_is_used_again(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (node, other) = (scene.node().await, scene.direct_node().await);
+async fn a_latch_is_used_again(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let latch = other.latch("one", 1);
     assert!(!latch.reset().await.expect("answered"), "it is at its beginning");
     for _ in 0..20 {
-        let waiting = [at_latch(&node, 1), at_latch(&node, 1), at_latch(&other, 1)];
+        let waiting = [spawn_latch_wait(&node, 1), spawn_latch_wait(&node, 1), spawn_latch_wait(&other, 1)];
         // They wait for this round, or for the next: what must not be is that one waits for ever.
         assert_eq!(latch.count_down().await.expect("counted"), 0);
         assert!(latch.reset().await.expect("answered"), "nothing was left");
@@ -338,31 +350,31 @@ async fn a_latch_is_used_again(world: Arc<dyn World>) {
         assert!(!latch.reset().await.expect("answered"), "one is left");
         assert_eq!(latch.count_down().await.expect("counted"), 0);
         for waiting in waiting {
-            pass(waiting).await;
+            expect_wait_ends(waiting).await;
         }
         assert!(latch.reset().await.expect("answered"));
     }
     // A waiter that has seen a round learns of its end, although the next round has begun when the waiter looks again.
-    let (node, counts) = scene.counted().await;
-    let waiting = at_latch(&node, 1);
+    let (node, counts) = fixture.counting_node().await;
+    let waiting = spawn_latch_wait(&node, 1);
     soon("the waiter has looked", async {
         while counts.register_waits() == 0 {
             sleep(Duration::from_millis(1)).await;
         }
     })
     .await;
-    world.cut().await;
+    service.cut().await;
     latch.count_down().await.expect("counted");
     assert!(latch.reset().await.expect("answered"));
-    world.heal().await;
-    pass(waiting).await;
+    service.heal().await;
+    expect_wait_ends(waiting).await;
     assert_eq!(latch.count().await.expect("read"), 1);
 }
 
-async fn a_dropped_count_is_counted_at_most_once(world: Arc<dyn World>) {
+async fn a_dropped_count_is_counted_at_most_once(service: Arc<dyn TestService>) {
     const COUNT: u32 = 1_000_000;
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let latch = node.latch("one", COUNT);
     let pace = Duration::from_micros(300);
     let mut before = COUNT;
@@ -388,10 +400,10 @@ async fn a_dropped_count_is_counted_at_most_once(world: Arc<dyn World>) {
     assert_eq!(latch.count().await.expect("read"), before - 2);
 }
 
-async fn a_latch_is_exact_over_lost_replies(world: Arc<dyn World>) {
+async fn a_latch_is_exact_over_lost_replies(service: Arc<dyn TestService>) {
     const COUNT: u32 = 10_000;
-    let scene = Scene::new(&world).cut_at_times();
-    let (nodes, sound) = ([scene.node().await, scene.node().await], scene.direct_node().await);
+    let fixture = Fixture::new(&service).with_cuts();
+    let (nodes, sound) = ([fixture.node().await, fixture.node().await], fixture.direct_node().await);
     let (mut counted, mut doubtful) = (0, 0);
     for _ in 0..3 {
         let healed = &AtomicBool::new(false);
@@ -408,9 +420,9 @@ async fn a_latch_is_exact_over_lost_replies(world: Arc<dyn World>) {
         }));
         let disturbance = async {
             sleep(Duration::from_millis(2)).await;
-            world.cut_replies().await;
-            sleep(world.ttl() / 20).await;
-            world.heal().await;
+            service.cut_replies().await;
+            sleep(service.ttl() / 20).await;
+            service.heal().await;
             healed.store(true, Ordering::SeqCst);
         };
         let (outcomes, ()) = soon("all are answered", async { tokio::join!(counting, disturbance) }).await;
@@ -427,25 +439,25 @@ async fn a_latch_is_exact_over_lost_replies(world: Arc<dyn World>) {
     assert!((counted..=counted + doubtful).contains(&done), "{done} of {counted} and {doubtful} in doubt");
 }
 
-async fn a_shutdown_ends_the_waits(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+async fn a_shutdown_ends_the_waits(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     node.barrier("one").set().await.expect("set");
-    let waiting = [at_barrier(&node), at_latch(&node, 1)];
-    not_yet("everything is left", node.latch("one", 1).wait()).await;
-    soon("the shutdown ends", node.shutdown(PATIENCE)).await.expect("nothing is held");
+    let waiting = [spawn_barrier_wait(&node), spawn_latch_wait(&node, 1)];
+    assert_pending("everything is left", node.latch("one", 1).wait()).await;
+    soon("the shutdown ends", node.shutdown(TEST_TIMEOUT)).await.expect("nothing is held");
     for waiting in waiting {
         let error = soon("the wait ends", waiting).await.expect("no panic").expect_err("closed");
         assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
     }
     assert_eq!(node.barrier("one").set().await.expect_err("closed").kind(), ErrorKind::Closed);
     assert_eq!(node.latch("one", 1).count_down().await.expect_err("closed").kind(), ErrorKind::Closed);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn strangers_and_bad_names(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, stranger) = (scene.node().await, scene.stranger().await);
+async fn foreign_data_and_bad_names_are_errors(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, foreign_client) = (fixture.node().await, fixture.raw_session().await);
     let refused = async |barrier: Barrier, latch: CountDownLatch, kind: ErrorKind| {
         for error in [
             barrier.set().await.expect_err("refused"),
@@ -466,7 +478,7 @@ async fn strangers_and_bad_names(world: Arc<dyn World>) {
     for foreign in [&b"set"[..], b"leasehold/1 0:1\nround=0", b"\xff\n"] {
         for kind in [Kind::Barrier, Kind::Latch] {
             let write = RegisterWrite { value: foreign.into(), if_version: None, if_held: None };
-            stranger.write(&scene.path_of(kind, "one"), write).await.expect("written");
+            foreign_client.write(&fixture.path_of(kind, "one"), write).await.expect("written");
         }
         soon("it is seen", async {
             while node.barrier("one").is_set().await.is_ok() || node.latch("one", 1).count().await.is_ok() {}

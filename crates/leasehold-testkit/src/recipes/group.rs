@@ -2,14 +2,14 @@
 //!
 //! | case | what it proves |
 //! |---|---|
-//! | `who_joins_changes_and_leaves_is_seen_by_everybody` | all observers end up with the same members, in the order of joining |
-//! | `a_member_that_dies_is_seen_to_go` | an entry goes with its session, and all hear of it |
-//! | `the_sum_of_the_events_is_the_state` | events are the differences between states, over many changes at once |
-//! | `entries_of_strangers_are_no_members` | data beside the entries, and entries whose value is not of our making |
-//! | `a_lost_membership_says_so` | a membership ends with its session, and stays ended |
-//! | `who_stays_is_a_member_again` | `stay` takes the place again, with its newest value, and leaves when it is told to or dropped |
-//! | `following_goes_on_over_cuts_and_restarts` | streams are silent meanwhile, and end up with the newest state |
-//! | `what_cannot_work_is_refused` | bad names, values that are too large, a coordinator that is shut down |
+//! | `all_watchers_see_joins_changes_and_leaves` | all observers end up with the same members, in the order of joining |
+//! | `a_dead_member_causes_a_left_event` | an entry goes with its session, and all hear of it |
+//! | `replaying_the_events_gives_the_member_list` | events are the differences between states, over many changes at once |
+//! | `foreign_entries_are_not_members` | data beside the entries, and entries whose value is not of our making |
+//! | `a_lost_membership_is_reported_and_stays_lost` | a membership ends with its session, and stays ended |
+//! | `a_persistent_member_rejoins_after_session_loss` | `stay` takes the place again, with its newest value, and leaves when it is told to or dropped |
+//! | `streams_continue_across_cuts_and_restarts` | streams are silent meanwhile, and end up with the newest state |
+//! | `bad_names_large_values_and_calls_after_shutdown_fail` | bad names, values that are too large, a coordinator that is shut down |
 //! | `dropped_at_every_poll` | a join that is given up leaves nothing, a change and a release go on |
 
 use std::collections::HashMap;
@@ -23,19 +23,19 @@ use leasehold_core::{
 use tokio::time::{sleep, timeout};
 
 use super::table;
-use crate::contract::World;
+use crate::contract::TestService;
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{PATIENCE, Scene, soon, spawn};
+use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
 table! {
-    who_joins_changes_and_leaves_is_seen_by_everybody
-    a_member_that_dies_is_seen_to_go [63]
-    the_sum_of_the_events_is_the_state
-    entries_of_strangers_are_no_members [13]
-    a_lost_membership_says_so
-    who_stays_is_a_member_again
-    following_goes_on_over_cuts_and_restarts [61]
-    what_cannot_work_is_refused
+    all_watchers_see_joins_changes_and_leaves
+    a_dead_member_causes_a_left_event [63]
+    replaying_the_events_gives_the_member_list
+    foreign_entries_are_not_members [13]
+    a_lost_membership_is_reported_and_stays_lost
+    a_persistent_member_rejoins_after_session_loss
+    streams_continue_across_cuts_and_restarts [61]
+    bad_names_large_values_and_calls_after_shutdown_fail
     dropped_at_every_poll
 }
 
@@ -44,7 +44,7 @@ fn values(members: &[Member]) -> Vec<String> {
 }
 
 /// Waits until the stream shows members with these values, in this order.
-async fn shows(stream: &mut MemberStream, expected: &[&str]) -> Vec<Member> {
+async fn wait_for_members(stream: &mut MemberStream, expected: &[&str]) -> Vec<Member> {
     soon(&format!("the members are {expected:?}"), async {
         loop {
             let members = stream.next().await.expect("the coordinator is not shut down");
@@ -56,9 +56,9 @@ async fn shows(stream: &mut MemberStream, expected: &[&str]) -> Vec<Member> {
     .await
 }
 
-async fn who_joins_changes_and_leaves_is_seen_by_everybody(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, outsider) = (scene.node().await, scene.node().await, scene.node().await);
+async fn all_watchers_see_joins_changes_and_leaves(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, outsider) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let mut streams = [&node, &other, &outsider].map(|node| node.group("one").watch().expect("a sound name"));
     for stream in &mut streams {
         assert_eq!(soon("the first state", stream.next()).await, Some(Vec::new()));
@@ -69,7 +69,7 @@ async fn who_joins_changes_and_leaves_is_seen_by_everybody(world: Arc<dyn World>
     assert!(a.id() != again.id() && a.is_held());
     assert!(a.fencing_token() < b.fencing_token() && b.fencing_token() < again.fencing_token());
     for stream in &mut streams {
-        let members = shows(stream, &["a", "b", "a too"]).await;
+        let members = wait_for_members(stream, &["a", "b", "a too"]).await;
         assert_eq!(members.iter().map(|m| m.id).collect::<Vec<_>>(), [a.id(), b.id(), again.id()]);
         assert_eq!(members[1].token, b.fencing_token());
         assert_eq!(members[0].holder.pid, std::process::id());
@@ -81,43 +81,43 @@ async fn who_joins_changes_and_leaves_is_seen_by_everybody(world: Arc<dyn World>
     assert_eq!(values(&seen), ["a", "b changed", "a too"], "its own change is seen by itself at once");
     a.release().await.expect("released");
     for stream in &mut streams {
-        let members = shows(stream, &["b changed", "a too"]).await;
+        let members = wait_for_members(stream, &["b changed", "a too"]).await;
         assert_eq!(members[0].id, b.id(), "another value is no other member");
     }
     drop(b);
     drop(again);
     for stream in &mut streams {
-        shows(stream, &[]).await;
+        wait_for_members(stream, &[]).await;
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn a_member_that_dies_is_seen_to_go(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let node = scene.node().await;
-    let mut mortal = scene.mortal().await;
-    let dead = mortal.coordinator.group("one").join("dead").await.expect("joined");
+async fn a_dead_member_causes_a_left_event(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let node = fixture.node().await;
+    let mut killable = fixture.killable_node().await;
+    let dead = killable.coordinator.group("one").join("dead").await.expect("joined");
     let alive = node.group("one").join("alive").await.expect("joined");
     let mut events = node.group("one").events().expect("a sound name");
     for expected in [&dead, &alive] {
         let event = soon("an event for each that is there", events.next()).await;
         assert!(matches!(event, Some(GroupEvent::Joined(member)) if member.id == expected.id()));
     }
-    mortal.kill();
+    killable.kill();
     let event = soon("its session ends", events.next()).await;
     assert!(matches!(event, Some(GroupEvent::Left(member)) if member.id == dead.id()));
     assert_eq!(values(&node.group("one").members().await.expect("answered")), ["alive"]);
     assert!(alive.is_held() && !dead.is_held());
     alive.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
 /// The state that events add up to.
 #[derive(Default)]
-struct Sum(HashMap<MemberId, Member>);
+struct ReplayedMembers(HashMap<MemberId, Member>);
 
-impl Sum {
-    fn add(&mut self, event: GroupEvent) {
+impl ReplayedMembers {
+    fn apply(&mut self, event: GroupEvent) {
         match event {
             GroupEvent::Joined(member) => {
                 assert!(self.0.insert(member.id, member).is_none(), "it was not there");
@@ -132,14 +132,14 @@ impl Sum {
         }
     }
 
-    fn is(&self, members: &[Member]) -> bool {
+    fn matches(&self, members: &[Member]) -> bool {
         self.0.len() == members.len() && members.iter().all(|m| self.0.get(&m.id) == Some(m))
     }
 
-    async fn becomes(&mut self, events: &mut MemberEvents, members: &[Member]) {
+    async fn replay_until(&mut self, events: &mut MemberEvents, members: &[Member]) {
         soon("the sum is the state", async {
-            while !self.is(members) {
-                self.add(events.next().await.expect("the coordinator is not shut down"));
+            while !self.matches(members) {
+                self.apply(events.next().await.expect("the coordinator is not shut down"));
             }
         })
         .await;
@@ -147,23 +147,23 @@ impl Sum {
 
     /// Waits until the sum is the group's present state, and that is as it should be. A state that was read before may be one that the events have
     /// passed over, where sessions can end at any time.
-    async fn catches_up(
+    async fn catch_up(
         &mut self,
         events: &mut MemberEvents,
         group: &Group,
-        as_it_should_be: impl Fn(&[Member]) -> bool + Sync,
+        predicate: impl Fn(&[Member]) -> bool + Sync,
     ) {
         soon("the sum is the present state", async {
             loop {
                 // Without an answer there is nothing to compare; the wait goes on.
                 if let Ok(members) = group.members().await
-                    && as_it_should_be(&members)
-                    && self.is(&members)
+                    && predicate(&members)
+                    && self.matches(&members)
                 {
                     return;
                 }
                 if let Ok(event) = timeout(Duration::from_millis(20), events.next()).await {
-                    self.add(event.expect("the coordinator is not shut down"));
+                    self.apply(event.expect("the coordinator is not shut down"));
                 }
             }
         })
@@ -171,13 +171,13 @@ impl Sum {
     }
 }
 
-async fn the_sum_of_the_events_is_the_state(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await, scene.node().await];
+async fn replaying_the_events_gives_the_member_list(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let early = nodes[0].group("one").join("early").await.expect("joined");
     let mut followers: Vec<_> = nodes
         .iter()
-        .map(|node| (node.group("one").events().expect("a sound name"), Sum::default()))
+        .map(|node| (node.group("one").events().expect("a sound name"), ReplayedMembers::default()))
         .collect();
     for round in 0..4 {
         let busy = nodes.iter().enumerate().map(|(number, node)| {
@@ -217,34 +217,34 @@ async fn the_sum_of_the_events_is_the_state(world: Arc<dyn World>) {
             }
         })
         .await;
-        for (events, sum) in &mut followers {
-            sum.becomes(events, &state).await;
+        for (events, replayed) in &mut followers {
+            replayed.replay_until(events, &state).await;
         }
         drop(there);
         let mut state = state;
         state.truncate(1);
-        for (events, sum) in &mut followers {
-            sum.becomes(events, &state).await;
+        for (events, replayed) in &mut followers {
+            replayed.replay_until(events, &state).await;
         }
     }
     early.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn entries_of_strangers_are_no_members(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, path) = (scene.node().await, scene.path_of(Kind::Group, "one"));
-    world.plant_foreign(&path).await;
-    let planted = scene.listing().await;
+async fn foreign_entries_are_not_members(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, path) = (fixture.node().await, fixture.path_of(Kind::Group, "one"));
+    service.insert_foreign_data(&path).await;
+    let foreign = fixture.list_keys().await;
     let mut events = node.group("one").events().expect("a sound name");
     let member = node.group("one").join("a").await.expect("strangers are not in the way");
     // An entry of our form whose value says nothing that a member would.
-    let session = scene.stranger().await;
+    let session = fixture.raw_session().await;
     let attempt = AttemptIds::new().expect("randomness").next();
     let value = b"\xff\0 nothing of ours"[..].into();
     let entry = NewEntry { attempt, mode: Mode::Shared, value, only_if_free: false };
     session.queue(&path).enqueue(entry).await.expect("placed");
-    scene.observer().await.contenders_of(Kind::Group, "one", 2).await;
+    fixture.observer().await.wait_for_len_of(Kind::Group, "one", 2).await;
     let last = node.group("one").join("b").await.expect("joined");
     for expected in [&member, &last] {
         let event = soon("an event", events.next()).await;
@@ -260,44 +260,44 @@ async fn entries_of_strangers_are_no_members(world: Arc<dyn World>) {
     );
     member.release().await.expect("released");
     last.release().await.expect("released");
-    assert_eq!(scene.listing().await, planted, "and are left alone");
+    assert_eq!(fixture.list_keys().await, foreign, "and are left alone");
 }
 
-async fn a_lost_membership_says_so(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other) = (scene.node().await, scene.node().await);
+async fn a_lost_membership_is_reported_and_stays_lost(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let member = node.group("one").join("a").await.expect("joined");
     let mut watch = other.group("one").watch().expect("a sound name");
-    shows(&mut watch, &["a"]).await;
-    scene.expire(&node).await;
+    wait_for_members(&mut watch, &["a"]).await;
+    fixture.expire(&node).await;
     soon("the loss is told", member.lost()).await;
-    shows(&mut watch, &[]).await;
+    wait_for_members(&mut watch, &[]).await;
     let error = member.set_value("b").await.expect_err("it is no member");
     assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
     let next = soon("the next session", node.group("one").join("c")).await.expect("joined");
     assert!(!member.is_held() && next.id() != member.id());
     assert!(next.fencing_token() > member.fencing_token());
     assert!(member.release().await.expect_err("lost").is_lost());
-    shows(&mut watch, &["c"]).await;
+    wait_for_members(&mut watch, &["c"]).await;
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn who_stays_is_a_member_again(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other) = (scene.node().await, scene.node().await);
+async fn a_persistent_member_rejoins_after_session_loss(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let mut watch = other.group("one").watch().expect("a sound name");
-    let staying = node.group("one").stay("a").await.expect("joined");
-    let dropped = node.group("one").stay("dropped").await.expect("joined");
-    let first = shows(&mut watch, &["a", "dropped"]).await[0].id;
-    assert_eq!(staying.id(), Some(first));
-    let (left, given_up) = (staying.ended(), dropped.ended());
+    let persistent = node.group("one").join_persistent("a").await.expect("joined");
+    let dropped = node.group("one").join_persistent("dropped").await.expect("joined");
+    let first = wait_for_members(&mut watch, &["a", "dropped"]).await[0].id;
+    assert_eq!(persistent.id(), Some(first));
+    let (left, given_up) = (persistent.ended(), dropped.ended());
     drop(dropped);
     let told = soon("the end is told", given_up).await;
     assert_eq!((told.kind(), told.loss_reason()), (ErrorKind::Lost, Some(LossReason::Released)), "{told}");
-    staying.set_value("b");
-    shows(&mut watch, &["b"]).await;
-    scene.expire(&node).await;
+    persistent.set_value("b");
+    wait_for_members(&mut watch, &["b"]).await;
+    fixture.expire(&node).await;
     let second = soon("it is there again", async {
         loop {
             let members = watch.next().await.expect("the coordinator is not shut down");
@@ -309,57 +309,57 @@ async fn who_stays_is_a_member_again(world: Arc<dyn World>) {
     })
     .await;
     assert_eq!(second.value, "b", "the newest value");
-    staying.set_value("c");
-    shows(&mut watch, &["c"]).await;
-    assert_eq!(staying.id(), Some(second.id));
-    staying.leave().await.expect("released");
+    persistent.set_value("c");
+    wait_for_members(&mut watch, &["c"]).await;
+    assert_eq!(persistent.id(), Some(second.id));
+    persistent.leave().await.expect("released");
     let told = soon("the end is told", left).await;
     assert_eq!((told.kind(), told.loss_reason()), (ErrorKind::Lost, Some(LossReason::Released)), "{told}");
-    shows(&mut watch, &[]).await;
+    wait_for_members(&mut watch, &[]).await;
     // A shutdown does not wait for it, and tells it.
-    let last = node.group("one").stay("last").await.expect("joined");
-    shows(&mut watch, &["last"]).await;
+    let last = node.group("one").join_persistent("last").await.expect("joined");
+    wait_for_members(&mut watch, &["last"]).await;
     let ended = last.ended();
-    node.shutdown(PATIENCE).await.expect("nothing is in its way");
+    node.shutdown(TEST_TIMEOUT).await.expect("nothing is in its way");
     assert_eq!(soon("it is told", ended).await.kind(), ErrorKind::Closed);
     assert_eq!(last.id(), None);
     last.leave().await.expect("there is nothing to leave");
-    shows(&mut watch, &[]).await;
-    scene.nothing_is_left().await;
+    wait_for_members(&mut watch, &[]).await;
+    fixture.wait_until_empty().await;
 }
 
-async fn following_goes_on_over_cuts_and_restarts(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).expiring();
-    let (node, other) = (scene.node().await, scene.node().await);
+async fn streams_continue_across_cuts_and_restarts(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_expiry();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let mut events = other.group("one").events().expect("a sound name");
     let mut watch = other.group("one").watch().expect("a sound name");
-    let mut sum = Sum::default();
+    let mut replayed = ReplayedMembers::default();
     let group = node.group("one");
-    let staying = group.stay("a").await.expect("joined");
-    sum.catches_up(&mut events, &group, |members| members.len() == 1).await;
-    let before = staying.id();
+    let persistent = group.join_persistent("a").await.expect("joined");
+    replayed.catch_up(&mut events, &group, |members| members.len() == 1).await;
+    let before = persistent.id();
     // Longer than the sessions last.
-    world.cut().await;
-    sleep(scene.longer_than_the_ttl()).await;
-    world.heal().await;
+    service.cut().await;
+    sleep(fixture.longer_than_the_ttl()).await;
+    service.heal().await;
     let is_another = |members: &[Member]| members.len() == 1 && Some(members[0].id) != before;
-    sum.catches_up(&mut events, &group, is_another).await;
-    world.restart().await;
-    staying.set_value("b");
-    sum.catches_up(&mut events, &group, |members| members.len() == 1 && members[0].value == "b").await;
-    shows(&mut watch, &["b"]).await;
-    staying.leave().await.expect("released");
-    sum.becomes(&mut events, &[]).await;
-    scene.nothing_is_left().await;
+    replayed.catch_up(&mut events, &group, is_another).await;
+    service.restart().await;
+    persistent.set_value("b");
+    replayed.catch_up(&mut events, &group, |members| members.len() == 1 && members[0].value == "b").await;
+    wait_for_members(&mut watch, &["b"]).await;
+    persistent.leave().await.expect("released");
+    replayed.replay_until(&mut events, &[]).await;
+    fixture.wait_until_empty().await;
 }
 
-async fn what_cannot_work_is_refused(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+async fn bad_names_large_values_and_calls_after_shutdown_fail(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     for name in ["", "a\nb", &"x".repeat(256)] {
         let group = node.group(name);
         assert_eq!(group.join("a").await.expect_err("a bad name").kind(), ErrorKind::InvalidName);
-        assert_eq!(group.stay("a").await.expect_err("a bad name").kind(), ErrorKind::InvalidName);
+        assert_eq!(group.join_persistent("a").await.expect_err("a bad name").kind(), ErrorKind::InvalidName);
         assert_eq!(group.members().await.expect_err("a bad name").kind(), ErrorKind::InvalidName);
         assert_eq!(group.watch().expect_err("a bad name").kind(), ErrorKind::InvalidName);
         let error = group.events().expect_err("a bad name");
@@ -375,16 +375,16 @@ async fn what_cannot_work_is_refused(world: Arc<dyn World>) {
     assert!(member.is_held());
     member.release().await.expect("released");
     let mut watch = node.group("one").watch().expect("a sound name");
-    node.shutdown(PATIENCE).await.expect("nothing is held");
+    node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     soon("the stream ends", async { while watch.next().await.is_some() {} }).await;
     assert_eq!(node.group("one").join("a").await.expect_err("shut down").kind(), ErrorKind::Closed);
     assert_eq!(node.group("one").members().await.expect_err("shut down").kind(), ErrorKind::Closed);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn dropped_at_every_poll(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let group = node.group("one");
     let pace = Duration::from_micros(150);
     for polls in poll_counts() {
@@ -393,19 +393,19 @@ async fn dropped_at_every_poll(world: Arc<dyn World>) {
             break;
         }
         if polls % 16 == 1 {
-            scene.nothing_is_left().await;
+            fixture.wait_until_empty().await;
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     for polls in 1..12 {
-        if let Some(staying) = poll_times(group.stay("a"), polls, pace).await {
-            let leaving = staying.expect("joined").leave();
+        if let Some(persistent) = poll_times(group.join_persistent("a"), polls, pace).await {
+            let leaving = persistent.expect("joined").leave();
             if let Some(left) = poll_times(leaving, polls, pace).await {
                 left.expect("left");
             }
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     let member = group.join("a").await.expect("joined");
     for polls in 1..12 {
         // Once polled it goes on, and the next one comes after it.
@@ -413,10 +413,10 @@ async fn dropped_at_every_poll(world: Arc<dyn World>) {
             changed.expect("changed");
         }
         let mut watch = group.watch().expect("a sound name");
-        shows(&mut watch, &[&polls.to_string()]).await;
+        wait_for_members(&mut watch, &[&polls.to_string()]).await;
     }
     if let Some(released) = poll_times(member.release(), 1, pace).await {
         released.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use leasehold_core::LossReason;
 
 use super::table;
-use crate::contract::World;
-use crate::scene::{Scene, soon, spawn};
+use crate::contract::TestService;
+use crate::scene::{Fixture, soon, spawn};
 
 table! {
     a_maximum_hold_is_lost_and_handed_over
@@ -27,9 +27,9 @@ table! {
 /// Longer than any case.
 const LONG: Duration = Duration::from_secs(3600);
 
-async fn a_maximum_hold_is_lost_and_handed_over(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+async fn a_maximum_hold_is_lost_and_handed_over(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let mutex = node.mutex("one").max_hold(Duration::from_millis(300));
     let guard = mutex.lock().await.expect("locked");
     let next = spawn(async move { other.mutex("one").lock().await });
@@ -44,13 +44,13 @@ async fn a_maximum_hold_is_lost_and_handed_over(world: Arc<dyn World>) {
     // The session lives on: who was told of one loss can hold again.
     let again = soon("free", mutex.lock()).await.expect("locked");
     again.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn a_minimum_hold_outlives_its_guard(world: Arc<dyn World>) {
+async fn a_minimum_hold_outlives_its_guard(service: Arc<dyn TestService>) {
     const MIN: Duration = Duration::from_millis(700);
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let (mutex, others) = (node.mutex("one").min_hold(MIN), other.mutex("one"));
     for dropped in [true, false] {
         let before = Instant::now();
@@ -69,30 +69,30 @@ async fn a_minimum_hold_outlives_its_guard(world: Arc<dyn World>) {
         }
         next.release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn a_minimum_hold_dies_with_its_session(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other) = (scene.node().await, scene.node().await);
+async fn a_minimum_hold_dies_with_its_session(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let releasing = spawn(node.mutex("one").min_hold(LONG).lock().await.expect("locked").release());
     assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "it rests");
-    scene.expire(&node).await;
+    fixture.expire(&node).await;
     let next = soon("the service frees it", other.mutex("one").lock()).await.expect("locked");
     let released = soon("the release is answered", releasing).await.expect("no panic");
     assert!(released.expect_err("it was not there for as long as asked").is_lost());
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn a_shutdown_cuts_a_minimum_hold(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other) = (scene.node().await, scene.node().await);
+async fn a_shutdown_cuts_a_minimum_hold(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     drop(node.mutex("one").min_hold(LONG).lock().await.expect("locked"));
     let error = soon("it keeps to its grace", node.shutdown(Duration::from_millis(100))).await;
     assert_eq!(error.expect_err("it rests").unfinished, 1);
     assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "as long as the session lives");
     let next = soon("it goes with the session", other.mutex("one").lock()).await.expect("locked");
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

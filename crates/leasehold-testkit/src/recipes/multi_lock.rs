@@ -4,13 +4,13 @@
 //! | case | what it shows |
 //! |---|---|
 //! | `opposite_orders_do_not_deadlock`, `a_ring_of_overlapping_sets_does_not_deadlock` | one order whatever was asked for; one holder; a rising token a member |
-//! | `members_are_told_apart` | the order is by label, namespace, name; tokens by label and name |
+//! | `members_are_identified_by_label_namespace_and_name` | the order is by label, namespace, name; tokens by label and name |
 //! | `all_or_nothing`, `a_failed_member_gives_back_the_others` | a failed attempt has given everything back when it returns |
-//! | `one_budget_in_all` | one deadline for all members |
+//! | `one_timeout_covers_all_members` | one deadline for all members |
 //! | `dropped_at_every_poll` | cancel safety, while free, while waiting and while releasing |
-//! | `the_loss_of_one_ends_the_whole`, `work_is_dropped_with_the_first_loss` | a loss says which member it was; the others stay until they are released |
+//! | `losing_one_member_loses_the_multi_lock`, `work_is_dropped_with_the_first_loss` | a loss says which member it was; the others stay until they are released |
 //! | `a_member_lost_while_waiting_is_locked_anew` | a guard is never born without a member; what comes after the lost one is given back |
-//! | `a_shutdown_asks_for_all` | the cancellation token follows every member's coordinator |
+//! | `shutdown_of_one_member_cancels_the_token` | the cancellation token follows every member's coordinator |
 //! | `bad_sets_are_refused` | no members, one named twice, bad names: before anything is asked of the service |
 
 use std::sync::Arc;
@@ -19,27 +19,27 @@ use std::time::{Duration, Instant};
 use leasehold_core::{Coordinator, ErrorKind, FencingToken, LossReason, MultiHeld, MultiLock, Namespace};
 
 use super::table;
-use crate::contract::World;
+use crate::contract::TestService;
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{BRIEF, PATIENCE, Record, Scene, assert_out_of_time, soon, spawn};
+use crate::scene::{ExclusionChecker, Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_timed_out, soon, spawn};
 
 table! {
     opposite_orders_do_not_deadlock
     a_ring_of_overlapping_sets_does_not_deadlock
-    members_are_told_apart
+    members_are_identified_by_label_namespace_and_name
     all_or_nothing
     a_failed_member_gives_back_the_others
-    one_budget_in_all
+    one_timeout_covers_all_members
     dropped_at_every_poll
-    the_loss_of_one_ends_the_whole
+    losing_one_member_loses_the_multi_lock
     work_is_dropped_with_the_first_loss
     a_member_lost_while_waiting_is_locked_anew
-    a_shutdown_asks_for_all
+    shutdown_of_one_member_cancels_the_token
     bad_sets_are_refused
 }
 
 /// Of locks of one service, all under one label.
-fn of(node: &Coordinator, names: &[&str]) -> MultiLock {
+fn multi_lock_of(node: &Coordinator, names: &[&str]) -> MultiLock {
     names.iter().fold(MultiLock::new(), |multi, name| multi.member("service", node.mutex(name)))
 }
 
@@ -47,53 +47,54 @@ fn token(held: &MultiHeld, name: &str) -> FencingToken {
     held.token("service", name).expect("a member")
 }
 
-async fn opposite_orders_do_not_deadlock(world: Arc<dyn World>) {
+async fn opposite_orders_do_not_deadlock(service: Arc<dyn TestService>) {
     const ROUNDS: usize = 20;
-    let scene = Scene::new(&world);
-    let (one, two) = (scene.node().await, scene.node().await);
-    let records = [Record::default(), Record::default()];
+    let fixture = Fixture::new(&service);
+    let (one, two) = (fixture.node().await, fixture.node().await);
+    let checkers = [ExclusionChecker::default(), ExclusionChecker::default()];
     let rounds = |multi: MultiLock| {
-        let records = records.clone();
+        let checkers = checkers.clone();
         spawn(async move {
             for _ in 0..ROUNDS {
                 let guard = multi.lock().await.expect("locked");
                 assert_eq!(guard.members().iter().map(|m| m.name()).collect::<Vec<_>>(), ["left", "right"]);
-                for (record, member) in records.iter().zip(guard.members()) {
-                    record.enter(member);
+                for (checker, member) in checkers.iter().zip(guard.members()) {
+                    checker.enter(member);
                 }
                 tokio::task::yield_now().await;
-                records.iter().for_each(Record::leave);
+                checkers.iter().for_each(ExclusionChecker::leave);
                 guard.release().await.expect("released");
             }
         })
     };
-    let tasks = [rounds(of(&one, &["left", "right"])), rounds(of(&two, &["right", "left"]))];
+    let tasks =
+        [rounds(multi_lock_of(&one, &["left", "right"])), rounds(multi_lock_of(&two, &["right", "left"]))];
     for task in tasks {
         soon("nobody waits in a circle", task).await.expect("no panic");
     }
-    assert_eq!(records.map(|record| record.tenures()), [2 * ROUNDS; 2]);
-    scene.nothing_is_left().await;
+    assert_eq!(checkers.map(|checker| checker.hold_count()), [2 * ROUNDS; 2]);
+    fixture.wait_until_empty().await;
 }
 
-async fn a_ring_of_overlapping_sets_does_not_deadlock(world: Arc<dyn World>) {
+async fn a_ring_of_overlapping_sets_does_not_deadlock(service: Arc<dyn TestService>) {
     const ROUNDS: usize = 20;
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
-    let scene = Scene::new(&world);
-    let records: [Record; 4] = Default::default();
+    let fixture = Fixture::new(&service);
+    let checkers: [ExclusionChecker; 4] = Default::default();
     let mut tasks = Vec::new();
     for (left, name) in NAMES.into_iter().enumerate() {
         let right = (left + 1) % NAMES.len();
-        let multi = of(&scene.node().await, &[name, NAMES[right]]);
-        let records = [left, right].map(|at| (NAMES[at], records[at].clone()));
+        let multi = multi_lock_of(&fixture.node().await, &[name, NAMES[right]]);
+        let checkers = [left, right].map(|at| (NAMES[at], checkers[at].clone()));
         tasks.push(spawn(async move {
             for _ in 0..ROUNDS {
-                let entered = records.clone();
+                let entered = checkers.clone();
                 let work = |held: MultiHeld| async move {
-                    for (name, record) in &entered {
-                        record.enter(held.member("service", name).expect("a member"));
+                    for (name, checker) in &entered {
+                        checker.enter(held.member("service", name).expect("a member"));
                     }
                     tokio::task::yield_now().await;
-                    entered.iter().for_each(|(_, record)| record.leave());
+                    entered.iter().for_each(|(_, checker)| checker.leave());
                 };
                 multi.with(work).await.expect("done");
             }
@@ -102,15 +103,15 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(world: Arc<dyn World>) {
     for task in tasks {
         soon("nobody waits in a circle", task).await.expect("no panic");
     }
-    for record in records {
-        assert_eq!(record.tenures(), 2 * ROUNDS);
+    for checker in checkers {
+        assert_eq!(checker.hold_count(), 2 * ROUNDS);
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn members_are_told_apart(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+async fn members_are_identified_by_label_namespace_and_name(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let beside = Namespace::parse(&format!("{}-2", node.namespace().as_str())).expect("sound");
     let beside = node.session().namespace(beside).connect();
     let beside = soon("a session is opened", beside).await.expect("the service is reached");
@@ -137,37 +138,41 @@ async fn members_are_told_apart(world: Arc<dyn World>) {
     let again = multi.try_lock().await.expect("answered").expect("free");
     assert!(first.iter().zip(again.tokens()).all(|(first, then)| then > *first));
     drop(again);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn all_or_nothing(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
-    let multi = of(&node, &["a", "b", "c"]);
+async fn all_or_nothing(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let multi = multi_lock_of(&node, &["a", "b", "c"]);
     for busy in ["a", "b", "c"] {
         let held = other.mutex(busy).lock().await.expect("locked");
         assert!(multi.try_lock().await.expect("answered").is_none(), "{busy} is busy");
-        assert_eq!(scene.listing().await.len(), 1, "all that was taken was given back before it returned");
+        assert_eq!(
+            fixture.list_keys().await.len(),
+            1,
+            "all that was taken was given back before it returned"
+        );
         assert!(multi.try_lock_for(Duration::ZERO).await.expect("answered").is_none());
-        assert_eq!(scene.listing().await.len(), 1);
+        assert_eq!(fixture.list_keys().await.len(), 1);
         if busy == "c" {
-            assert_out_of_time(multi.try_lock_for(BRIEF).await);
+            assert_timed_out(multi.try_lock_for(SHORT_TIMEOUT).await);
         }
         for name in ["a", "b", "c"].into_iter().filter(|name| *name != busy) {
             drop(soon("given back in the background", other.mutex(name).lock()).await.expect("locked"));
         }
         held.release().await.expect("released");
-        scene.nothing_is_left().await;
+        fixture.wait_until_empty().await;
     }
     let guard = multi.try_lock().await.expect("answered").expect("free");
     drop(guard);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn a_failed_member_gives_back_the_others(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, closed) = (scene.node().await, scene.node().await);
-    closed.shutdown(PATIENCE).await.expect("nothing is held");
+async fn a_failed_member_gives_back_the_others(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, closed) = (fixture.node().await, fixture.node().await);
+    closed.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     let multi = MultiLock::new()
         .member("1", node.mutex("one"))
         .member("2", closed.mutex("two"))
@@ -176,38 +181,39 @@ async fn a_failed_member_gives_back_the_others(world: Arc<dyn World>) {
         let error = error.expect_err("a member's coordinator is closed");
         assert_eq!((error.kind(), error.name()), (ErrorKind::Closed, Some("two")), "{error}");
         assert!(error.to_string().contains("member \"2\""), "{error}");
-        assert!(scene.listing().await.is_empty(), "given back before it returned");
+        assert!(fixture.list_keys().await.is_empty(), "given back before it returned");
     }
-    let error = multi.try_lock_for(PATIENCE).await.expect_err("closed");
+    let error = multi.try_lock_for(TEST_TIMEOUT).await.expect_err("closed");
     assert_eq!(error.kind(), ErrorKind::Closed);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn one_budget_in_all(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+async fn one_timeout_covers_all_members(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let first = other.mutex("a").lock().await.expect("locked");
     let second = other.mutex("b").lock().await.expect("locked");
     let start = Instant::now();
-    let multi = of(&node, &["a", "b"]);
-    let waiting = spawn(async move { multi.try_lock_for(BRIEF).await });
-    observer.contenders("a", 2).await;
+    let multi = multi_lock_of(&node, &["a", "b"]);
+    let waiting = spawn(async move { multi.try_lock_for(SHORT_TIMEOUT).await });
+    observer.wait_for_len("a", 2).await;
     first.release().await.expect("released");
-    assert_out_of_time(soon("the time runs out", waiting).await.expect("no panic"));
-    assert!(start.elapsed() >= BRIEF, "{:?}", start.elapsed());
-    observer.contenders("a", 0).await;
-    observer.contenders("b", 1).await;
+    assert_timed_out(soon("the time runs out", waiting).await.expect("no panic"));
+    assert!(start.elapsed() >= SHORT_TIMEOUT, "{:?}", start.elapsed());
+    observer.wait_for_len("a", 0).await;
+    observer.wait_for_len("b", 1).await;
     second.release().await.expect("released");
-    scene.nothing_is_left().await;
-    let guard = of(&node, &["b", "a"]).try_lock_for(Duration::MAX).await.expect("answered").expect("free");
+    fixture.wait_until_empty().await;
+    let guard =
+        multi_lock_of(&node, &["b", "a"]).try_lock_for(Duration::MAX).await.expect("answered").expect("free");
     guard.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn dropped_at_every_poll(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
-    let (multi, same) = (of(&node, &["a", "b", "c"]), of(&other, &["c", "b", "a"]));
+async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let (multi, same) = (multi_lock_of(&node, &["a", "b", "c"]), multi_lock_of(&other, &["c", "b", "a"]));
     let pace = Duration::from_micros(200);
     // Free: until the future ends by itself.
     for polls in poll_counts() {
@@ -220,20 +226,20 @@ async fn dropped_at_every_poll(world: Arc<dyn World>) {
             break;
         }
         if polls % 16 == 1 {
-            scene.nothing_is_left().await;
+            fixture.wait_until_empty().await;
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     // The last member is held by somebody.
     for polls in (1..30).chain([60, 120, 240, 480]) {
         let held = other.mutex("c").lock().await.expect("locked");
         assert!(poll_times(multi.lock(), polls, pace).await.is_none(), "granted while another holds");
-        assert!(poll_times(multi.try_lock_for(PATIENCE), polls, pace).await.is_none());
+        assert!(poll_times(multi.try_lock_for(TEST_TIMEOUT), polls, pace).await.is_none());
         held.release().await.expect("released");
         let next = soon("the next is granted", same.lock()).await.expect("locked");
         next.release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     // A try meets a busy last member: dropped also while it gives back.
     let held = other.mutex("c").lock().await.expect("locked");
     for polls in poll_counts() {
@@ -257,21 +263,21 @@ async fn dropped_at_every_poll(world: Arc<dyn World>) {
         let next = soon("the next is granted", same.lock()).await.expect("locked");
         next.release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
 /// Two members, each over a node of its own.
-fn over(one: &Coordinator, two: &Coordinator) -> MultiLock {
+fn two_node_lock(one: &Coordinator, two: &Coordinator) -> MultiLock {
     MultiLock::new().member("one", one.mutex("a")).member("two", two.mutex("b"))
 }
 
-async fn the_loss_of_one_ends_the_whole(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (one, two, other) = (scene.node().await, scene.node().await, scene.node().await);
-    let guard = over(&one, &two).lock().await.expect("locked");
+async fn losing_one_member_loses_the_multi_lock(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (one, two, other) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let guard = two_node_lock(&one, &two).lock().await.expect("locked");
     let (held, lost, stop) = (guard.held(), guard.lost(), guard.cancellation_token());
     assert!(guard.is_held() && guard.loss().is_none() && !stop.is_cancelled());
-    scene.expire(&two).await;
+    fixture.expire(&two).await;
     let loss = soon("the loss is told", lost).await;
     assert_eq!((&*loss.label, &*loss.name, &loss.namespace), ("two", "b", two.namespace()));
     // Whichever is noticed first: the end of the session, or that of the entry that went with it.
@@ -293,20 +299,20 @@ async fn the_loss_of_one_ends_the_whole(world: Arc<dyn World>) {
     assert_eq!(soon("and is told for ever", held.lost()).await, loss);
     let next = other.mutex("a").try_lock().await.expect("answered").expect("the other one was released");
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     // With nothing lost, the end is a release.
-    let guard = soon("the next sessions", over(&one, &two).lock()).await.expect("locked");
+    let guard = soon("the next sessions", two_node_lock(&one, &two).lock()).await.expect("locked");
     let held = guard.held();
     guard.release().await.expect("released");
     assert!(!held.is_held());
     assert_eq!(held.lost().await.reason, LossReason::Released);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn work_is_dropped_with_the_first_loss(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (one, two) = (scene.node().await, scene.node().await);
-    let multi = over(&one, &two);
+async fn work_is_dropped_with_the_first_loss(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (one, two) = (fixture.node().await, fixture.node().await);
+    let multi = two_node_lock(&one, &two);
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let working = spawn(async move {
         let work = |held| async move {
@@ -317,20 +323,21 @@ async fn work_is_dropped_with_the_first_loss(world: Arc<dyn World>) {
     });
     let held: MultiHeld = soon("the work begins", beginning).await.expect("begun");
     assert!(held.is_held());
-    scene.expire(&one).await;
+    fixture.expire(&one).await;
     let error = soon("the work is dropped", working).await.expect("no panic").expect_err("lost");
     assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("a")), "{error}");
     assert!(error.to_string().contains("member \"one\""), "{error}");
-    scene.nothing_is_left().await;
-    let sum = soon("a session follows", over(&one, &two).with(|_| async { 1 + 1 })).await.expect("done");
+    fixture.wait_until_empty().await;
+    let sum =
+        soon("a session follows", two_node_lock(&one, &two).with(|_| async { 1 + 1 })).await.expect("done");
     assert_eq!(sum, 2);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn a_member_lost_while_waiting_is_locked_anew(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (loser, node, other) = (scene.node().await, scene.node().await, scene.node().await);
-    let observer = scene.observer().await;
+async fn a_member_lost_while_waiting_is_locked_anew(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (loser, node, other) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let observer = fixture.observer().await;
     let last = other.mutex("c").lock().await.expect("locked");
     let multi = MultiLock::new()
         .member("service", node.mutex("a"))
@@ -338,18 +345,18 @@ async fn a_member_lost_while_waiting_is_locked_anew(world: Arc<dyn World>) {
         .member("service", node.mutex("b2"))
         .member("service", node.mutex("c"));
     let waiting = spawn(async move { multi.lock().await });
-    observer.contenders("c", 2).await;
+    observer.wait_for_len("c", 2).await;
     let behind = spawn({
         let mutex = other.mutex("b");
         async move { mutex.lock().await }
     });
-    observer.contenders("b", 2).await;
-    scene.expire(&loser).await;
+    observer.wait_for_len("b", 2).await;
+    fixture.expire(&loser).await;
     let between = soon("the lost one goes to the next", behind).await.expect("no panic").expect("locked");
-    observer.contenders("b", 2).await;
+    observer.wait_for_len("b", 2).await;
     // What comes before it stays, what comes after it was given back.
-    observer.contenders("a", 1).await;
-    observer.contenders("c", 1).await;
+    observer.wait_for_len("a", 1).await;
+    observer.wait_for_len("c", 1).await;
     soon("free", other.mutex("b2").lock()).await.expect("locked").release().await.expect("released");
     last.release().await.expect("released");
     assert!(!waiting.is_finished(), "no guard without the lost member");
@@ -359,28 +366,28 @@ async fn a_member_lost_while_waiting_is_locked_anew(world: Arc<dyn World>) {
     assert!(guard.is_held());
     assert!(token(&guard, "b") > between_token, "it is another hold than the lost one");
     guard.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn a_shutdown_asks_for_all(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (one, two) = (scene.node().await, scene.node().await);
-    let guard = over(&one, &two).lock().await.expect("locked");
+async fn shutdown_of_one_member_cancels_the_token(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (one, two) = (fixture.node().await, fixture.node().await);
+    let guard = two_node_lock(&one, &two).lock().await.expect("locked");
     let stop = guard.cancellation_token();
-    let shutdown = spawn(async move { two.shutdown(PATIENCE).await });
+    let shutdown = spawn(async move { two.shutdown(TEST_TIMEOUT).await });
     soon("the work is asked to stop", stop.cancelled()).await;
     assert!(guard.is_held(), "it may be brought to a proper end");
     guard.release().await.expect("released");
     soon("the shutdown has waited", shutdown).await.expect("no panic").expect("nothing is held");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn bad_sets_are_refused(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+async fn bad_sets_are_refused(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let (again, sibling) =
-        (scene.node().await, soon("a session", node.session().connect()).await.expect("open"));
-    let twice = |label, mutex| of(&node, &["a", "one"]).member(label, mutex);
+        (fixture.node().await, soon("a session", node.session().connect()).await.expect("open"));
+    let twice = |label, mutex| multi_lock_of(&node, &["a", "one"]).member(label, mutex);
     let bad = [
         (MultiLock::new(), ErrorKind::InvalidArgument, "no members"),
         (twice("service", node.mutex("one")), ErrorKind::InvalidArgument, "named twice"),
@@ -393,7 +400,7 @@ async fn bad_sets_are_refused(world: Arc<dyn World>) {
         let errors = [
             multi.lock().await.expect_err(says),
             multi.try_lock().await.expect_err(says),
-            multi.try_lock_for(PATIENCE).await.expect_err(says),
+            multi.try_lock_for(TEST_TIMEOUT).await.expect_err(says),
             multi.with(|_| async {}).await.expect_err(says),
         ];
         for error in errors {
@@ -401,7 +408,7 @@ async fn bad_sets_are_refused(world: Arc<dyn World>) {
             assert!(error.to_string().contains(says), "{error}");
         }
     }
-    assert!(scene.listing().await.is_empty(), "nothing was asked of the service");
+    assert!(fixture.list_keys().await.is_empty(), "nothing was asked of the service");
     assert!(twice("service", node.mutex("two")).try_lock().await.expect("answered").is_some());
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

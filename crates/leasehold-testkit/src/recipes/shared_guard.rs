@@ -3,7 +3,7 @@
 //! | case | what it shows |
 //! |---|---|
 //! | `the_last_share_releases`, `dropped_shares_release_with_the_last` | one hold, given up once, with the last share |
-//! | `of_shares_that_end_together_one_is_the_last` | many at once |
+//! | `exactly_one_concurrent_share_release_is_the_last` | many at once |
 //! | `a_share_is_unwrapped_when_it_is_alone` | the guard itself comes back |
 //! | `a_loss_concerns_all_shares` | losing is told to everybody, and the last release reports it |
 //! | `a_share_does_not_make_the_lock_reentrant` | a second acquisition waits |
@@ -14,22 +14,22 @@ use std::sync::Arc;
 use leasehold_core::{Guard, MultiLock, MutexGuard, SharedGuard};
 
 use super::table;
-use crate::contract::World;
-use crate::scene::{Scene, soon, spawn};
+use crate::contract::TestService;
+use crate::scene::{Fixture, soon, spawn};
 
 table! {
     the_last_share_releases
     dropped_shares_release_with_the_last
-    of_shares_that_end_together_one_is_the_last
+    exactly_one_concurrent_share_release_is_the_last
     a_share_is_unwrapped_when_it_is_alone
     a_loss_concerns_all_shares
     a_share_does_not_make_the_lock_reentrant
     guards_of_all_kinds_are_shared
 }
 
-async fn the_last_share_releases(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+async fn the_last_share_releases(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let first = node.mutex("one").lock().await.expect("locked").share();
     let (second, third) = (first.clone(), first.clone());
     let held = third.held();
@@ -41,12 +41,12 @@ async fn the_last_share_releases(world: Arc<dyn World>) {
     assert!(second.release().await.expect("released"), "that was the last");
     assert!(!held.is_held());
     assert!(other.mutex("one").try_lock().await.expect("answered").is_some(), "it is free by then");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn dropped_shares_release_with_the_last(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+async fn dropped_shares_release_with_the_last(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
     drop(first);
@@ -57,13 +57,13 @@ async fn dropped_shares_release_with_the_last(world: Arc<dyn World>) {
     let held = second.held();
     drop(second);
     assert!(!held.is_held());
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn of_shares_that_end_together_one_is_the_last(world: Arc<dyn World>) {
+async fn exactly_one_concurrent_share_release_is_the_last(service: Arc<dyn TestService>) {
     const SHARES: usize = 8;
-    let scene = Scene::new(&world);
-    let mutex = scene.node().await.mutex("one");
+    let fixture = Fixture::new(&service);
+    let mutex = fixture.node().await.mutex("one");
     for _ in 0..20 {
         let shared = soon("the round before has ended", mutex.lock()).await.expect("locked").share();
         let start = Arc::new(tokio::sync::Barrier::new(SHARES + 1));
@@ -84,46 +84,46 @@ async fn of_shares_that_end_together_one_is_the_last(world: Arc<dyn World>) {
             last += usize::from(task.await.expect("no panic"));
         }
         assert_eq!(last, 1);
-        assert!(scene.listing().await.is_empty(), "the last one has waited for the service");
+        assert!(fixture.list_keys().await.is_empty(), "the last one has waited for the service");
     }
 }
 
-async fn a_share_is_unwrapped_when_it_is_alone(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+async fn a_share_is_unwrapped_when_it_is_alone(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
     let first = first.try_unwrap().expect_err("there is another");
     drop(second);
     let guard: MutexGuard = first.try_unwrap().expect("alone");
     guard.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn a_loss_concerns_all_shares(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let node = scene.node().await;
+async fn a_loss_concerns_all_shares(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
-    scene.expire(&node).await;
+    fixture.expire(&node).await;
     soon("the loss is told", second.lost()).await;
     assert!(!first.is_held() && !second.is_held() && !first.clone().is_held());
     assert!(!first.release().await.expect("not the last"));
     assert!(second.release().await.expect_err("lost").is_lost());
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn a_share_does_not_make_the_lock_reentrant(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let mutex = scene.node().await.mutex("one");
+async fn a_share_does_not_make_the_lock_reentrant(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let mutex = fixture.node().await.mutex("one");
     let shared = mutex.lock().await.expect("locked").share();
     let share = shared.clone();
     assert!(mutex.try_lock().await.expect("answered").is_none(), "the same task, with a share at hand");
     drop((shared, share));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-async fn guards_of_all_kinds_are_shared(world: Arc<dyn World>) {
+async fn guards_of_all_kinds_are_shared(service: Arc<dyn TestService>) {
     /// Code that takes a share of whatever guard.
     async fn pass_around<G: Guard<ReleaseError: std::fmt::Debug>>(shared: SharedGuard<G>) {
         let passed = shared.clone();
@@ -132,8 +132,8 @@ async fn guards_of_all_kinds_are_shared(world: Arc<dyn World>) {
         let Ok(guard) = shared.try_unwrap() else { panic!("alone") };
         guard.release().await.expect("released");
     }
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let lock = node.rw_lock("one");
     pass_around(lock.read().await.expect("locked").share()).await;
     pass_around(lock.write().await.expect("locked").share()).await;
@@ -143,5 +143,5 @@ async fn guards_of_all_kinds_are_shared(world: Arc<dyn World>) {
     let held = shared.held();
     pass_around(shared).await;
     assert!(!held.is_held());
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

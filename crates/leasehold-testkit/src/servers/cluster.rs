@@ -3,13 +3,13 @@ use std::time::{Duration, Instant};
 use super::error::StartError;
 use super::options::ServerOptions;
 use super::server::{Server, Service, start_members};
-use crate::patience::PATIENCE;
+use crate::patience::TEST_TIMEOUT;
 
 /// How many servers a cluster has.
 const MEMBERS: usize = 3;
 
 /// Between two looks for a leader.
-const PACE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Three servers that replicate each other.
 #[derive(Debug)]
@@ -71,19 +71,19 @@ impl<S: Service> Cluster<S> {
     /// # Panics
     /// After two minutes.
     pub async fn leader(&self) -> usize {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             let mut leaders = Vec::new();
             for (index, node) in self.nodes.iter().enumerate() {
-                if node.leads().await {
+                if node.is_leader().await {
                     leaders.push(index);
                 }
             }
             if let [leader] = leaders[..] {
                 return leader;
             }
-            assert!(Instant::now() < deadline, "{} has leaders {leaders:?} after {PATIENCE:?}", S::NAME);
-            tokio::time::sleep(PACE).await;
+            assert!(Instant::now() < deadline, "{} has leaders {leaders:?} after {TEST_TIMEOUT:?}", S::NAME);
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -6,7 +6,7 @@ use super::error::StartError;
 use super::metrics::Metrics;
 use super::options::ServerOptions;
 use super::ports::Port;
-use super::server::kind::Kind;
+use super::server::kind::ServerKind;
 use super::server::{Package, Server};
 use super::watchdog::CommandLine;
 use super::{http, site, storage};
@@ -23,9 +23,9 @@ pub type EtcdServer = Server<Etcd>;
 /// Three etcd servers.
 pub type EtcdCluster = Cluster<Etcd>;
 
-impl Kind for Etcd {
+impl ServerKind for Etcd {
     const NAME: &'static str = "etcd";
-    const IN_NETWORKS: bool = true;
+    const SUPPORTS_NETWORK_NAMESPACES: bool = true;
 
     async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
         let program = PACKAGE.program(options.program.as_deref(), "etcd")?;
@@ -80,7 +80,7 @@ impl Kind for Etcd {
                 let [certificate, key, authorities, _] = secured;
                 args.extend(["--cert-file".into(), certificate.into(), "--key-file".into(), key.into()]);
                 // An etcd that knows authorities asks everybody for a certificate.
-                if tls.clients_must_show_one {
+                if tls.client_certificate_required {
                     args.extend([
                         "--client-cert-auth".into(),
                         "--trusted-ca-file".into(),
@@ -94,7 +94,7 @@ impl Kind for Etcd {
                 // etcd 3.4 refuses to run there otherwise.
                 env.insert(0, ("ETCD_UNSUPPORTED_ARCH".into(), "arm64".into()));
             }
-            let line = site::inside(
+            let line = site::in_namespace(
                 options,
                 index,
                 CommandLine {
@@ -112,11 +112,11 @@ impl Kind for Etcd {
     }
 
     /// `/health` answers with an error status unless there is a leader and no alarm.
-    async fn serves(endpoint: &str) -> bool {
+    async fn is_serving(endpoint: &str) -> bool {
         http::request(endpoint, "/health", None).await.is_ok()
     }
 
-    async fn leads(endpoint: &str) -> bool {
+    async fn is_leader(endpoint: &str) -> bool {
         let metrics = http::request(endpoint, "/metrics", None).await.unwrap_or_default();
         Metrics::parse(&metrics).sum("etcd_server_is_leader") > 0.0
     }
@@ -136,7 +136,7 @@ impl Server<Etcd> {
     pub async fn metrics(&self) -> Metrics {
         match http::request(&self.endpoint(), "/metrics", None).await {
             Ok(text) => Metrics::parse(&text),
-            Err(error) => panic!("no metrics of {}: {error}", self.what()),
+            Err(error) => panic!("no metrics of {}: {error}", self.description()),
         }
     }
 
@@ -148,7 +148,7 @@ impl Server<Etcd> {
     pub async fn gateway(&self, path: &str, json: &str) -> String {
         match self.try_gateway(path, json).await {
             Ok(answer) => answer,
-            Err(error) => panic!("{} refused {path}: {error}", self.what()),
+            Err(error) => panic!("{} refused {path}: {error}", self.description()),
         }
     }
 

@@ -56,15 +56,15 @@ pub use error::StartError;
 pub use etcd::{Etcd, EtcdCluster, EtcdServer};
 pub use metrics::Metrics;
 pub use options::{ServerOptions, ServerTls, Storage};
-pub use program::{Place, Program, ProgramServer, Programmed, find_program};
-pub use redis::{Redis, RedisServer, SpeaksRedis};
+pub use program::{LaunchContext, Program, ProgramServer, ProgramService, find_program};
+pub use redis::{Redis, RedisProtocol, RedisServer};
 pub use redis_cluster::{RedisCluster, RedisNode};
 pub use resp::{RedisClient, RedisReply};
 pub use sentinel::{RedisSentinels, Sentinel};
 pub use server::{Server, Service};
 pub use small_disk::{fill_disk, free_disk};
 pub use sync_fault::SyncFault;
-pub use wall_clock::{Set, WallClock};
+pub use wall_clock::{ClockOffset, WallClock};
 pub use zookeeper::{ZooKeeper, ZooKeeperCluster, ZooKeeperServer};
 
 pub(crate) use ports::Port;

@@ -43,7 +43,7 @@ pub struct ServerTls {
     pub(crate) certificate: String,
     pub(crate) key: String,
     pub(crate) authorities: String,
-    pub(crate) clients_must_show_one: bool,
+    pub(crate) client_certificate_required: bool,
 }
 
 impl ServerTls {
@@ -54,13 +54,13 @@ impl ServerTls {
         authorities: impl Into<String>,
     ) -> Self {
         let (certificate, key, authorities) = (certificate.into(), key.into(), authorities.into());
-        Self { certificate, key, authorities, clients_must_show_one: false }
+        Self { certificate, key, authorities, client_certificate_required: false }
     }
 
     /// Clients without a certificate are refused.
     #[must_use]
-    pub fn clients_must_show_one(mut self) -> Self {
-        self.clients_must_show_one = true;
+    pub fn require_client_certificate(mut self) -> Self {
+        self.client_certificate_required = true;
         self
     }
 
@@ -138,12 +138,12 @@ impl ServerOptions {
     }
 
     /// What [`network`](Self::network) has set.
-    pub fn in_network(&self) -> Option<&Network> {
+    pub fn configured_network(&self) -> Option<&Network> {
         self.network.as_ref()
     }
 
     /// What [`wall_clock`](Self::wall_clock) has set.
-    pub fn by_clock(&self) -> Option<&WallClock> {
+    pub fn configured_wall_clock(&self) -> Option<&WallClock> {
         self.wall_clock.as_ref()
     }
 

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reserved_port_is_nobody_elses_until_dropped() {
+    fn a_port_stays_reserved_until_dropped() {
         let port = Port::reserve().unwrap();
         let again = reserve(port.number()).unwrap_err();
         assert_eq!(again.kind(), io::ErrorKind::AddrInUse);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_somebody_listens_on_is_not_taken() {
+    fn a_port_in_use_cannot_be_reserved() {
         let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
         assert!(reserve(stranger.local_addr().unwrap().port()).is_err());
     }

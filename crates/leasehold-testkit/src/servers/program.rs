@@ -5,7 +5,7 @@ use std::process::Command;
 use super::error::StartError;
 use super::options::ServerOptions;
 use super::ports::Port;
-use super::server::kind::Kind;
+use super::server::kind::ServerKind;
 use super::server::{Package, Server};
 use super::storage;
 use super::watchdog::CommandLine;
@@ -15,7 +15,7 @@ use super::watchdog::CommandLine;
 /// ```no_run
 /// use std::io;
 /// use std::process::Command;
-/// use leasehold_testkit::servers::{Place, Program, ProgramServer, ServerOptions, StartError, find_program};
+/// use leasehold_testkit::servers::{LaunchContext, Program, ProgramServer, ServerOptions, StartError, find_program};
 ///
 /// #[derive(Debug)]
 /// struct Mine;
@@ -23,7 +23,7 @@ use super::watchdog::CommandLine;
 /// impl Program for Mine {
 ///     const NAME: &'static str = "mine";
 ///
-///     fn command(place: &Place) -> Result<Command, StartError> {
+///     fn command(place: &LaunchContext) -> Result<Command, StartError> {
 ///         let mut command = Command::new(find_program("Mine", "mine-server", "MINE_BIN", "mined")?);
 ///         command.arg("--port").arg(place.port().to_string()).arg("--dir").arg(place.data_dir());
 ///         Ok(command)
@@ -47,27 +47,27 @@ pub trait Program: Send + Sync + 'static {
     /// The signal that ends it as suddenly as may be. One that consists of several processes, of which only the first would be killed,
     /// may have to be asked: by a signal that it handles itself, since `INT` and `QUIT` are ignored otherwise. If it does not end
     /// within ten seconds it is killed.
-    const STOP: &'static str = "KILL";
+    const STOP_SIGNAL: &'static str = "KILL";
 
     /// Makes its place ready, and answers what runs the server there in the foreground. It is called once a server; a restart runs the
     /// same command again over the same data.
     ///
     /// # Errors
     /// What the machine refuses; the test ends with it.
-    fn command(place: &Place) -> Result<Command, StartError>;
+    fn command(context: &LaunchContext) -> Result<Command, StartError>;
 
     /// Whether the server at `host:port` serves clients now.
-    fn serves(endpoint: &str) -> impl Future<Output = bool> + Send;
+    fn is_serving(endpoint: &str) -> impl Future<Output = bool> + Send;
 }
 
 /// Where a server is to run.
 #[derive(Debug)]
-pub struct Place {
+pub struct LaunchContext {
     port: u16,
     dir: PathBuf,
 }
 
-impl Place {
+impl LaunchContext {
     /// The port of 127.0.0.1 that it shall listen on.
     pub fn port(&self) -> u16 {
         self.port
@@ -93,8 +93,8 @@ impl Place {
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(StartError::io(what)(io::Error::other(format!("{}: {said}", output.status))))
+        let output_text = String::from_utf8_lossy(&output.stderr).into_owned();
+        Err(StartError::io(what)(io::Error::other(format!("{}: {output_text}", output.status))))
     }
 }
 
@@ -113,12 +113,12 @@ pub fn find_program(
 
 /// A [`Program`], as a [`Service`](super::Service).
 #[derive(Debug)]
-pub struct Programmed<P>(P);
+pub struct ProgramService<P>(P);
 
 /// One server of somebody else's.
-pub type ProgramServer<P> = Server<Programmed<P>>;
+pub type ProgramServer<P> = Server<ProgramService<P>>;
 
-impl<P: Program> Kind for Programmed<P> {
+impl<P: Program> ServerKind for ProgramService<P> {
     const NAME: &'static str = P::NAME;
 
     async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
@@ -126,8 +126,8 @@ impl<P: Program> Kind for Programmed<P> {
         for _ in 0..members {
             let port = Port::reserve()?;
             let placed = storage::fresh_dir(options.storage, P::NAME)?;
-            let place = Place { port: port.number(), dir: placed.0.clone() };
-            let command = match P::command(&place) {
+            let context = LaunchContext { port: port.number(), dir: placed.0.clone() };
+            let command = match P::command(&context) {
                 Ok(command) => command,
                 Err(error) => {
                     storage::remove(&placed.0);
@@ -145,7 +145,7 @@ impl<P: Program> Kind for Programmed<P> {
                 args,
                 env,
                 foreign_env_prefix: None,
-                stop_signal: P::STOP,
+                stop_signal: P::STOP_SIGNAL,
                 network: None,
             };
             servers.push(Server::launch(line, placed, port, Vec::new()).await?);
@@ -153,12 +153,12 @@ impl<P: Program> Kind for Programmed<P> {
         Ok(servers)
     }
 
-    async fn serves(endpoint: &str) -> bool {
-        P::serves(endpoint).await
+    async fn is_serving(endpoint: &str) -> bool {
+        P::is_serving(endpoint).await
     }
 
     /// Only what is known to this crate forms clusters.
-    async fn leads(_endpoint: &str) -> bool {
+    async fn is_leader(_endpoint: &str) -> bool {
         false
     }
 }

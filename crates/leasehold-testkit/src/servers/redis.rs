@@ -7,7 +7,7 @@ use super::error::StartError;
 use super::options::ServerOptions;
 use super::ports::Port;
 use super::resp::{RedisClient, RedisReply};
-use super::server::kind::Kind;
+use super::server::kind::ServerKind;
 use super::server::{Package, Server, Service};
 use super::watchdog::CommandLine;
 use super::{site, storage};
@@ -20,17 +20,17 @@ pub(super) const PACKAGE: Package =
 pub enum Redis {}
 
 /// What a server speaks that is Redis in one of its forms.
-pub trait SpeaksRedis: Service {}
+pub trait RedisProtocol: Service {}
 
-impl SpeaksRedis for Redis {}
+impl RedisProtocol for Redis {}
 
 /// One Redis server. It keeps an append-only file and syncs it at every write, so that it loses nothing when it is
 /// killed.
 pub type RedisServer = Server<Redis>;
 
-impl Kind for Redis {
+impl ServerKind for Redis {
     const NAME: &'static str = "redis";
-    const ASKS_LIBC_FOR_THE_TIME: bool = true;
+    const USES_LIBC_CLOCK: bool = true;
 
     /// The first member is the primary, the others are its replicas.
     async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
@@ -47,15 +47,15 @@ impl Kind for Redis {
     }
 
     /// It serves once it has loaded its data; whoever must say a password first is served too.
-    async fn serves(endpoint: &str) -> bool {
-        match ask(endpoint, &["PING"]).await {
+    async fn is_serving(endpoint: &str) -> bool {
+        match try_command(endpoint, &["PING"]).await {
             Some(RedisReply::Error(error)) => error.starts_with("NOAUTH"),
             answer => answer.is_some(),
         }
     }
 
-    async fn leads(endpoint: &str) -> bool {
-        let role = ask(endpoint, &["ROLE"]).await;
+    async fn is_leader(endpoint: &str) -> bool {
+        let role = try_command(endpoint, &["ROLE"]).await;
         matches!(role, Some(RedisReply::List(role)) if role.first() == Some(&RedisReply::Value(b"master".to_vec())))
     }
 }
@@ -87,7 +87,7 @@ pub(super) async fn launch<S: Service>(
     if let (Some(tls), Some(port)) = (&options.tls, &tls_port) {
         let files = tls.write(&placed.0).map_err(StartError::io("cannot write the certificates"))?;
         let [certificate, key, authorities, _] = files.map(PathBuf::into_os_string);
-        let clients = if tls.clients_must_show_one { "yes" } else { "no" };
+        let clients = if tls.client_certificate_required { "yes" } else { "no" };
         let settings: [(&str, OsString); 5] = [
             ("--tls-port", port.number().to_string().into()),
             ("--tls-cert-file", certificate),
@@ -109,11 +109,11 @@ pub(super) async fn launch<S: Service>(
     Ok(Server::launch(line, placed, port, peer_ports).await?.with_tls_port(tls_port))
 }
 
-pub(super) async fn ask(endpoint: &str, words: &[&str]) -> Option<RedisReply> {
+pub(super) async fn try_command(endpoint: &str, words: &[&str]) -> Option<RedisReply> {
     RedisClient::connect(endpoint).await.ok()?.command(words).await.ok()
 }
 
-impl<S: SpeaksRedis> Server<S> {
+impl<S: RedisProtocol> Server<S> {
     /// Sends a command over a connection of its own: what an administrator does behind a client's back.
     ///
     /// # Panics
@@ -124,9 +124,9 @@ impl<S: SpeaksRedis> Server<S> {
             Err(error) => Err(error),
         };
         match answer {
-            Ok(RedisReply::Error(error)) => panic!("{} refused: {error}", self.what()),
+            Ok(RedisReply::Error(error)) => panic!("{} refused: {error}", self.description()),
             Ok(reply) => reply,
-            Err(error) => panic!("{} does not answer: {error}", self.what()),
+            Err(error) => panic!("{} does not answer: {error}", self.description()),
         }
     }
 
@@ -138,9 +138,9 @@ impl<S: SpeaksRedis> Server<S> {
             let RedisReply::List(page) =
                 self.command(&["SCAN", &cursor, "MATCH", pattern, "COUNT", "1000"]).await
             else {
-                panic!("no page of {}", self.what());
+                panic!("no page of {}", self.description());
             };
-            let [next, found] = page.as_slice() else { panic!("no page of {}", self.what()) };
+            let [next, found] = page.as_slice() else { panic!("no page of {}", self.description()) };
             keys.extend(found.texts());
             cursor = next.text();
             if cursor == "0" {
@@ -152,12 +152,12 @@ impl<S: SpeaksRedis> Server<S> {
     }
 
     /// How often a command was called, those that scripts call included.
-    pub async fn calls(&self, command: &str) -> u64 {
+    pub async fn command_calls(&self, command: &str) -> u64 {
         self.stat(command, "calls").await
     }
 
     /// How long the server was busy with a command so far; with what a script calls, too.
-    pub async fn busy(&self, command: &str) -> Duration {
+    pub async fn command_time(&self, command: &str) -> Duration {
         Duration::from_micros(self.stat(command, "usec").await)
     }
 

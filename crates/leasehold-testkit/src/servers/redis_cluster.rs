@@ -3,11 +3,11 @@ use std::time::Instant;
 use super::error::StartError;
 use super::options::ServerOptions;
 use super::ports::Port;
-use super::redis::{Redis, SpeaksRedis, ask, launch};
+use super::redis::{Redis, RedisProtocol, launch, try_command};
 use super::resp::RedisReply;
-use super::server::kind::Kind;
-use super::server::{PACE, Server, start_members};
-use crate::patience::PATIENCE;
+use super::server::kind::ServerKind;
+use super::server::{POLL_INTERVAL, Server, start_members};
+use crate::patience::TEST_TIMEOUT;
 
 const SLOTS: usize = 16_384;
 
@@ -18,9 +18,9 @@ const PRIMARIES: usize = 3;
 #[derive(Debug, Clone, Copy)]
 pub enum RedisNode {}
 
-impl SpeaksRedis for RedisNode {}
+impl RedisProtocol for RedisNode {}
 
-impl Kind for RedisNode {
+impl ServerKind for RedisNode {
     const NAME: &'static str = "redis-node";
 
     /// They know nothing of each other.
@@ -42,12 +42,12 @@ impl Kind for RedisNode {
         Ok(nodes)
     }
 
-    async fn serves(endpoint: &str) -> bool {
-        Redis::serves(endpoint).await
+    async fn is_serving(endpoint: &str) -> bool {
+        Redis::is_serving(endpoint).await
     }
 
-    async fn leads(endpoint: &str) -> bool {
-        Redis::leads(endpoint).await
+    async fn is_leader(endpoint: &str) -> bool {
+        Redis::is_leader(endpoint).await
     }
 }
 
@@ -94,21 +94,21 @@ impl RedisCluster {
     /// # Panics
     /// After two minutes.
     pub async fn primary_of(&self, hash_tag: &str) -> &Server<RedisNode> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
-            let mut told = Vec::new();
+            let mut reported = Vec::new();
             for node in self.nodes.iter().filter(|node| node.is_running()) {
-                told.push(serves_slot(node, hash_tag).await);
+                reported.push(slot_owner(node, hash_tag).await);
             }
-            told.dedup();
-            if let [Some(endpoint)] = told.as_slice()
+            reported.dedup();
+            if let [Some(endpoint)] = reported.as_slice()
                 && let Some(node) = self.nodes.iter().find(|node| node.endpoint() == *endpoint)
-                && node.leads().await
+                && node.is_leader().await
             {
                 return node;
             }
-            assert!(Instant::now() < deadline, "no primary after {PATIENCE:?}, but {told:?}");
-            tokio::time::sleep(PACE).await;
+            assert!(Instant::now() < deadline, "no primary after {TEST_TIMEOUT:?}, but {reported:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -162,31 +162,32 @@ impl RedisCluster {
             let (port, bus) = (node.client_port().number().to_string(), node.peer_port().to_string());
             first.command(&["CLUSTER", "MEET", "127.0.0.1", &port, &bus]).await;
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let all = self.nodes.len();
-        self.until(deadline, |info| info.contains(&format!("cluster_known_nodes:{all}\r"))).await;
+        self.wait_for_cluster_info(deadline, |info| info.contains(&format!("cluster_known_nodes:{all}\r")))
+            .await;
         for (replica, primary) in replicas.iter().zip(primaries) {
             let id = id(primary).await;
             replica.command(&["CLUSTER", "REPLICATE", &id]).await;
         }
-        self.until(deadline, |info| info.contains("cluster_state:ok")).await;
+        self.wait_for_cluster_info(deadline, |info| info.contains("cluster_state:ok")).await;
         for replica in replicas {
             while !replica.command(&["INFO", "replication"]).await.text().contains("master_link_status:up") {
-                assert!(Instant::now() < deadline, "{} does not follow its primary", replica.what());
-                tokio::time::sleep(PACE).await;
+                assert!(Instant::now() < deadline, "{} does not follow its primary", replica.description());
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
 
-    async fn until(&self, deadline: Instant, reached: impl Fn(&str) -> bool) {
+    async fn wait_for_cluster_info(&self, deadline: Instant, reached: impl Fn(&str) -> bool) {
         for node in &self.nodes {
             loop {
                 let info = node.command(&["CLUSTER", "INFO"]).await.text();
                 if reached(&info) {
                     break;
                 }
-                assert!(Instant::now() < deadline, "{} knows no whole cluster: {info}", node.what());
-                tokio::time::sleep(PACE).await;
+                assert!(Instant::now() < deadline, "{} knows no whole cluster: {info}", node.description());
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -197,11 +198,11 @@ async fn id(node: &Server<RedisNode>) -> String {
 }
 
 /// Who serves the slot, as this node knows it.
-async fn serves_slot(node: &Server<RedisNode>, hash_tag: &str) -> Option<String> {
+async fn slot_owner(node: &Server<RedisNode>, hash_tag: &str) -> Option<String> {
     let endpoint = node.endpoint();
-    let slot = ask(&endpoint, &["CLUSTER", "KEYSLOT", &format!("{{{hash_tag}}}")]).await?;
+    let slot = try_command(&endpoint, &["CLUSTER", "KEYSLOT", &format!("{{{hash_tag}}}")]).await?;
     let RedisReply::Number(slot) = slot else { return None };
-    let RedisReply::List(ranges) = ask(&endpoint, &["CLUSTER", "SLOTS"]).await? else { return None };
+    let RedisReply::List(ranges) = try_command(&endpoint, &["CLUSTER", "SLOTS"]).await? else { return None };
     ranges.iter().find_map(|range| match range {
         RedisReply::List(range) => match range.as_slice() {
             [RedisReply::Number(from), RedisReply::Number(to), RedisReply::List(primary), ..]

@@ -5,12 +5,12 @@ use super::cluster::Cluster;
 use super::error::StartError;
 use super::options::ServerOptions;
 use super::ports::Port;
-use super::redis::{PACKAGE, Redis, RedisServer, SpeaksRedis, ask};
-use super::server::kind::Kind;
-use super::server::{PACE, Server, start_members};
+use super::redis::{PACKAGE, Redis, RedisProtocol, RedisServer, try_command};
+use super::server::kind::ServerKind;
+use super::server::{POLL_INTERVAL, Server, start_members};
 use super::storage;
 use super::watchdog::CommandLine;
-use crate::patience::PATIENCE;
+use crate::patience::TEST_TIMEOUT;
 
 /// How many sentinels there are, of which the greater part agrees on a failover.
 const SENTINELS: usize = 3;
@@ -19,9 +19,9 @@ const SENTINELS: usize = 3;
 #[derive(Debug, Clone, Copy)]
 pub enum Sentinel {}
 
-impl SpeaksRedis for Sentinel {}
+impl RedisProtocol for Sentinel {}
 
-impl Kind for Sentinel {
+impl ServerKind for Sentinel {
     const NAME: &'static str = "redis-sentinel";
 
     /// What they watch, the lines of the options say.
@@ -57,12 +57,12 @@ impl Kind for Sentinel {
         Ok(sentinels)
     }
 
-    async fn serves(endpoint: &str) -> bool {
-        Redis::serves(endpoint).await
+    async fn is_serving(endpoint: &str) -> bool {
+        Redis::is_serving(endpoint).await
     }
 
     /// None leads by itself: for each failover they choose one.
-    async fn leads(_endpoint: &str) -> bool {
+    async fn is_leader(_endpoint: &str) -> bool {
         false
     }
 }
@@ -100,7 +100,7 @@ impl RedisSentinels {
             Err(error) => error.panic(),
         };
         let started = Self { servers, sentinels };
-        started.know_each_other().await;
+        started.wait_for_discovery().await;
         started
     }
 
@@ -124,36 +124,38 @@ impl RedisSentinels {
     /// # Panics
     /// After two minutes.
     pub async fn primary(&self) -> &RedisServer {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
-            let mut told = Vec::new();
+            let mut reported = Vec::new();
             for sentinel in self.sentinels.iter().filter(|sentinel| sentinel.is_running()) {
                 let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", Self::NAME];
-                told.extend(
-                    ask(&sentinel.endpoint(), &question).await.map(|address| address.texts().join(":")),
+                reported.extend(
+                    try_command(&sentinel.endpoint(), &question)
+                        .await
+                        .map(|address| address.texts().join(":")),
                 );
             }
             for server in self.servers() {
-                let votes = told.iter().filter(|endpoint| **endpoint == server.endpoint()).count();
-                if votes * 2 > SENTINELS && server.leads().await {
+                let votes = reported.iter().filter(|endpoint| **endpoint == server.endpoint()).count();
+                if votes * 2 > SENTINELS && server.is_leader().await {
                     return server;
                 }
             }
-            assert!(Instant::now() < deadline, "no primary after {PATIENCE:?}, but {told:?}");
-            tokio::time::sleep(PACE).await;
+            assert!(Instant::now() < deadline, "no primary after {TEST_TIMEOUT:?}, but {reported:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn know_each_other(&self) {
-        let deadline = Instant::now() + PATIENCE;
+    async fn wait_for_discovery(&self) {
+        let deadline = Instant::now() + TEST_TIMEOUT;
         for sentinel in &self.sentinels {
             loop {
-                let told = sentinel.command(&["SENTINEL", "MASTER", Self::NAME]).await.texts();
+                let reported = sentinel.command(&["SENTINEL", "MASTER", Self::NAME]).await.texts();
                 let field = |name: &str| {
-                    let value = told
+                    let value = reported
                         .iter()
                         .position(|field| field == name)
-                        .map(|at| told[at + 1].parse().unwrap_or(0));
+                        .map(|at| reported[at + 1].parse().unwrap_or(0));
                     value.unwrap_or(0)
                 };
                 if field("num-slaves") == self.servers().len() - 1
@@ -161,8 +163,8 @@ impl RedisSentinels {
                 {
                     break;
                 }
-                assert!(Instant::now() < deadline, "the sentinels do not know each other: {told:?}");
-                tokio::time::sleep(PACE).await;
+                assert!(Instant::now() < deadline, "the sentinels do not know each other: {reported:?}");
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }

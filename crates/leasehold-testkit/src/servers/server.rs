@@ -15,14 +15,14 @@ use super::options::{ServerOptions, Storage};
 use super::ports::Port;
 use super::storage;
 use super::watchdog::{CommandLine, Watchdog};
-use crate::patience::PATIENCE;
+use crate::patience::TEST_TIMEOUT;
 use crate::signals;
 
 /// Between two questions whether it serves.
-pub(super) const PACE: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A stopped server accepts connections and never answers.
-const LONGEST_ANSWER: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many sets of ports are tried before giving up.
 const PORT_ATTEMPTS: usize = 5;
@@ -32,9 +32,9 @@ const LOG_LINES: usize = 20;
 
 /// A kind of server: [`Etcd`](super::Etcd), [`Redis`](super::Redis), [`ZooKeeper`](super::ZooKeeper), or a
 /// [`Program`](super::Program).
-pub trait Service: kind::Kind {}
+pub trait Service: kind::ServerKind {}
 
-impl<S: kind::Kind> Service for S {}
+impl<S: kind::ServerKind> Service for S {}
 
 pub(super) mod kind {
     use std::future::Future;
@@ -42,15 +42,15 @@ pub(super) mod kind {
     use super::{Server, ServerOptions, StartError};
 
     /// What tells one kind of server from another.
-    pub trait Kind: Sized + Send + Sync + 'static {
+    pub trait ServerKind: Sized + Send + Sync + 'static {
         /// What the server is called in errors and file names.
         const NAME: &'static str;
 
         /// Whether its members can run in a [`Network`](crate::network::Network).
-        const IN_NETWORKS: bool = false;
+        const SUPPORTS_NETWORK_NAMESPACES: bool = false;
 
         /// Whether it asks libc for the time, where a [`WallClock`](crate::servers::WallClock) stands.
-        const ASKS_LIBC_FOR_THE_TIME: bool = false;
+        const USES_LIBC_CLOCK: bool = false;
 
         /// Starts the processes of so many members of one cluster on fresh ports; waits for nothing.
         fn launch(
@@ -59,10 +59,10 @@ pub(super) mod kind {
         ) -> impl Future<Output = Result<Vec<Server<Self>>, StartError>> + Send;
 
         /// Whether the server at this address serves clients now.
-        fn serves(endpoint: &str) -> impl Future<Output = bool> + Send;
+        fn is_serving(endpoint: &str) -> impl Future<Output = bool> + Send;
 
         /// Whether it takes itself for the leader of its cluster.
-        fn leads(endpoint: &str) -> impl Future<Output = bool> + Send;
+        fn is_leader(endpoint: &str) -> impl Future<Output = bool> + Send;
     }
 }
 
@@ -137,7 +137,10 @@ impl<S: Service> Server<S> {
     /// # Panics
     /// If it was not.
     pub fn tls_endpoint(&self) -> String {
-        self.tls_port.as_ref().unwrap_or_else(|| panic!("{} has no port for TLS", self.what())).endpoint()
+        self.tls_port
+            .as_ref()
+            .unwrap_or_else(|| panic!("{} has no port for TLS", self.description()))
+            .endpoint()
     }
 
     pub(super) fn with_tls_port(self, tls_port: Option<Port>) -> Self {
@@ -165,19 +168,19 @@ impl<S: Service> Server<S> {
 
     /// The process id, unless the server was killed.
     pub fn pid(&self) -> Option<u32> {
-        self.watchdog.server()
+        self.watchdog.server_pid()
     }
 
     /// Whether the process exists; a stopped one does.
     pub fn is_running(&self) -> bool {
-        self.pid().is_some_and(signals::runs)
+        self.pid().is_some_and(signals::is_running)
     }
 
-    /// Kills the process with SIGKILL, or what comes nearest to it ([`Program::STOP`](super::Program::STOP)); returns when it is gone and its
+    /// Kills the process with SIGKILL, or what comes nearest to it ([`Program::STOP_SIGNAL`](super::Program::STOP_SIGNAL)); returns when it is gone and its
     /// port refuses connections. The data stays.
     pub async fn kill(&self) {
         if let Err(error) = self.watchdog.kill().await {
-            panic!("cannot kill {}: {error}", self.what());
+            panic!("cannot kill {}: {error}", self.description());
         }
     }
 
@@ -209,7 +212,7 @@ impl<S: Service> Server<S> {
     }
 
     /// Returns when the server serves, or has ended; whether it serves.
-    pub async fn ready_or_ended(&self) -> bool {
+    pub async fn ready_or_exited(&self) -> bool {
         match self.try_ready().await {
             Ok(()) => true,
             Err(StartError::Exited { .. }) => false,
@@ -219,17 +222,18 @@ impl<S: Service> Server<S> {
 
     /// Stops the process with SIGSTOP; returns when it has stopped. Its connections stay open and silent.
     pub fn pause(&self) {
-        let pid = self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to pause", self.what()));
+        let pid = self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to pause", self.description()));
         if let Err(error) = signals::stop(pid) {
-            panic!("cannot stop {}: {error}", self.what());
+            panic!("cannot stop {}: {error}", self.description());
         }
     }
 
     /// Lets a stopped process run again.
     pub fn resume(&self) {
-        let pid = self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to resume", self.what()));
+        let pid =
+            self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to resume", self.description()));
         if let Err(error) = signals::send(pid, Signal::CONT) {
-            panic!("cannot resume {}: {error}", self.what());
+            panic!("cannot resume {}: {error}", self.description());
         }
     }
 
@@ -240,16 +244,16 @@ impl<S: Service> Server<S> {
         String::from_utf8_lossy(log.get(start..).unwrap_or_default()).into_owned()
     }
 
-    pub(super) async fn leads(&self) -> bool {
-        self.asked(S::leads(&self.endpoint())).await
+    pub(super) async fn is_leader(&self) -> bool {
+        self.probe(S::is_leader(&self.endpoint())).await
     }
 
-    pub(super) fn what(&self) -> String {
+    pub(super) fn description(&self) -> String {
         format!("{} at {}", S::NAME, self.endpoint())
     }
 
     async fn try_respawn(&self, argument: &'static str) -> Result<(), StartError> {
-        let cannot = || StartError::io(format!("cannot start {}", self.what()));
+        let cannot = || StartError::io(format!("cannot start {}", self.description()));
         self.watchdog.kill().await.map_err(cannot())?;
         let log_size = fs::metadata(self.dir.join("log")).map_or(0, |log| log.len());
         self.log_start.store(log_size, Ordering::Relaxed);
@@ -257,36 +261,44 @@ impl<S: Service> Server<S> {
     }
 
     async fn try_ready(&self) -> Result<(), StartError> {
-        let deadline = Instant::now() + PATIENCE;
-        while !self.serves().await {
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        while !self.is_serving().await {
             // In this order: a process that is found gone has written all of its log.
             let running = self.is_running();
             let log = self.log();
             if log.to_lowercase().contains("address already in use") {
-                return Err(StartError::AddressInUse { what: self.what(), attempts: 1, log: tail(&log) });
+                return Err(StartError::AddressInUse {
+                    what: self.description(),
+                    attempts: 1,
+                    log: tail(&log),
+                });
             }
             if !running {
-                return Err(StartError::Exited { what: self.what(), log: tail(&log) });
+                return Err(StartError::Exited { what: self.description(), log: tail(&log) });
             }
             if Instant::now() > deadline {
-                return Err(StartError::NotReady { what: self.what(), within: PATIENCE, log: tail(&log) });
+                return Err(StartError::NotReady {
+                    what: self.description(),
+                    within: TEST_TIMEOUT,
+                    log: tail(&log),
+                });
             }
-            tokio::time::sleep(PACE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// At all its ports: ZooKeeper opens that for TLS after the other.
-    async fn serves(&self) -> bool {
+    async fn is_serving(&self) -> bool {
         let secured = async || match &self.tls_port {
             Some(port) => TcpStream::connect(port.endpoint()).await.is_ok(),
             None => true,
         };
-        self.asked(S::serves(&self.endpoint())).await && self.asked(secured()).await
+        self.probe(S::is_serving(&self.endpoint())).await && self.probe(secured()).await
     }
 
-    async fn asked(&self, question: impl Future<Output = bool>) -> bool {
-        tokio::time::timeout(LONGEST_ANSWER, question).await.unwrap_or(false)
+    async fn probe(&self, question: impl Future<Output = bool>) -> bool {
+        tokio::time::timeout(PROBE_TIMEOUT, question).await.unwrap_or(false)
     }
 }
 
@@ -300,7 +312,7 @@ pub(super) async fn start_members<S: Service>(
     options: &ServerOptions,
     members: usize,
 ) -> Result<Vec<Server<S>>, StartError> {
-    refuse_what_it_would_ignore::<S>(options)?;
+    reject_unsupported_options::<S>(options)?;
     let mut attempts = 0;
     loop {
         attempts += 1;
@@ -315,14 +327,14 @@ pub(super) async fn start_members<S: Service>(
 }
 
 /// A fault that never comes would make a test say what it has not seen.
-fn refuse_what_it_would_ignore<S: Service>(options: &ServerOptions) -> Result<(), StartError> {
-    if options.network.is_some() && !S::IN_NETWORKS {
+fn reject_unsupported_options<S: Service>(options: &ServerOptions) -> Result<(), StartError> {
+    if options.network.is_some() && !S::SUPPORTS_NETWORK_NAMESPACES {
         return Err(StartError::Unsupported {
             what: S::NAME,
             why: "its fixture starts it on 127.0.0.1 only",
         });
     }
-    if options.wall_clock.is_some() && !S::ASKS_LIBC_FOR_THE_TIME {
+    if options.wall_clock.is_some() && !S::USES_LIBC_CLOCK {
         let why = "it asks the kernel for the time by itself, so nothing can stand between";
         return Err(StartError::Unsupported { what: S::NAME, why });
     }

@@ -10,9 +10,9 @@ pub(super) fn host(options: &ServerOptions, member: usize) -> Ipv4Addr {
 }
 
 /// The same command line, inside the member's namespace if it has one.
-pub(super) fn inside(options: &ServerOptions, member: usize, line: CommandLine) -> CommandLine {
+pub(super) fn in_namespace(options: &ServerOptions, member: usize, line: CommandLine) -> CommandLine {
     let Some(network) = &options.network else { return line };
-    let mut words = network.prefix(member);
+    let mut words = network.command_prefix(member);
     words.push(line.program.into_os_string());
     words.extend(line.args);
     let program = words.remove(0).into();

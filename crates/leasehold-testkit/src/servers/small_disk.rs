@@ -30,9 +30,9 @@ pub(super) fn mount(dir: &Path, megabytes: u32) -> Result<(), StartError> {
     let output = Command::new("mount").args(["-t", "tmpfs", "-o", &options, &name]).arg(&data).output();
     let output = output.map_err(what())?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        let output_text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         let _ = fs::remove_dir_all(dir);
-        return Err(what()(io::Error::other(said)));
+        return Err(what()(io::Error::other(output_text)));
     }
     File::create(dir.join("small")).map(drop).map_err(what())
 }

@@ -7,7 +7,7 @@ use super::options::Storage;
 use super::small_disk;
 
 /// What a server may need: etcd preallocates two segments of 64 MB.
-const ENOUGH: u64 = 256 << 20;
+const MIN_FREE_BYTES: u64 = 256 << 20;
 
 const SHARED_MEMORY: &str = "/dev/shm";
 
@@ -66,7 +66,7 @@ fn is_tmpfs(dir: &Path) -> bool {
 }
 
 fn has_room(dir: &Path) -> bool {
-    rustix::fs::statvfs(dir).is_ok_and(|stat| stat.f_bavail.saturating_mul(stat.f_frsize) >= ENOUGH)
+    rustix::fs::statvfs(dir).is_ok_and(|stat| stat.f_bavail.saturating_mul(stat.f_frsize) >= MIN_FREE_BYTES)
 }
 
 #[cfg(test)]

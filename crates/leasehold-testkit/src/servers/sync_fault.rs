@@ -26,7 +26,7 @@ use crate::signals;
 const STRACE: Package = Package { what: "strace", package: "strace", variable: "LEASEHOLD_STRACE_BIN" };
 
 /// How long it may take to attach to all threads of a busy server.
-const LONGEST_ATTACH: Duration = Duration::from_secs(10);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Syncs are tampered with until this is dropped, or the server ends.
 #[derive(Debug)]
@@ -75,17 +75,17 @@ impl SyncFault {
             .spawn()
             .map_err(what())?;
         let mut fault = Self { target: pid, strace, log };
-        let deadline = Instant::now() + LONGEST_ATTACH;
+        let deadline = Instant::now() + ATTACH_TIMEOUT;
         while !is_traced(pid, fault.strace.id()) {
             if fault.strace.try_wait().map_err(what())?.is_some() {
                 if fault.hits() > 0 {
                     return Ok(fault);
                 }
-                let mut said = String::new();
+                let mut output_text = String::new();
                 if let Some(mut errors) = fault.strace.stderr.take() {
-                    let _ = errors.read_to_string(&mut said);
+                    let _ = errors.read_to_string(&mut output_text);
                 }
-                return Err(what()(io::Error::other(said.trim().to_owned())));
+                return Err(what()(io::Error::other(output_text.trim().to_owned())));
             }
             if Instant::now() > deadline {
                 return Err(what()(io::ErrorKind::TimedOut.into()));
@@ -108,7 +108,7 @@ impl<S: Service> Server<S> {
     /// # Panics
     /// As [`SyncFault::slow`].
     pub async fn slow_syncs(&self, by: Duration) -> SyncFault {
-        SyncFault::slow(self.traceable(), by).await
+        SyncFault::slow(self.expect_pid(), by).await
     }
 
     /// Each sync to the disk fails from now on, with EIO.
@@ -116,11 +116,11 @@ impl<S: Service> Server<S> {
     /// # Panics
     /// As [`SyncFault::slow`].
     pub async fn failing_syncs(&self) -> SyncFault {
-        SyncFault::failing(self.traceable()).await
+        SyncFault::failing(self.expect_pid()).await
     }
 
-    fn traceable(&self) -> u32 {
-        self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to attach to", self.what()))
+    fn expect_pid(&self) -> u32 {
+        self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to attach to", self.description()))
     }
 }
 
@@ -143,7 +143,7 @@ impl Drop for SyncFault {
             let _ = signals::send(self.strace.id(), Signal::TERM);
         }
         while let Ok(None) = self.strace.try_wait() {
-            if !signals::runs(self.target) {
+            if !signals::is_running(self.target) {
                 let _ = self.strace.kill();
             }
             std::thread::sleep(Duration::from_millis(1));

@@ -28,13 +28,13 @@ pub struct WallClock {
 
 /// Which way a clock is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Set {
+pub enum ClockOffset {
     /// Later than it is.
     Forward(Duration),
     /// Earlier than it is.
     Back(Duration),
     /// As it is.
-    Right,
+    Zero,
 }
 
 impl WallClock {
@@ -67,20 +67,20 @@ impl WallClock {
         if output.status.success() {
             return Ok(clock);
         }
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(StartError::io("`cc` does not compile wall_clock.c")(io::Error::other(said)))
+        let output_text = String::from_utf8_lossy(&output.stderr).into_owned();
+        Err(StartError::io("`cc` does not compile wall_clock.c")(io::Error::other(output_text)))
     }
 
     /// Sets it, compared with the right time.
     ///
     /// # Panics
     /// If its file is gone.
-    pub fn set(&self, to: Set) {
+    pub fn set(&self, to: ClockOffset) {
         let micros = |by: Duration| i64::try_from(by.as_micros()).unwrap_or(i64::MAX);
         let offset = match to {
-            Set::Forward(by) => micros(by),
-            Set::Back(by) => -micros(by),
-            Set::Right => 0,
+            ClockOffset::Forward(by) => micros(by),
+            ClockOffset::Back(by) => -micros(by),
+            ClockOffset::Zero => 0,
         };
         // In place: the servers have the file mapped.
         let file = OpenOptions::new().write(true).open(self.offset());

@@ -93,8 +93,8 @@ pub(super) struct Watchdog {
 #[derive(Debug)]
 struct Pipes {
     commands: ChildStdin,
-    answers: BufReader<ChildStdout>,
-    server: Option<u32>,
+    responses: BufReader<ChildStdout>,
+    server_pid: Option<u32>,
 }
 
 impl Watchdog {
@@ -112,7 +112,7 @@ impl Watchdog {
         command.envs(line.env).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut shell = command.spawn()?;
         let pipes = shell.stdin.take().zip(shell.stdout.take()).map(|(commands, answers)| {
-            Mutex::new(Pipes { commands, answers: BufReader::new(answers), server: None })
+            Mutex::new(Pipes { commands, responses: BufReader::new(answers), server_pid: None })
         });
         Ok(Self { shell, pipes, _network: line.network })
     }
@@ -120,9 +120,9 @@ impl Watchdog {
     /// Starts the server, after killing one that runs. `argument` follows those of its command line, unless it is empty.
     pub(super) async fn start(self: &Arc<Self>, argument: &'static str) -> io::Result<()> {
         self.blocking(move |pipes| {
-            pipes.server = None;
-            let answer = pipes.ask(&format!("start {argument}"))?;
-            pipes.server = Some(answer.parse().map_err(io::Error::other)?);
+            pipes.server_pid = None;
+            let answer = pipes.request(&format!("start {argument}"))?;
+            pipes.server_pid = Some(answer.parse().map_err(io::Error::other)?);
             Ok(())
         })
         .await
@@ -131,16 +131,16 @@ impl Watchdog {
     /// Ends the server with its signal, SIGKILL as a rule, and returns when it is gone.
     pub(super) async fn kill(self: &Arc<Self>) -> io::Result<()> {
         self.blocking(|pipes| {
-            pipes.server = None;
-            pipes.ask("kill").map(drop)
+            pipes.server_pid = None;
+            pipes.request("kill").map(drop)
         })
         .await
     }
 
     /// The server's process id, unless it was killed.
-    pub(super) fn server(&self) -> Option<u32> {
+    pub(super) fn server_pid(&self) -> Option<u32> {
         let pipes = self.pipes.as_ref()?;
-        pipes.lock().server
+        pipes.lock().server_pid
     }
 
     /// The shell answers in milliseconds, but for the kernel's time to take a process apart.
@@ -158,10 +158,10 @@ impl Watchdog {
 }
 
 impl Pipes {
-    fn ask(&mut self, command: &str) -> io::Result<String> {
+    fn request(&mut self, command: &str) -> io::Result<String> {
         self.commands.write_all(format!("{command}\n").as_bytes())?;
         let mut answer = String::new();
-        if self.answers.read_line(&mut answer)? == 0 {
+        if self.responses.read_line(&mut answer)? == 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server's watchdog is gone"));
         }
         Ok(answer.trim().to_owned())

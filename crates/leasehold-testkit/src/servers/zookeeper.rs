@@ -11,7 +11,7 @@ use super::cluster::Cluster;
 use super::error::StartError;
 use super::options::{ServerOptions, ServerTls};
 use super::ports::Port;
-use super::server::kind::Kind;
+use super::server::kind::ServerKind;
 use super::server::{Package, Server};
 use super::watchdog::CommandLine;
 use super::{site, storage};
@@ -45,10 +45,10 @@ pub type ZooKeeperServer = Server<ZooKeeper>;
 /// Three ZooKeeper servers.
 pub type ZooKeeperCluster = Cluster<ZooKeeper>;
 
-impl Kind for ZooKeeper {
+impl ServerKind for ZooKeeper {
     const NAME: &'static str = "zookeeper";
-    const IN_NETWORKS: bool = true;
-    const ASKS_LIBC_FOR_THE_TIME: bool = true;
+    const SUPPORTS_NETWORK_NAMESPACES: bool = true;
+    const USES_LIBC_CLOCK: bool = true;
 
     async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
         let java = JAVA.program(options.program.as_deref(), "java")?;
@@ -75,7 +75,7 @@ impl Kind for ZooKeeper {
             };
             let config = configure(&placed.0, index + 1, &ports.client, &format!("{cluster}{more}"), options)
                 .map_err(StartError::io("cannot write ZooKeeper's configuration"))?;
-            let line = site::inside(
+            let line = site::in_namespace(
                 options,
                 index,
                 CommandLine {
@@ -94,11 +94,11 @@ impl Kind for ZooKeeper {
     }
 
     /// The mode is answered by a server that serves: alone, or with a quorum.
-    async fn serves(endpoint: &str) -> bool {
+    async fn is_serving(endpoint: &str) -> bool {
         four_letter(endpoint, "srvr").await.is_ok_and(|answer| mode(&answer).is_some())
     }
 
-    async fn leads(endpoint: &str) -> bool {
+    async fn is_leader(endpoint: &str) -> bool {
         four_letter(endpoint, "srvr").await.is_ok_and(|answer| mode(&answer) == Some("leader"))
     }
 }
@@ -123,7 +123,7 @@ impl Server<ZooKeeper> {
     pub async fn four_letter(&self, word: &str) -> String {
         match four_letter(&self.endpoint(), word).await {
             Ok(answer) => answer,
-            Err(error) => panic!("no answer of {} to {word}: {error}", self.what()),
+            Err(error) => panic!("no answer of {} to {word}: {error}", self.description()),
         }
     }
 }
@@ -157,7 +157,7 @@ fn cluster_lines(ports: &[Ports]) -> String {
 /// What has a server speak TLS at one more port.
 fn tls_lines(tls: &ServerTls, port: &Port, dir: &Path) -> io::Result<String> {
     let [_, _, authorities, both] = tls.write(dir)?;
-    let clients = if tls.clients_must_show_one { "need" } else { "none" };
+    let clients = if tls.client_certificate_required { "need" } else { "none" };
     Ok(format!(
         "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
          secureClientPort={}\n\

@@ -7,26 +7,26 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend};
 
-use super::used::{Lent, Used};
+use super::used::{PooledServer, ServerPool};
 use crate::base64;
-use crate::contract::World;
+use crate::contract::TestService;
 use crate::proxy::Proxy;
 use crate::servers::{EtcdServer, ServerOptions};
 
-static USED: Used<EtcdServer> = Used::new();
+static POOL: ServerPool<EtcdServer> = ServerPool::new();
 
 /// An etcd server of its own, behind a proxy.
-pub struct EtcdWorld {
-    server: Lent<EtcdServer>,
+pub struct EtcdTestService {
+    server: PooledServer<EtcdServer>,
     proxy: Proxy,
     connect: fn(&str) -> Arc<dyn LockBackend>,
 }
 
-impl EtcdWorld {
+impl EtcdTestService {
     /// Reuses a server that an earlier world of this process has left, after emptying it. If there is none, starts one.
     /// `connect` makes the backend for a server at `host:port`.
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
-        let server = USED.emptied_or(empty, EtcdServer::start(ServerOptions::default())).await;
+        let server = POOL.reuse_or_start(reset_server, EtcdServer::start(ServerOptions::default())).await;
         let proxy = Proxy::start(&server.endpoint()).await;
         Self { server, proxy, connect }
     }
@@ -38,7 +38,7 @@ impl EtcdWorld {
 }
 
 /// Revokes all leases, and deletes all keys.
-async fn empty(server: &EtcdServer) -> io::Result<()> {
+async fn reset_server(server: &EtcdServer) -> io::Result<()> {
     let leases = server.try_gateway("/v3/lease/leases", "{}").await?;
     for lease in leases.split(r#""ID":""#).skip(1).filter_map(|rest| rest.split_once('"')) {
         server.try_gateway("/v3/lease/revoke", &format!(r#"{{"ID":"{}"}}"#, lease.0)).await?;
@@ -57,8 +57,8 @@ fn range(prefix: &str) -> String {
 }
 
 #[async_trait]
-impl World for EtcdWorld {
-    fn service(&self) -> &'static str {
+impl TestService for EtcdTestService {
+    fn name(&self) -> &'static str {
         "etcd"
     }
 
@@ -66,7 +66,7 @@ impl World for EtcdWorld {
         (self.connect)(&self.proxy.endpoint())
     }
 
-    fn direct(&self) -> Arc<dyn LockBackend> {
+    fn direct_backend(&self) -> Arc<dyn LockBackend> {
         (self.connect)(&self.server.endpoint())
     }
 
@@ -84,7 +84,7 @@ impl World for EtcdWorld {
         self.server.gateway("/v3/kv/deleterange", &format!("{{{}}}", range(&format!("{path}/")))).await;
     }
 
-    async fn plant_foreign(&self, path: &KeyPath) {
+    async fn insert_foreign_data(&self, path: &KeyPath) {
         self.put(&format!("{path}/"), b"").await;
         self.put(&format!("{path}/694d7f0d8ac2a31e"), b"an entry of Go's").await;
         self.put(&format!("{path}/1-0"), b"\xff\0\n").await;
@@ -92,7 +92,7 @@ impl World for EtcdWorld {
         self.put(&format!("{path}/01-0"), b"0123456789abcdef0123456789abcdef x\n").await;
     }
 
-    async fn listing(&self, prefix: &str) -> Vec<String> {
+    async fn list_keys(&self, prefix: &str) -> Vec<String> {
         let query = format!(r#"{{{},"keys_only":true}}"#, range(prefix));
         let answer = self.server.gateway("/v3/kv/range", &query).await;
         let keys = answer.split(r#""key":""#).skip(1).filter_map(|rest| rest.split_once('"'));

@@ -9,35 +9,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::{KeyPath, Kind, LockBackend, Namespace, Queue, Session, WireLayout, WireProfile};
+use leasehold_core::{
+    ClientLayout, ForeignQueueLayout, KeyPath, Kind, LockBackend, Namespace, Queue, Session,
+};
 
-use crate::altered::{Alteration, Altered};
-use crate::contract::World;
+use crate::altered::{BackendHooks, HookedBackend};
+use crate::contract::TestService;
 
 /// Above the paths of all queues.
-const ABOVE: &str = "laid-out";
+const PATH_PREFIX: &str = "laid-out";
 
 /// A world, seen through a profile's layouts.
-pub struct LaidOutWorld {
-    world: Arc<dyn World>,
-    profile: WireProfile,
+pub struct ForeignLayoutService {
+    inner: Arc<dyn TestService>,
+    layout: ClientLayout,
 }
 
-impl LaidOutWorld {
+impl ForeignLayoutService {
     /// Of a world whose backends speak the profile.
-    pub fn new(world: Arc<dyn World>, profile: WireProfile) -> Self {
-        Self { world, profile }
+    pub fn new(service: Arc<dyn TestService>, layout: ClientLayout) -> Self {
+        Self { inner: service, layout }
     }
 
-    fn laid_out(&self, backend: Arc<dyn LockBackend>) -> Arc<dyn LockBackend> {
-        Arc::new(Altered::new(backend, self.profile))
+    fn with_layout(&self, backend: Arc<dyn LockBackend>) -> Arc<dyn LockBackend> {
+        Arc::new(HookedBackend::new(backend, self.layout))
     }
 }
 
 /// Where the queue lies, as a path of ours.
-fn as_ours(path: &KeyPath) -> KeyPath {
+fn prefixed_path(path: &KeyPath) -> KeyPath {
     let (namespace, kind, segment) = parts(path);
-    let namespace = Namespace::parse(&format!("{ABOVE}/{namespace}")).expect("a sound namespace");
+    let namespace = Namespace::parse(&format!("{PATH_PREFIX}/{namespace}")).expect("a sound namespace");
     KeyPath::from_listing(&namespace, kind, segment).expect("a sound name")
 }
 
@@ -49,73 +51,73 @@ fn parts(path: &KeyPath) -> (&str, Kind, &str) {
 }
 
 #[async_trait]
-impl World for LaidOutWorld {
-    fn service(&self) -> &'static str {
-        self.world.service()
+impl TestService for ForeignLayoutService {
+    fn name(&self) -> &'static str {
+        self.inner.name()
     }
 
     fn backend(&self) -> Arc<dyn LockBackend> {
-        self.laid_out(self.world.backend())
+        self.with_layout(self.inner.backend())
     }
 
-    fn direct(&self) -> Arc<dyn LockBackend> {
-        self.laid_out(self.world.direct())
+    fn direct_backend(&self) -> Arc<dyn LockBackend> {
+        self.with_layout(self.inner.direct_backend())
     }
 
     fn ttl(&self) -> Duration {
-        self.world.ttl()
+        self.inner.ttl()
     }
 
     async fn expire_session(&self, id: &str) {
-        self.world.expire_session(id).await;
+        self.inner.expire_session(id).await;
     }
 
     async fn remove_queue(&self, path: &KeyPath) {
-        self.world.remove_queue(&as_ours(path)).await;
+        self.inner.remove_queue(&prefixed_path(path)).await;
     }
 
-    async fn plant_foreign(&self, path: &KeyPath) {
-        self.world.plant_foreign(&as_ours(path)).await;
+    async fn insert_foreign_data(&self, path: &KeyPath) {
+        self.inner.insert_foreign_data(&prefixed_path(path)).await;
     }
 
-    async fn listing(&self, prefix: &str) -> Vec<String> {
-        let above = format!("{ABOVE}/");
-        let laid_out = self.world.listing(&format!("{above}{prefix}")).await;
+    async fn list_keys(&self, prefix: &str) -> Vec<String> {
+        let above = format!("{PATH_PREFIX}/");
+        let laid_out = self.inner.list_keys(&format!("{above}{prefix}")).await;
         let laid_out = laid_out.into_iter().filter_map(|key| Some(key.strip_prefix(&above)?.to_owned()));
         // Tombstones are kept in the namespace.
-        self.world.listing(prefix).await.into_iter().chain(laid_out).collect()
+        self.inner.list_keys(prefix).await.into_iter().chain(laid_out).collect()
     }
 
     async fn cut(&self) {
-        self.world.cut().await;
+        self.inner.cut().await;
     }
 
     async fn heal(&self) {
-        self.world.heal().await;
+        self.inner.heal().await;
     }
 
     async fn cut_replies(&self) {
-        self.world.cut_replies().await;
+        self.inner.cut_replies().await;
     }
 
     async fn restart(&self) {
-        self.world.restart().await;
+        self.inner.restart().await;
     }
 
     async fn compact(&self) {
-        self.world.compact().await;
+        self.inner.compact().await;
     }
 }
 
 /// Puts the queues of a backend into the layout of this profile.
-impl Alteration for WireProfile {
+impl BackendHooks for ClientLayout {
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
         let (namespace, kind, _) = parts(path);
         let namespace = Namespace::parse(namespace).expect("a namespace of ours");
         // Only the prefix of etcd's layout may do without the slash.
         let slash = if *self == Self::EtcdV3 { "" } else { "/" };
-        let there = format!("{slash}{}", as_ours(path));
-        let layout = WireLayout::new(*self, kind);
+        let there = format!("{slash}{}", prefixed_path(path));
+        let layout = ForeignQueueLayout::new(*self, kind);
         session.queue(&KeyPath::verbatim(&namespace, layout, &there).expect("a sound path"))
     }
 }

@@ -1,4 +1,4 @@
-//! [Worlds](crate::contract::World) around real servers.
+//! [Worlds](crate::contract::TestService) around real servers.
 //!
 //! Each takes a function that makes the backend for an endpoint, so that this crate needs none of them.
 //!
@@ -10,8 +10,8 @@ mod redis;
 mod used;
 mod zookeeper;
 
-pub use etcd::EtcdWorld;
-pub use laid_out::LaidOutWorld;
-pub use redis::{RedisAddress, RedisWorld};
-pub use used::{Lent, Used};
-pub use zookeeper::{ZooKeeperWorld, end_zookeeper_session};
+pub use etcd::EtcdTestService;
+pub use laid_out::ForeignLayoutService;
+pub use redis::{RedisAddress, RedisTestService};
+pub use used::{PooledServer, ServerPool};
+pub use zookeeper::{ZooKeeperTestService, end_zookeeper_session};

@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend};
 
-use super::used::{Lent, Used};
-use crate::contract::World;
-use crate::patience::PATIENCE;
+use super::used::{PooledServer, ServerPool};
+use crate::contract::TestService;
+use crate::patience::TEST_TIMEOUT;
 use crate::proxy::Proxy;
 use crate::servers::{
-    Redis, RedisClient, RedisCluster, RedisNode, RedisReply, RedisServer, Server, ServerOptions, SpeaksRedis,
+    Redis, RedisClient, RedisCluster, RedisNode, RedisProtocol, RedisReply, RedisServer, Server,
+    ServerOptions,
 };
 
 /// Removes what begins with a queue's name, as an administrator might: without telling anybody.
@@ -35,55 +36,55 @@ end
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisAddress {
     /// As the servers tell it.
-    pub told: String,
+    pub advertised: String,
     /// Where it is reached.
-    pub at: String,
+    pub actual: String,
 }
 
 /// Makes a backend for servers.
 type Connect = Box<dyn Fn(&[RedisAddress]) -> Arc<dyn LockBackend> + Send + Sync>;
 
-static USED_CLUSTERS: Used<Vec<Server<RedisNode>>> = Used::new();
+static CLUSTER_POOL: ServerPool<Vec<Server<RedisNode>>> = ServerPool::new();
 
 /// One Redis server of its own, or a cluster, behind proxies.
-pub struct RedisWorld<S: SpeaksRedis> {
-    servers: Lent<Vec<Server<S>>>,
+pub struct RedisTestService<S: RedisProtocol> {
+    servers: PooledServer<Vec<Server<S>>>,
     proxies: Vec<Proxy>,
     connect: Connect,
     /// Which server had the keys that were asked for last.
-    served_last: AtomicUsize,
+    last_server_index: AtomicUsize,
 }
 
-impl RedisWorld<Redis> {
+impl RedisTestService<Redis> {
     /// Starts a server. `connect` makes the backend for one at `host:port`.
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
         let server = RedisServer::start(ServerOptions::default()).await;
-        Self::around(vec![server].into(), Box::new(move |servers| connect(&servers[0].at))).await
+        Self::with_proxies(vec![server].into(), Box::new(move |servers| connect(&servers[0].actual))).await
     }
 }
 
-impl RedisWorld<RedisNode> {
+impl RedisTestService<RedisNode> {
     /// Reuses a cluster of three primaries that an earlier world of this process has left, after emptying it. If there is none, starts one.
     /// `connect` makes the backend for its nodes.
     pub async fn start_cluster(connect: fn(&[RedisAddress]) -> Arc<dyn LockBackend>) -> Self {
         let start = async { RedisCluster::start(ServerOptions::default(), 0).await.into_nodes() };
-        let nodes = USED_CLUSTERS.emptied_or(async |nodes| empty(nodes).await, start).await;
-        Self::around(nodes, Box::new(connect)).await
+        let nodes = CLUSTER_POOL.reuse_or_start(async |nodes| reset_cluster(nodes).await, start).await;
+        Self::with_proxies(nodes, Box::new(connect)).await
     }
 }
 
-impl<S: SpeaksRedis> RedisWorld<S> {
-    async fn around(servers: Lent<Vec<Server<S>>>, connect: Connect) -> Self {
+impl<S: RedisProtocol> RedisTestService<S> {
+    async fn with_proxies(servers: PooledServer<Vec<Server<S>>>, connect: Connect) -> Self {
         let mut proxies = Vec::new();
         for server in servers.iter() {
             proxies.push(Proxy::start(&server.endpoint()).await);
         }
-        Self { servers, proxies, connect, served_last: AtomicUsize::new(0) }
+        Self { servers, proxies, connect, last_server_index: AtomicUsize::new(0) }
     }
 
     /// Sends a command to the server that has its keys.
     async fn command(&self, words: &[impl AsRef<[u8]>]) -> RedisReply {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let mut refusal = String::new();
         while Instant::now() < deadline {
             match self.try_command(words).await {
@@ -94,16 +95,16 @@ impl<S: SpeaksRedis> RedisWorld<S> {
             assert!(refusal.starts_with("CLUSTERDOWN"), "refused: {refusal}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        panic!("still refused after {PATIENCE:?}: {refusal}");
+        panic!("still refused after {TEST_TIMEOUT:?}: {refusal}");
     }
 
     async fn try_command(&self, words: &[impl AsRef<[u8]>]) -> RedisReply {
-        let known = self.served_last.load(Ordering::Relaxed);
+        let known = self.last_server_index.load(Ordering::Relaxed);
         for (at, server) in self.servers.iter().enumerate().cycle().skip(known).take(self.servers.len()) {
             match RedisClient::connect(&server.endpoint()).await.expect("it runs").command(words).await {
                 Ok(RedisReply::Error(refusal)) if refusal.starts_with("MOVED") => continue,
                 reply => {
-                    self.served_last.store(at, Ordering::Relaxed);
+                    self.last_server_index.store(at, Ordering::Relaxed);
                     return reply.expect("an answer");
                 }
             }
@@ -147,11 +148,11 @@ impl<S: SpeaksRedis> RedisWorld<S> {
 }
 
 /// Deletes all keys, once the cluster is whole: a world may have restarted its nodes.
-async fn empty(nodes: &[Server<RedisNode>]) -> io::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+async fn reset_cluster(nodes: &[Server<RedisNode>]) -> io::Result<()> {
+    let deadline = Instant::now() + TEST_TIMEOUT;
     for node in nodes {
         let mut client = RedisClient::connect(&node.endpoint()).await?;
-        while !is_whole(&client.command(&["CLUSTER", "INFO"]).await?) {
+        while !is_cluster_healthy(&client.command(&["CLUSTER", "INFO"]).await?) {
             if Instant::now() >= deadline {
                 return Err(io::ErrorKind::TimedOut.into());
             }
@@ -164,7 +165,7 @@ async fn empty(nodes: &[Server<RedisNode>]) -> io::Result<()> {
     Ok(())
 }
 
-fn is_whole(info: &RedisReply) -> bool {
+fn is_cluster_healthy(info: &RedisReply) -> bool {
     matches!(info, RedisReply::Value(_))
         && ["cluster_state:ok", "cluster_slots_ok:16384"].iter().all(|line| info.text().contains(line))
 }
@@ -181,23 +182,24 @@ fn split(path: &KeyPath) -> (&str, &str) {
 }
 
 #[async_trait]
-impl<S: SpeaksRedis> World for RedisWorld<S> {
-    fn service(&self) -> &'static str {
+impl<S: RedisProtocol> TestService for RedisTestService<S> {
+    fn name(&self) -> &'static str {
         "redis"
     }
 
     fn backend(&self) -> Arc<dyn LockBackend> {
         let pairs = self.servers.iter().zip(&self.proxies);
         let reached: Vec<_> = pairs
-            .map(|(server, proxy)| RedisAddress { told: server.endpoint(), at: proxy.endpoint() })
+            .map(|(server, proxy)| RedisAddress { advertised: server.endpoint(), actual: proxy.endpoint() })
             .collect();
         (self.connect)(&reached)
     }
 
-    fn direct(&self) -> Arc<dyn LockBackend> {
+    fn direct_backend(&self) -> Arc<dyn LockBackend> {
         let directly = self.servers.iter().map(Server::endpoint);
-        let directly: Vec<_> =
-            directly.map(|endpoint| RedisAddress { told: endpoint.clone(), at: endpoint }).collect();
+        let directly: Vec<_> = directly
+            .map(|endpoint| RedisAddress { advertised: endpoint.clone(), actual: endpoint })
+            .collect();
         (self.connect)(&directly)
     }
 
@@ -218,7 +220,7 @@ impl<S: SpeaksRedis> World for RedisWorld<S> {
         self.command(&["EVAL", REMOVE_QUEUE, "2", &index, &entries, queue]).await;
     }
 
-    async fn plant_foreign(&self, path: &KeyPath) {
+    async fn insert_foreign_data(&self, path: &KeyPath) {
         let (namespace, queue) = split(path);
         let attempt = "0123456789abcdef0123456789abcdef";
         let order = "0000000000000001";
@@ -252,7 +254,7 @@ impl<S: SpeaksRedis> World for RedisWorld<S> {
         }
     }
 
-    async fn listing(&self, prefix: &str) -> Vec<String> {
+    async fn list_keys(&self, prefix: &str) -> Vec<String> {
         let mut keys = self.keys(&format!("{{{prefix}*")).await;
         // The prefix may begin with a whole namespace.
         for (end, _) in prefix.match_indices('/') {

@@ -13,24 +13,24 @@ use tokio::runtime::Handle;
 /// What worlds have left for the next ones of the same process: servers, which take long to start.
 ///
 /// ```
-/// use leasehold_testkit::worlds::{Lent, Used};
+/// use leasehold_testkit::worlds::{PooledServer, ServerPool};
 ///
 /// # #[derive(Debug)] struct Server;
 /// # impl Server { async fn start() -> Self { Server } async fn empty(&self) -> std::io::Result<()> { Ok(()) } }
-/// static USED: Used<Server> = Used::new();
+/// static POOL: ServerPool<Server> = ServerPool::new();
 ///
 /// struct MyWorld {
-///     server: Lent<Server>, // as if it were its own
+///     server: PooledServer<Server>, // as if it were its own
 /// }
 ///
 /// # futures::executor::block_on(async {
-/// let world = MyWorld { server: USED.emptied_or(Server::empty, Server::start()).await };
+/// let world = MyWorld { server: POOL.reuse_or_start(Server::empty, Server::start()).await };
 /// # drop(world) });
 /// ```
 #[derive(Debug)]
-pub struct Used<T: 'static>(Mutex<Vec<T>>);
+pub struct ServerPool<T: 'static>(Mutex<Vec<T>>);
 
-impl<T: Send> Used<T> {
+impl<T: Send> ServerPool<T> {
     /// For a `static`.
     pub const fn new() -> Self {
         Self(Mutex::new(Vec::new()))
@@ -41,17 +41,17 @@ impl<T: Send> Used<T> {
     ///
     /// # Cancel safety
     /// Servers that are being emptied are dropped.
-    pub async fn emptied_or<E>(
+    pub async fn reuse_or_start<E>(
         &'static self,
-        empty: impl AsyncFn(&T) -> Result<(), E>,
+        reset: impl AsyncFn(&T) -> Result<(), E>,
         start: impl Future<Output = T>,
-    ) -> Lent<T> {
+    ) -> PooledServer<T> {
         while let Some(servers) = self.take() {
-            if empty(&servers).await.is_ok() {
-                return Lent { servers: Some(servers), to: Some(self) };
+            if reset(&servers).await.is_ok() {
+                return PooledServer { servers: Some(servers), pool: Some(self) };
             }
         }
-        Lent { servers: Some(start.await), to: Some(self) }
+        PooledServer { servers: Some(start.await), pool: Some(self) }
     }
 
     fn take(&self) -> Option<T> {
@@ -59,8 +59,8 @@ impl<T: Send> Used<T> {
     }
 
     /// Leaves servers here once the present runtime has ended, at once if there is none.
-    fn keep(&'static self, servers: T) {
-        let leaving = Leaving { servers: Some(servers), to: self };
+    fn return_after_runtime_ends(&'static self, servers: T) {
+        let leaving = ReturnOnDrop { servers: Some(servers), pool: self };
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(async move {
                 let _leaving = leaving;
@@ -70,28 +70,28 @@ impl<T: Send> Used<T> {
     }
 }
 
-impl<T: Send> Default for Used<T> {
+impl<T: Send> Default for ServerPool<T> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-/// Servers of a world. When it is dropped, they are left where they were [taken from](Used::emptied_or), unless the world's case has panicked: what that has done
+/// Servers of a world. When it is dropped, they are left where they were [taken from](ServerPool::reuse_or_start), unless the world's case has panicked: what that has done
 /// to them nobody knows. Made from a value, they are the world's own.
 #[derive(Debug)]
-pub struct Lent<T: Send + 'static> {
+pub struct PooledServer<T: Send + 'static> {
     /// `None` while this is dropped.
     servers: Option<T>,
-    to: Option<&'static Used<T>>,
+    pool: Option<&'static ServerPool<T>>,
 }
 
-impl<T: Send> From<T> for Lent<T> {
+impl<T: Send> From<T> for PooledServer<T> {
     fn from(servers: T) -> Self {
-        Self { servers: Some(servers), to: None }
+        Self { servers: Some(servers), pool: None }
     }
 }
 
-impl<T: Send> Deref for Lent<T> {
+impl<T: Send> Deref for PooledServer<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -99,24 +99,24 @@ impl<T: Send> Deref for Lent<T> {
     }
 }
 
-impl<T: Send> Drop for Lent<T> {
+impl<T: Send> Drop for PooledServer<T> {
     fn drop(&mut self) {
-        if let (Some(servers), Some(to)) = (self.servers.take(), self.to)
+        if let (Some(servers), Some(to)) = (self.servers.take(), self.pool)
             && !std::thread::panicking()
         {
-            to.keep(servers);
+            to.return_after_runtime_ends(servers);
         }
     }
 }
 
-struct Leaving<T: 'static> {
+struct ReturnOnDrop<T: 'static> {
     servers: Option<T>,
-    to: &'static Used<T>,
+    pool: &'static ServerPool<T>,
 }
 
-impl<T> Drop for Leaving<T> {
+impl<T> Drop for ReturnOnDrop<T> {
     fn drop(&mut self) {
-        self.to.0.lock().extend(self.servers.take());
+        self.pool.0.lock().extend(self.servers.take());
     }
 }
 
@@ -127,34 +127,34 @@ mod tests {
     use super::*;
 
     /// What the next world gets; of those that were there before, only those with this name can be emptied.
-    async fn next(used: &'static Used<String>, sound: &str) -> Lent<String> {
-        let empty = async |name: &String| if name == sound { Ok(()) } else { Err(()) };
-        used.emptied_or(empty, async { "new".to_owned() }).await
+    async fn next(pool: &'static ServerPool<String>, sound: &str) -> PooledServer<String> {
+        let reset = async |name: &String| if name == sound { Ok(()) } else { Err(()) };
+        pool.reuse_or_start(reset, async { "new".to_owned() }).await
     }
 
     #[test]
-    fn nobody_gets_them_while_their_runtime_lives() {
-        static USED: Used<String> = Used::new();
+    fn servers_return_to_the_pool_only_after_their_runtime_ends() {
+        static POOL: ServerPool<String> = ServerPool::new();
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        runtime.block_on(async { USED.keep("servers".to_owned()) });
-        assert_eq!(USED.take(), None);
+        runtime.block_on(async { POOL.return_after_runtime_ends("servers".to_owned()) });
+        assert_eq!(POOL.take(), None);
         drop(runtime);
-        assert_eq!(block_on(next(&USED, "servers")).as_str(), "servers");
-        assert_eq!(USED.take().as_deref(), Some("servers"), "they come back");
+        assert_eq!(block_on(next(&POOL, "servers")).as_str(), "servers");
+        assert_eq!(POOL.take().as_deref(), Some("servers"), "they come back");
     }
 
     #[test]
-    fn what_cannot_be_emptied_or_saw_a_panic_is_not_used_again() {
-        static USED: Used<String> = Used::new();
-        USED.keep("broken".to_owned());
-        let lent = block_on(next(&USED, "new"));
-        assert_eq!(lent.as_str(), "new");
+    fn servers_are_not_reused_after_a_failed_reset_or_a_panic() {
+        static POOL: ServerPool<String> = ServerPool::new();
+        POOL.return_after_runtime_ends("broken".to_owned());
+        let pooled = block_on(next(&POOL, "new"));
+        assert_eq!(pooled.as_str(), "new");
         let panicked = std::thread::spawn(move || {
-            let _lent = lent;
+            let _lent = pooled;
             panic!("the case fails");
         });
         assert!(panicked.join().is_err());
-        drop(Lent::from("its own".to_owned()));
-        assert_eq!(USED.take(), None);
+        drop(PooledServer::from("its own".to_owned()));
+        assert_eq!(POOL.take(), None);
     }
 }

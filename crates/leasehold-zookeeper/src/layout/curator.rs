@@ -6,17 +6,17 @@
 //! To Curator every child of the directory is a contender, placed by what follows the word of the recipe; one without the
 //! word is placed by its whole name. So whatever is not of the recipe is a stranger.
 
-use leasehold_core::{AttemptId, Kind, Mode, WireLayout};
+use leasehold_core::{AttemptId, ForeignQueueLayout, Kind, Mode};
 
 use super::{NodeName, Recipe, sequence, uuid};
 
-const PROTECTED: &str = "_c_";
+const PROTECTED_PREFIX: &str = "_c_";
 /// How many characters each group of a UUID has.
 const GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 const UUID_CHARS: usize = 36;
 
 /// What stands between the UUID and the sequence.
-fn word(recipe: Recipe, mode: Mode) -> &'static str {
+fn marker(recipe: Recipe, mode: Mode) -> &'static str {
     match (recipe, mode) {
         (Recipe::Mutex, _) => "-lock-",
         (Recipe::RwLock, Mode::Shared) => "-__READ__",
@@ -27,50 +27,55 @@ fn word(recipe: Recipe, mode: Mode) -> &'static str {
 }
 
 /// Where below its path a queue is.
-pub(super) fn below(wire: WireLayout) -> &'static str {
-    match (wire.kind, wire.entrance) {
+pub(super) fn subdirectory(foreign: ForeignQueueLayout) -> &'static str {
+    match (foreign.kind, foreign.is_gate_lock) {
         (Kind::Semaphore, true) => "/locks",
         (Kind::Semaphore, false) => "/leases",
         _ => "",
     }
 }
 
-pub(super) fn to_create(recipe: Recipe, attempt: AttemptId, mode: Mode) -> String {
-    named(recipe, mode, &attempt.to_string())
+pub(super) fn name_prefix(recipe: Recipe, attempt: AttemptId, mode: Mode) -> String {
+    prefix_with_uuid(recipe, mode, &attempt.to_string())
 }
 
-pub(super) fn text(recipe: Recipe, name: &NodeName) -> String {
-    let uuid = uuid::text(name.attempt, name.sequence);
-    format!("{}{}", named(recipe, name.mode, &uuid), sequence::text(name.sequence))
+pub(super) fn format_name(recipe: Recipe, name: &NodeName) -> String {
+    let uuid = uuid::from_attempt(name.attempt, name.sequence);
+    format!("{}{}", prefix_with_uuid(recipe, name.mode, &uuid), sequence::format(name.sequence))
 }
 
-fn named(recipe: Recipe, mode: Mode, uuid: &str) -> String {
+fn prefix_with_uuid(recipe: Recipe, mode: Mode, uuid: &str) -> String {
     let mut rest = uuid;
     let groups = GROUPS.map(|length| {
         let (group, others) = rest.split_at(length.min(rest.len()));
         rest = others;
         group
     });
-    format!("{PROTECTED}{}{}", groups.join("-"), word(recipe, mode))
+    format!("{PROTECTED_PREFIX}{}{}", groups.join("-"), marker(recipe, mode))
 }
 
-pub(super) fn read(recipe: Recipe, child: &str) -> Option<NodeName> {
-    let (uuid, rest) = child.strip_prefix(PROTECTED)?.split_at_checked(UUID_CHARS)?;
+pub(super) fn parse_name(recipe: Recipe, child: &str) -> Option<NodeName> {
+    let (uuid, rest) = child.strip_prefix(PROTECTED_PREFIX)?.split_at_checked(UUID_CHARS)?;
     let groups: Vec<&str> = uuid.split('-').collect();
     if !groups.iter().map(|group| group.len()).eq(GROUPS) {
         return None;
     }
     let mut modes = recipe.modes();
-    let (mode, number) = modes.find_map(|mode| Some((mode, rest.strip_prefix(word(recipe, mode))?)))?;
-    let sequence = sequence::read(number)?;
-    Some(NodeName { attempt: uuid::attempt(&groups.concat(), sequence)?, mode, origin: None, sequence })
+    let (mode, number) = modes.find_map(|mode| Some((mode, rest.strip_prefix(marker(recipe, mode))?)))?;
+    let sequence = sequence::parse(number)?;
+    Some(NodeName {
+        attempt: uuid::to_attempt(&groups.concat(), sequence)?,
+        mode,
+        original_zxid: None,
+        sequence,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::layout::{Directory, Layout};
-    use leasehold_core::{AttemptIds, KeyPath, Namespace, WireProfile};
+    use leasehold_core::{AttemptIds, ClientLayout, KeyPath, Namespace};
 
     /// As Curator 5.4 has made them.
     const LOCK: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000007";
@@ -90,13 +95,16 @@ mod tests {
             (Recipe::Semaphore(5), LEASE, PERMIT, 3),
             (Recipe::Election, LATCH, Mode::Exclusive, -1),
         ] {
-            let entry = read(recipe, name).unwrap();
-            assert_eq!((entry.mode, entry.sequence, text(recipe, &entry).as_str()), (mode, sequence, name));
+            let entry = parse_name(recipe, name).unwrap();
+            assert_eq!(
+                (entry.mode, entry.sequence, format_name(recipe, &entry).as_str()),
+                (mode, sequence, name)
+            );
         }
     }
 
     #[test]
-    fn ours_are_called_alike() {
+    fn own_entries_are_named_as_in_curator() {
         let attempt = AttemptIds::new().unwrap().next();
         for (recipe, mode) in [
             (Recipe::Mutex, Mode::Exclusive),
@@ -105,30 +113,30 @@ mod tests {
             (Recipe::Semaphore(5), PERMIT),
             (Recipe::Election, Mode::Exclusive),
         ] {
-            let created = format!("{}0000000042", to_create(recipe, attempt, mode));
-            let entry = NodeName { attempt, mode, origin: None, sequence: 42 };
-            assert_eq!((read(recipe, &created), text(recipe, &entry)), (Some(entry), created));
+            let created = format!("{}0000000042", name_prefix(recipe, attempt, mode));
+            let entry = NodeName { attempt, mode, original_zxid: None, sequence: 42 };
+            assert_eq!((parse_name(recipe, &created), format_name(recipe, &entry)), (Some(entry), created));
         }
     }
 
     #[test]
     fn a_semaphore_is_two_directories_and_takes_one_permit_at_a_time() {
-        let semaphore = WireLayout::new(WireProfile::Curator, Kind::Semaphore).with_limit(5);
+        let semaphore = ForeignQueueLayout::new(ClientLayout::Curator, Kind::Semaphore).with_limit(5);
         let directory =
-            |wire| Directory::of(&KeyPath::verbatim(&Namespace::default(), wire, "/a/b").unwrap());
-        let (permits, entrance) = (directory(semaphore), directory(semaphore.at_entrance()));
+            |foreign| Directory::of(&KeyPath::verbatim(&Namespace::default(), foreign, "/a/b").unwrap());
+        let (permits, entrance) = (directory(semaphore), directory(semaphore.for_gate_lock()));
         assert_eq!((&*permits.path, permits.layout), ("/a/b/leases", Layout::Curator(Recipe::Semaphore(5))));
         assert_eq!((&*entrance.path, entrance.layout), ("/a/b/locks", Layout::Curator(Recipe::Mutex)));
         let attempt = AttemptIds::new().unwrap().next();
         let two = Mode::Permits { count: 2, limit: 5, granted: false };
         let others = Mode::Permits { count: 1, limit: 4, granted: false };
         for (mode, is_there) in [(PERMIT, true), (two, false), (others, false), (Mode::Exclusive, false)] {
-            assert_eq!(permits.layout.to_create(attempt, mode).is_ok(), is_there, "{mode}");
+            assert_eq!(permits.layout.name_prefix(attempt, mode).is_ok(), is_there, "{mode}");
         }
     }
 
     #[test]
-    fn whatever_is_not_of_the_recipe_is_told() {
+    fn names_outside_the_recipe_are_rejected() {
         let known = [
             (Recipe::Mutex, LOCK),
             (Recipe::RwLock, READ),
@@ -154,7 +162,7 @@ mod tests {
                 LATCH,
             ];
             for other in others.into_iter().filter(|other| *other != known) {
-                assert_eq!(read(recipe, other), None, "{other}");
+                assert_eq!(parse_name(recipe, other), None, "{other}");
             }
         }
     }

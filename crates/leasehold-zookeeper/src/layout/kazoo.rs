@@ -11,36 +11,36 @@ use super::{Child, NodeName, Recipe, sequence, uuid};
 const UUID_CHARS: usize = 32;
 const DIGITS: usize = 10;
 
-fn word(mode: Mode) -> &'static str {
+fn marker(mode: Mode) -> &'static str {
     match mode {
         Mode::Shared => "__rlock__",
         Mode::Exclusive | Mode::Permits { .. } => "__lock__",
     }
 }
 
-pub(super) fn to_create(attempt: AttemptId, mode: Mode) -> String {
-    format!("{attempt}{}", word(mode))
+pub(super) fn name_prefix(attempt: AttemptId, mode: Mode) -> String {
+    format!("{attempt}{}", marker(mode))
 }
 
-pub(super) fn text(name: &NodeName) -> String {
-    let uuid = uuid::text(name.attempt, name.sequence);
-    format!("{uuid}{}{}", word(name.mode), sequence::text(name.sequence))
+pub(super) fn format_name(name: &NodeName) -> String {
+    let uuid = uuid::from_attempt(name.attempt, name.sequence);
+    format!("{uuid}{}{}", marker(name.mode), sequence::format(name.sequence))
 }
 
-pub(super) fn read(recipe: Recipe, child: &str) -> Child {
-    match entry(child) {
+pub(super) fn parse_name(recipe: Recipe, child: &str) -> Child {
+    match parse_entry(child) {
         Some(name) if name.mode == Mode::Exclusive || recipe == Recipe::RwLock => Child::Entry(name),
         None if !is_sequential(child) => Child::Ignored,
-        _ => Child::Stranger,
+        _ => Child::Foreign,
     }
 }
 
-fn entry(child: &str) -> Option<NodeName> {
+fn parse_entry(child: &str) -> Option<NodeName> {
     let (uuid, rest) = child.split_at_checked(UUID_CHARS)?;
     let modes = [Mode::Exclusive, Mode::Shared];
-    let (mode, number) = modes.into_iter().find_map(|mode| Some((mode, rest.strip_prefix(word(mode))?)))?;
-    let sequence = sequence::read(number)?;
-    Some(NodeName { attempt: uuid::attempt(uuid, sequence)?, mode, origin: None, sequence })
+    let (mode, number) = modes.into_iter().find_map(|mode| Some((mode, rest.strip_prefix(marker(mode))?)))?;
+    let sequence = sequence::parse(number)?;
+    Some(NodeName { attempt: uuid::to_attempt(uuid, sequence)?, mode, original_zxid: None, sequence })
 }
 
 /// Whether the name ends as the server lets it: in ten digits, or in nine behind a sign.
@@ -62,26 +62,29 @@ mod tests {
         for number in ["0000000007", "2147483647", "-2147483648", "-1000000000", "-999999999", "-000000001"] {
             for (word, mode) in [("__lock__", Mode::Exclusive), ("__rlock__", Mode::Shared)] {
                 let name = format!("{UUID}{word}{number}");
-                let Child::Entry(entry) = read(Recipe::RwLock, &name) else { panic!("{name}") };
+                let Child::Entry(entry) = parse_name(Recipe::RwLock, &name) else { panic!("{name}") };
                 assert_eq!((entry.mode, entry.sequence), (mode, number.parse().unwrap()));
-                assert_eq!(text(&entry), name);
+                assert_eq!(format_name(&entry), name);
             }
         }
     }
 
     #[test]
-    fn ours_are_called_alike() {
+    fn own_entries_are_named_as_in_kazoo() {
         let attempt = AttemptIds::new().unwrap().next();
         for mode in [Mode::Exclusive, Mode::Shared] {
-            let created = format!("{}0000000042", to_create(attempt, mode));
-            let entry = NodeName { attempt, mode, origin: None, sequence: 42 };
-            assert_eq!((read(Recipe::RwLock, &created), text(&entry)), (Child::Entry(entry), created));
+            let created = format!("{}0000000042", name_prefix(attempt, mode));
+            let entry = NodeName { attempt, mode, original_zxid: None, sequence: 42 };
+            assert_eq!(
+                (parse_name(Recipe::RwLock, &created), format_name(&entry)),
+                (Child::Entry(entry), created)
+            );
         }
     }
 
     #[test]
-    fn strangers_are_told_from_what_nobody_looks_at() {
-        for stranger in [
+    fn unknown_nodes_are_foreign_only_if_sequential() {
+        for foreign_node in [
             format!("{UUID}__rlock__0000000007"),
             format!("{UUID}__lock__00000000007"),
             format!("{}__lock__0000000007", UUID.to_uppercase()),
@@ -92,11 +95,11 @@ mod tests {
             format!("{UUID}-x--000000007"),
         ] {
             for recipe in [Recipe::Mutex, Recipe::Election] {
-                assert_eq!(read(recipe, &stranger), Child::Stranger, "{stranger}");
+                assert_eq!(parse_name(recipe, &foreign_node), Child::Foreign, "{foreign_node}");
             }
         }
         for ignored in ["", "settings", "x-1", "lock-123456789é", UUID, "123456789"] {
-            assert_eq!(read(Recipe::Mutex, ignored), Child::Ignored, "{ignored}");
+            assert_eq!(parse_name(Recipe::Mutex, ignored), Child::Ignored, "{ignored}");
         }
     }
 }

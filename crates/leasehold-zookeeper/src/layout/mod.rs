@@ -9,7 +9,7 @@
 //! is not the order of the creations any more. Numbers repeat, and two contenders of kazoo with the same number both hold. Negative
 //! ones sort before all others, so whoever comes with one passes everybody; kazoo does not even recognise those between -999,999,999
 //! and -1. Nobody else can be relied upon to wait behind a node that is there when that begins. So none of ours is kept that has such a number,
-//! or one so close to the end that the directory may get there while the node lasts ([`ROOM`]); those of others count like
+//! or one so close to the end that the directory may get there while the node lasts ([`SEQUENCE_HEADROOM`]); those of others count like
 //! any.
 
 mod curator;
@@ -22,7 +22,7 @@ use std::iter;
 use std::sync::Arc;
 
 use leasehold_core::{
-    AttemptId, BackendError, BackendErrorKind, KeyPath, Kind, Mode, WireLayout, WireProfile,
+    AttemptId, BackendError, BackendErrorKind, ClientLayout, ForeignQueueLayout, KeyPath, Kind, Mode,
 };
 use zookeeper_client::CreateMode;
 
@@ -35,40 +35,40 @@ pub(crate) struct Directory {
 
 impl Directory {
     pub(crate) fn of(path: &KeyPath) -> Self {
-        let layout = Layout::of(path.wire());
-        let path = match (layout, path.wire()) {
-            (Layout::Own, _) => format!("/{path}"),
+        let layout = Layout::of(path.foreign_layout());
+        let path = match (layout, path.foreign_layout()) {
+            (Layout::Native, _) => format!("/{path}"),
             // A path of another client is absolute already.
-            (Layout::Curator(_), Some(wire)) => format!("{path}{}", curator::below(wire)),
+            (Layout::Curator(_), Some(foreign)) => format!("{path}{}", curator::subdirectory(foreign)),
             _ => path.to_string(),
         };
         Self { path: path.into(), layout }
     }
 
     pub(crate) fn path_of(&self, name: &NodeName) -> String {
-        format!("{}/{}", self.path, self.layout.text(name))
+        format!("{}/{}", self.path, self.layout.format_name(name))
     }
 }
 
 /// What can be shared with other clients, for [`Capabilities`](leasehold_core::Capabilities).
-pub(crate) const SPOKEN: &[(WireProfile, Kind)] = &[
-    (WireProfile::Curator, Kind::Lock),
-    (WireProfile::Curator, Kind::RwLock),
-    (WireProfile::Curator, Kind::Semaphore),
-    (WireProfile::Curator, Kind::Election),
-    (WireProfile::Kazoo, Kind::Lock),
-    (WireProfile::Kazoo, Kind::RwLock),
-    (WireProfile::Kazoo, Kind::Election),
+pub(crate) const SUPPORTED_LAYOUTS: &[(ClientLayout, Kind)] = &[
+    (ClientLayout::Curator, Kind::Lock),
+    (ClientLayout::Curator, Kind::RwLock),
+    (ClientLayout::Curator, Kind::Semaphore),
+    (ClientLayout::Curator, Kind::Election),
+    (ClientLayout::Kazoo, Kind::Lock),
+    (ClientLayout::Kazoo, Kind::RwLock),
+    (ClientLayout::Kazoo, Kind::Election),
 ];
 
 /// A convention for the names of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Layout {
-    Own,
+    Native,
     Curator(Recipe),
     Kazoo(Recipe),
     /// One that this service has nothing of.
-    Unspoken,
+    Unsupported,
 }
 
 /// What another client's directory is used for, which its nodes say in their names.
@@ -82,7 +82,7 @@ pub(crate) enum Recipe {
 }
 
 impl Recipe {
-    fn has(self, mode: Mode) -> bool {
+    fn supports_mode(self, mode: Mode) -> bool {
         self.modes().any(|said| said == mode)
     }
 
@@ -99,7 +99,7 @@ impl Recipe {
 
 /// How many creations a directory of another client has to have left: with a thousand locks a second more than four hours of them, which is
 /// less than one per cent of the counter.
-const ROOM: i32 = 1 << 24;
+const SEQUENCE_HEADROOM: i32 = 1 << 24;
 
 /// What the name of an entry's node says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -107,19 +107,19 @@ pub(crate) struct NodeName {
     pub(crate) attempt: AttemptId,
     pub(crate) mode: Mode,
     /// The zxid that created the entry's first node, where this is a later one.
-    pub(crate) origin: Option<i64>,
+    pub(crate) original_zxid: Option<i64>,
     pub(crate) sequence: i32,
 }
 
 impl NodeName {
     /// Whether the sequence does not tell the order.
-    pub(crate) fn is_past_the_end(&self) -> bool {
+    pub(crate) fn is_sequence_saturated(&self) -> bool {
         self.sequence == i32::MAX || self.sequence < 0
     }
 
     /// Whether other clients can be relied upon to wait behind it, for as long as anybody holds a lock.
-    pub(crate) fn has_room_behind(&self) -> bool {
-        (0..=i32::MAX - ROOM).contains(&self.sequence)
+    pub(crate) fn has_sequence_headroom(&self) -> bool {
+        (0..=i32::MAX - SEQUENCE_HEADROOM).contains(&self.sequence)
     }
 }
 
@@ -130,30 +130,30 @@ pub(crate) enum Child {
     /// Nobody who uses the layout looks at it.
     Ignored,
     /// Somebody takes it for a contender, or would be one of another layout: with it there, nobody is sure to be excluded.
-    Stranger,
+    Foreign,
 }
 
 impl From<Option<NodeName>> for Child {
     fn from(entry: Option<NodeName>) -> Self {
-        entry.map_or(Child::Stranger, Child::Entry)
+        entry.map_or(Child::Foreign, Child::Entry)
     }
 }
 
 impl Layout {
-    fn of(wire: Option<WireLayout>) -> Self {
-        let Some(wire) = wire else { return Layout::Own };
-        let recipe = match wire.kind {
+    fn of(foreign: Option<ForeignQueueLayout>) -> Self {
+        let Some(foreign) = foreign else { return Layout::Native };
+        let recipe = match foreign.kind {
             Kind::Lock => Recipe::Mutex,
             Kind::RwLock => Recipe::RwLock,
-            Kind::Semaphore if wire.entrance => Recipe::Mutex,
-            Kind::Semaphore => Recipe::Semaphore(wire.limit.unwrap_or(1)),
+            Kind::Semaphore if foreign.is_gate_lock => Recipe::Mutex,
+            Kind::Semaphore => Recipe::Semaphore(foreign.limit.unwrap_or(1)),
             Kind::Election => Recipe::Election,
-            _ => return Layout::Unspoken,
+            _ => return Layout::Unsupported,
         };
-        match wire.profile {
-            WireProfile::Curator => Layout::Curator(recipe),
-            WireProfile::Kazoo if wire.kind != Kind::Semaphore => Layout::Kazoo(recipe),
-            _ => Layout::Unspoken,
+        match foreign.client {
+            ClientLayout::Curator => Layout::Curator(recipe),
+            ClientLayout::Kazoo if foreign.kind != Kind::Semaphore => Layout::Kazoo(recipe),
+            _ => Layout::Unsupported,
         }
     }
 
@@ -161,44 +161,46 @@ impl Layout {
     ///
     /// # Errors
     /// `Unsupported` if no name of the layout says that mode.
-    pub(crate) fn to_create(self, attempt: AttemptId, mode: Mode) -> Result<String, BackendError> {
+    pub(crate) fn name_prefix(self, attempt: AttemptId, mode: Mode) -> Result<String, BackendError> {
         match self {
-            Layout::Own => Ok(own::to_create(attempt, mode)),
-            Layout::Curator(recipe) if recipe.has(mode) => Ok(curator::to_create(recipe, attempt, mode)),
-            Layout::Kazoo(recipe) if recipe.has(mode) => Ok(kazoo::to_create(attempt, mode)),
+            Layout::Native => Ok(own::name_prefix(attempt, mode)),
+            Layout::Curator(recipe) if recipe.supports_mode(mode) => {
+                Ok(curator::name_prefix(recipe, attempt, mode))
+            }
+            Layout::Kazoo(recipe) if recipe.supports_mode(mode) => Ok(kazoo::name_prefix(attempt, mode)),
             _ => {
-                let message = format!("{} has no name for an entry of mode {mode}", self.title());
+                let message = format!("{} has no name for an entry of mode {mode}", self.display_name());
                 Err(BackendError::new(BackendErrorKind::Unsupported, message))
             }
         }
     }
 
     /// The name of a node.
-    pub(crate) fn text(self, name: &NodeName) -> String {
+    pub(crate) fn format_name(self, name: &NodeName) -> String {
         match self {
-            Layout::Own => own::text(name),
-            Layout::Curator(recipe) => curator::text(recipe, name),
-            Layout::Kazoo(_) => kazoo::text(name),
+            Layout::Native => own::format_name(name),
+            Layout::Curator(recipe) => curator::format_name(recipe, name),
+            Layout::Kazoo(_) => kazoo::format_name(name),
             // It has no entries.
-            Layout::Unspoken => String::new(),
+            Layout::Unsupported => String::new(),
         }
     }
 
     /// Reads a name.
-    pub(crate) fn read(self, child: &str) -> Child {
+    pub(crate) fn parse_name(self, child: &str) -> Child {
         match self {
-            Layout::Own => own::read(child).map_or(Child::Ignored, Child::Entry),
-            Layout::Curator(recipe) => curator::read(recipe, child).into(),
-            Layout::Kazoo(recipe) => kazoo::read(recipe, child),
-            Layout::Unspoken => Child::Stranger,
+            Layout::Native => own::parse_name(child).map_or(Child::Ignored, Child::Entry),
+            Layout::Curator(recipe) => curator::parse_name(recipe, child).into(),
+            Layout::Kazoo(recipe) => kazoo::parse_name(recipe, child),
+            Layout::Unsupported => Child::Foreign,
         }
     }
 
     /// The entry that a child is, if it is one.
-    pub(crate) fn entry(self, child: &str) -> Option<NodeName> {
-        match self.read(child) {
+    pub(crate) fn parse_entry(self, child: &str) -> Option<NodeName> {
+        match self.parse_name(child) {
             Child::Entry(name) => Some(name),
-            Child::Ignored | Child::Stranger => None,
+            Child::Ignored | Child::Foreign => None,
         }
     }
 
@@ -206,7 +208,7 @@ impl Layout {
     pub(crate) fn directory_mode(self) -> CreateMode {
         match self {
             // The server removes it some time after it has become empty.
-            Layout::Own | Layout::Curator(_) | Layout::Unspoken => CreateMode::Container,
+            Layout::Native | Layout::Curator(_) | Layout::Unsupported => CreateMode::Container,
             // Kazoo makes sure of it once, and fails if it goes after that.
             Layout::Kazoo(_) => CreateMode::Persistent,
         }
@@ -214,23 +216,23 @@ impl Layout {
 
     /// Whether those who wait for an entry still see its end after its data was changed. Curator's latch does not: the change uses up
     /// its one-shot watch, and it sets another one only when the node was deleted.
-    pub(crate) fn bears_changes(self) -> bool {
+    pub(crate) fn supports_entry_updates(self) -> bool {
         self != Layout::Curator(Recipe::Election)
     }
 
     /// Whether an entry can come in ahead of others, so that one that has gone may have a successor in its place: who holds the write
     /// lock of a newer Curator can take the read lock as well, by a node that has the same sequence, and then give up the other.
-    pub(crate) fn lets_in_ahead(self) -> bool {
+    pub(crate) fn can_insert_ahead(self) -> bool {
         self == Layout::Curator(Recipe::RwLock)
     }
 
     /// For people.
-    pub(crate) fn title(self) -> &'static str {
+    pub(crate) fn display_name(self) -> &'static str {
         match self {
-            Layout::Own => "the layout of leasehold",
+            Layout::Native => "the layout of leasehold",
             Layout::Curator(_) => "the layout of Curator",
             Layout::Kazoo(_) => "the layout of kazoo",
-            Layout::Unspoken => "a layout that no client of ZooKeeper has",
+            Layout::Unsupported => "a layout that no client of ZooKeeper has",
         }
     }
 }

@@ -14,31 +14,31 @@ const ATTEMPT_CHARS: usize = 32;
 /// How many characters the original creation has in a name that was replaced.
 const ORIGIN_CHARS: usize = 16;
 
-pub(super) fn to_create(attempt: AttemptId, mode: Mode) -> String {
+pub(super) fn name_prefix(attempt: AttemptId, mode: Mode) -> String {
     format!("{attempt}-{mode}-")
 }
 
-pub(super) fn text(name: &NodeName) -> String {
-    let origin = name.origin.map(|origin| format!("{origin:016x}-")).unwrap_or_default();
-    format!("{}{origin}{}", to_create(name.attempt, name.mode), sequence::text(name.sequence))
+pub(super) fn format_name(name: &NodeName) -> String {
+    let origin = name.original_zxid.map(|origin| format!("{origin:016x}-")).unwrap_or_default();
+    format!("{}{origin}{}", name_prefix(name.attempt, name.mode), sequence::format(name.sequence))
 }
 
-pub(super) fn read(text: &str) -> Option<NodeName> {
+pub(super) fn parse_name(text: &str) -> Option<NodeName> {
     let (attempt, rest) = text.split_at_checked(ATTEMPT_CHARS)?;
     let (mode, rest) = rest.strip_prefix('-').and_then(|rest| rest.split_once('-'))?;
     let (origin, sequence) = match rest.split_at_checked(ORIGIN_CHARS) {
-        Some((origin, sequence)) => (Some(read_origin(origin)?), sequence.strip_prefix('-')?),
+        Some((origin, sequence)) => (Some(parse_original_zxid(origin)?), sequence.strip_prefix('-')?),
         None => (None, rest),
     };
     Some(NodeName {
         attempt: attempt.parse().ok()?,
         mode: mode.parse().ok()?,
-        origin,
-        sequence: sequence::read(sequence)?,
+        original_zxid: origin,
+        sequence: sequence::parse(sequence)?,
     })
 }
 
-fn read_origin(text: &str) -> Option<i64> {
+fn parse_original_zxid(text: &str) -> Option<i64> {
     let canonical = text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     i64::from_str_radix(text, 16).ok().filter(|_| canonical)
 }
@@ -57,20 +57,20 @@ mod tests {
         {
             for origin in [None, Some(0), Some(0x2a_0000_0001), Some(i64::MAX)] {
                 for sequence in sequences {
-                    let name = NodeName { attempt, mode, origin, sequence };
-                    assert_eq!(read(&text(&name)), Some(name), "{name:?}");
-                    let as_created = NodeName { origin: None, ..name };
-                    let prefix = to_create(attempt, mode);
-                    assert_eq!(text(&as_created), format!("{prefix}{sequence:010}"));
+                    let name = NodeName { attempt, mode, original_zxid: origin, sequence };
+                    assert_eq!(parse_name(&format_name(&name)), Some(name), "{name:?}");
+                    let as_created = NodeName { original_zxid: None, ..name };
+                    let prefix = name_prefix(attempt, mode);
+                    assert_eq!(format_name(&as_created), format!("{prefix}{sequence:010}"));
                 }
             }
         }
     }
 
     #[test]
-    fn foreign_nodes_are_told_apart() {
+    fn foreign_node_names_are_rejected() {
         let id = "0123456789abcdef0123456789abcdef";
-        assert!(read(&format!("{id}-x-0000000007")).is_some());
+        assert!(parse_name(&format!("{id}-x-0000000007")).is_some());
         for foreign in [
             String::new(),
             "lock-0000000001".into(),
@@ -95,7 +95,7 @@ mod tests {
             format!("{id}-x-000000000000000a-7"),
             format!("{}é-x-0000000007", &id[1..]),
         ] {
-            assert_eq!(read(&foreign), None, "{foreign}");
+            assert_eq!(parse_name(&foreign), None, "{foreign}");
         }
     }
 }

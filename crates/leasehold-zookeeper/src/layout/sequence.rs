@@ -1,12 +1,12 @@
 //! The number that the server appends to the name of a sequential node.
 
 /// As the server prints it: ten characters, the sign included, and one more below -999,999,999.
-pub(super) fn text(sequence: i32) -> String {
+pub(super) fn format(sequence: i32) -> String {
     format!("{sequence:010}")
 }
 
-/// Reads what [`text`] writes, and nothing else.
-pub(super) fn read(text: &str) -> Option<i32> {
+/// Reads what [`format`] writes, and nothing else.
+pub(super) fn parse(text: &str) -> Option<i32> {
     let sequence = text.parse::<i32>().ok()?;
     let digits = text.strip_prefix('-').unwrap_or(text);
     // Without writing it, for every look at a queue reads as many as there are contenders.
@@ -30,12 +30,12 @@ mod tests {
             (-1_000_000_000, "-1000000000"),
             (i32::MIN, "-2147483648"),
         ] {
-            assert_eq!((text(sequence).as_str(), read(expected)), (expected, Some(sequence)));
+            assert_eq!((format(sequence).as_str(), parse(expected)), (expected, Some(sequence)));
         }
         for other in
             ["", "7", "000000007", "00000000007", "+000000007", "-000000000", "2147483648", "-2147483649"]
         {
-            assert_eq!(read(other), None, "{other}");
+            assert_eq!(parse(other), None, "{other}");
         }
     }
 }

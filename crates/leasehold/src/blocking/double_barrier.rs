@@ -45,21 +45,21 @@ impl DoubleBarrier {
 
     twin::waits! {
         /// Enters, waiting until all parties have come.
-        enter() -> Inside
+        enter() -> DoubleBarrierGuard
     }
 }
 
-/// The blocking twin of [`Inside`](crate::Inside): all parties have come.
+/// The blocking twin of [`DoubleBarrierGuard`](crate::DoubleBarrierGuard): all parties have come.
 ///
-/// Dropping it without [leaving](Inside::leave) breaks the round for the others; it neither waits nor panics, anywhere.
+/// Dropping it without [leaving](DoubleBarrierGuard::leave) breaks the round for the others; it neither waits nor panics, anywhere.
 #[derive(Debug)]
 #[must_use = "dropping it without leaving breaks the round for the others"]
-pub struct Inside {
-    inner: leasehold_core::Inside,
+pub struct DoubleBarrierGuard {
+    inner: leasehold_core::DoubleBarrierGuard,
 }
 
-impl Inside {
-    /// The number of the round; see [`Inside::round`](crate::Inside::round).
+impl DoubleBarrierGuard {
+    /// The number of the round; see [`DoubleBarrierGuard::round`](crate::DoubleBarrierGuard::round).
     pub fn round(&self) -> u64 {
         self.inner.round()
     }
@@ -82,18 +82,18 @@ impl Inside {
     }
 
     /// The asynchronous twin.
-    pub fn into_async(self) -> leasehold_core::Inside {
+    pub fn into_async(self) -> leasehold_core::DoubleBarrierGuard {
         self.inner
     }
 }
 
-impl From<leasehold_core::Inside> for Inside {
-    fn from(inner: leasehold_core::Inside) -> Self {
+impl From<leasehold_core::DoubleBarrierGuard> for DoubleBarrierGuard {
+    fn from(inner: leasehold_core::DoubleBarrierGuard) -> Self {
         Self { inner }
     }
 }
 
-impl Deref for Inside {
+impl Deref for DoubleBarrierGuard {
     type Target = Held;
 
     fn deref(&self) -> &Held {

@@ -59,8 +59,8 @@ impl Group {
     }
 
     twin::waits! {
-        /// Joins, and joins again whenever the membership is lost; see [`Group::stay`](crate::Group::stay).
-        stay(value: impl Into<Bytes>) -> Staying
+        /// Joins, and joins again whenever the membership is lost; see [`Group::join_persistent`](crate::Group::join_persistent).
+        join_persistent(value: impl Into<Bytes>) -> PersistentMembership
     }
 
     twin::waits! {
@@ -99,16 +99,16 @@ impl Membership {
     }
 }
 
-/// The blocking twin of [`Staying`](crate::Staying): a place in a [`Group`] that is taken again whenever it is lost, in the background.
+/// The blocking twin of [`PersistentMembership`](crate::PersistentMembership): a place in a [`Group`] that is taken again whenever it is lost, in the background.
 ///
 /// Dropping it leaves the group in the background; it neither waits nor panics, anywhere.
 #[derive(Debug)]
 #[must_use = "dropping it leaves the group"]
-pub struct Staying {
-    inner: leasehold_core::Staying,
+pub struct PersistentMembership {
+    inner: leasehold_core::PersistentMembership,
 }
 
-impl Staying {
+impl PersistentMembership {
     /// The membership of the moment; `None` while it is lost and not yet taken again.
     pub fn id(&self) -> Option<MemberId> {
         self.inner.id()
@@ -119,7 +119,7 @@ impl Staying {
         self.inner.set_value(value);
     }
 
-    /// Resolves when the place is given up for good; see [`Staying::ended`](crate::Staying::ended).
+    /// Resolves when the place is given up for good; see [`PersistentMembership::ended`](crate::PersistentMembership::ended).
     /// A thread [waits](crate::blocking::wait) for it.
     ///
     /// # Cancel safety
@@ -141,13 +141,13 @@ impl Staying {
     }
 
     /// The asynchronous twin.
-    pub fn into_async(self) -> leasehold_core::Staying {
+    pub fn into_async(self) -> leasehold_core::PersistentMembership {
         self.inner
     }
 }
 
-impl From<leasehold_core::Staying> for Staying {
-    fn from(inner: leasehold_core::Staying) -> Self {
+impl From<leasehold_core::PersistentMembership> for PersistentMembership {
+    fn from(inner: leasehold_core::PersistentMembership) -> Self {
         Self { inner }
     }
 }

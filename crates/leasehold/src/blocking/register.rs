@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::{Held, Updated, Versioned};
+use leasehold_core::{Held, Updated, VersionedValue};
 
 use super::twin;
 
@@ -20,7 +20,7 @@ impl Register {
 
     twin::waits! {
         /// The value and its version; `None` if nothing was ever written.
-        read() => Option<Versioned>
+        read() => Option<VersionedValue>
     }
 
     twin::waits! {
@@ -45,16 +45,16 @@ impl Register {
 
     twin::waits! {
         /// Replaces the value by what `compute` makes of it, as often as others are faster.
-        update(compute: impl FnMut(Option<Versioned>) -> Option<Bytes>) => Updated
+        update(compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>) => Updated
     }
 
     twin::waits! {
         /// As [`Register::update`], giving up when it has lost its races for `patience`.
-        update_for(patience: Duration, compute: impl FnMut(Option<Versioned>) -> Option<Bytes>) => Updated
+        update_for(patience: Duration, compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>) => Updated
     }
 
     twin::waits! {
         /// Waits until the version is another one than `version`, and answers what is there then.
-        changed(version: u64) => Option<Versioned>
+        changed(version: u64) => Option<VersionedValue>
     }
 }

@@ -4,60 +4,60 @@ use std::future::Future;
 use std::time::Duration;
 
 use leasehold_core::{Error, LossReason, ReleaseError};
-use leasehold_redis::SharedKeysBuilder;
+use leasehold_redis::SingleKeyClientBuilder;
 
 use super::{twin, wait};
 
 twin::handle! {
-    /// The blocking twin of [`SharedKeys`](crate::redis::SharedKeys): a connection for locks that are single keys, shared
+    /// The blocking twin of [`SingleKeyClient`](crate::redis::SingleKeyClient): a connection for locks that are single keys, shared
     /// with redis-py.
     ///
     /// ```no_run
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// use leasehold::blocking::SharedKeys;
+    /// use leasehold::blocking::SingleKeyClient;
     /// use leasehold::redis::{self, RedisConfig};
     ///
-    /// let keys = SharedKeys::connect(redis::SharedKeys::builder(RedisConfig::new("127.0.0.1:6379")))?;
+    /// let keys = SingleKeyClient::connect(redis::SingleKeyClient::builder(RedisConfig::new("127.0.0.1:6379")))?;
     /// // In Python: redis.Redis().lock("report", timeout=15)
     /// keys.lock("report").with(|held| while held.is_held() { /* one step of the work */ })?;
     /// # Ok(()) }
     /// ```
-    SharedKeys of leasehold_redis::SharedKeys
+    SingleKeyClient of leasehold_redis::SingleKeyClient
 }
 
-impl SharedKeys {
+impl SingleKeyClient {
     /// Connects as `builder` says.
     ///
     /// # Errors
-    /// As [`SharedKeysBuilder::connect`].
+    /// As [`SingleKeyClientBuilder::connect`].
     ///
     /// # Panics
     /// When called from asynchronous code; see [the module](crate::blocking#panics).
     #[track_caller]
-    pub fn connect(builder: SharedKeysBuilder) -> Result<Self, Error> {
+    pub fn connect(builder: SingleKeyClientBuilder) -> Result<Self, Error> {
         wait(builder.connect()).map(From::from)
     }
 
     /// The lock that is the key of this name, verbatim. It touches no server.
-    pub fn lock(&self, key: impl Into<String>) -> SharedKeyLock {
+    pub fn lock(&self, key: impl Into<String>) -> SingleKeyLock {
         self.inner.lock(key).into()
     }
 }
 
 twin::handle! {
-    /// The blocking twin of [`SharedKeyLock`](crate::redis::SharedKeyLock), which says what it promises and what it cannot.
-    SharedKeyLock of leasehold_redis::SharedKeyLock
+    /// The blocking twin of [`SingleKeyLock`](crate::redis::SingleKeyLock), which says what it promises and what it cannot.
+    SingleKeyLock of leasehold_redis::SingleKeyLock
 }
 
-impl SharedKeyLock {
-    /// The same lock with this TTL; see [`SharedKeyLock::ttl`](crate::redis::SharedKeyLock::ttl).
+impl SingleKeyLock {
+    /// The same lock with this TTL; see [`SingleKeyLock::ttl`](crate::redis::SingleKeyLock::ttl).
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         self.inner.ttl(ttl).into()
     }
 
     /// The same lock, polled at least that often; see
-    /// [`SharedKeyLock::poll_interval`](crate::redis::SharedKeyLock::poll_interval).
+    /// [`SingleKeyLock::poll_interval`](crate::redis::SingleKeyLock::poll_interval).
     #[must_use]
     pub fn poll_interval(self, interval: Duration) -> Self {
         self.inner.poll_interval(interval).into()
@@ -80,7 +80,7 @@ impl SharedKeyLock {
     /// # Panics
     /// When called from asynchronous code; see [the module](crate::blocking#panics).
     #[track_caller]
-    pub fn with<T>(&self, work: impl FnOnce(&SharedKeyGuard) -> T) -> Result<T, Error> {
+    pub fn with<T>(&self, work: impl FnOnce(&SingleKeyGuard) -> T) -> Result<T, Error> {
         let guard = self.lock()?;
         let output = work(&guard);
         match guard.release() {
@@ -91,36 +91,36 @@ impl SharedKeyLock {
 
     twin::waits! {
         /// Locks, waiting as long as it takes.
-        lock() -> SharedKeyGuard
+        lock() -> SingleKeyGuard
     }
 
     twin::waits! {
         /// Locks if nobody holds it; `Ok(None)` if somebody does.
-        try_lock() -> Option<SharedKeyGuard>
+        try_lock() -> Option<SingleKeyGuard>
     }
 
     twin::waits! {
         /// Locks, waiting at most `patience` in all; `Ok(None)` if others held it for that long.
-        try_lock_for(patience: Duration) -> Option<SharedKeyGuard>
+        try_lock_for(patience: Duration) -> Option<SingleKeyGuard>
     }
 }
 
-/// A held [`SharedKeyLock`].
+/// A held [`SingleKeyLock`].
 ///
 /// Dropping it gives the hold up in the background; it neither waits nor panics, anywhere.
 #[derive(Debug)]
 #[must_use = "a guard that is dropped at once gives its hold up at once"]
-pub struct SharedKeyGuard {
-    inner: leasehold_redis::SharedKeyGuard,
+pub struct SingleKeyGuard {
+    inner: leasehold_redis::SingleKeyGuard,
 }
 
-impl SharedKeyGuard {
+impl SingleKeyGuard {
     /// The key.
     pub fn key(&self) -> &str {
         self.inner.key()
     }
 
-    /// Whether it is held, by the local deadline; see [`SharedKeyGuard::is_held`](crate::redis::SharedKeyGuard::is_held).
+    /// Whether it is held, by the local deadline; see [`SingleKeyGuard::is_held`](crate::redis::SingleKeyGuard::is_held).
     pub fn is_held(&self) -> bool {
         self.inner.is_held()
     }
@@ -136,7 +136,7 @@ impl SharedKeyGuard {
     /// Gives it up and waits for the server to confirm that.
     ///
     /// # Errors
-    /// As [`SharedKeyGuard::release`](crate::redis::SharedKeyGuard::release) of the asynchronous twin.
+    /// As [`SingleKeyGuard::release`](crate::redis::SingleKeyGuard::release) of the asynchronous twin.
     ///
     /// # Panics
     /// When called from asynchronous code; see [the module](crate::blocking#panics). The hold is given up all the same.
@@ -146,13 +146,13 @@ impl SharedKeyGuard {
     }
 
     /// The asynchronous twin.
-    pub fn into_async(self) -> leasehold_redis::SharedKeyGuard {
+    pub fn into_async(self) -> leasehold_redis::SingleKeyGuard {
         self.inner
     }
 }
 
-impl From<leasehold_redis::SharedKeyGuard> for SharedKeyGuard {
-    fn from(inner: leasehold_redis::SharedKeyGuard) -> Self {
+impl From<leasehold_redis::SingleKeyGuard> for SingleKeyGuard {
+    fn from(inner: leasehold_redis::SingleKeyGuard) -> Self {
         Self { inner }
     }
 }

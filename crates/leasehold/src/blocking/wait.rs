@@ -38,7 +38,7 @@ use tokio::sync::oneshot;
 /// When called from asynchronous code of Tokio; see [the module](crate::blocking#panics).
 #[track_caller]
 pub fn wait<F: Future>(future: F) -> F::Output {
-    let parking = Parking::new();
+    let parking = Parker::new();
     let mut future = pin!(future);
     loop {
         if let Poll::Ready(output) = parking.poll(future.as_mut()) {
@@ -68,21 +68,21 @@ pub fn wait<F: Future>(future: F) -> F::Output {
 /// # Panics
 /// When called from asynchronous code of Tokio; see [the module](crate::blocking#panics).
 #[track_caller]
-pub fn wait_for<F: Future>(future: F, patience: Duration) -> Option<F::Output> {
-    let parking = Parking::new();
+pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
+    let parking = Parker::new();
     let mut future = pin!(future);
     // A patience beyond what the clock can tell has no end.
-    let deadline = Instant::now().checked_add(patience);
-    let mut is_over = false;
+    let deadline = Instant::now().checked_add(timeout);
+    let mut timed_out = false;
     loop {
         if let Poll::Ready(output) = parking.poll(future.as_mut()) {
             return Some(output);
         }
-        if is_over {
+        if timed_out {
             return None;
         }
         match deadline {
-            Some(deadline) => is_over = parking.park_until(deadline),
+            Some(deadline) => timed_out = parking.park_until(deadline),
             None => parking.park(),
         }
     }
@@ -99,18 +99,18 @@ fn panic_in_async_code() {
 }
 
 /// A thread that waits for a future.
-struct Parking {
-    parked: Arc<Parked>,
+struct Parker {
+    thread_waker: Arc<ThreadWaker>,
     waker: Waker,
 }
 
-impl Parking {
+impl Parker {
     /// Of this thread.
     #[track_caller]
     fn new() -> Self {
         panic_in_async_code();
-        let parked = Arc::new(Parked { thread: thread::current(), woken: AtomicBool::new(false) });
-        Self { waker: Waker::from(parked.clone()), parked }
+        let thread_waker = Arc::new(ThreadWaker { thread: thread::current(), woken: AtomicBool::new(false) });
+        Self { waker: Waker::from(thread_waker.clone()), thread_waker }
     }
 
     fn poll<F: Future>(&self, future: Pin<&mut F>) -> Poll<F::Output> {
@@ -119,7 +119,7 @@ impl Parking {
 
     /// Until the future wants to be polled.
     fn park(&self) {
-        while !self.parked.take_wake_up() {
+        while !self.thread_waker.take_wake_up() {
             thread::park();
         }
     }
@@ -127,28 +127,28 @@ impl Parking {
     /// As that, until the deadline; whether that has passed.
     fn park_until(&self, deadline: Instant) -> bool {
         loop {
-            let woken = self.parked.take_wake_up();
-            let left = deadline.saturating_duration_since(Instant::now());
-            if woken || left.is_zero() {
-                return left.is_zero();
+            let woken = self.thread_waker.take_wake_up();
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if woken || remaining.is_zero() {
+                return remaining.is_zero();
             }
-            thread::park_timeout(left);
+            thread::park_timeout(remaining);
         }
     }
 }
 
-struct Parked {
+struct ThreadWaker {
     thread: Thread,
     woken: AtomicBool,
 }
 
-impl Parked {
+impl ThreadWaker {
     fn take_wake_up(&self) -> bool {
         self.woken.swap(false, Ordering::Acquire)
     }
 }
 
-impl Wake for Parked {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_wake_up_is_not_lost_to_a_park_inside_of_the_future() {
-        for patience in [None, Some(Duration::MAX), Some(Duration::from_secs(60))] {
+        for timeout in [None, Some(Duration::MAX), Some(Duration::from_secs(60))] {
             let mut polls = 0;
             let future = poll_fn(|context| {
                 polls += 1;
@@ -179,9 +179,9 @@ mod tests {
                 thread::park();
                 Poll::Pending
             });
-            let output = match patience {
+            let output = match timeout {
                 None => Some(wait(future)),
-                Some(patience) => wait_for(future, patience),
+                Some(timeout) => wait_for(future, timeout),
             };
             assert_eq!(output, Some("done"));
         }
@@ -201,19 +201,19 @@ mod tests {
     }
 
     #[test]
-    fn the_patience_ends_also_with_a_future_that_never_rests() {
+    fn timeout_expires_even_if_the_future_always_wakes_itself() {
         let restless = || {
             poll_fn(|context| {
                 context.waker().wake_by_ref();
                 Poll::<()>::Pending
             })
         };
-        for patience in [Duration::ZERO, Duration::from_millis(30)] {
+        for timeout in [Duration::ZERO, Duration::from_millis(30)] {
             let start = Instant::now();
-            assert_eq!(wait_for(pending::<()>(), patience), None);
-            assert_eq!(wait_for(restless(), patience), None);
-            assert!(start.elapsed() >= 2 * patience);
-            assert_eq!(wait_for(ready(7), patience), Some(7), "what is there is answered without patience");
+            assert_eq!(wait_for(pending::<()>(), timeout), None);
+            assert_eq!(wait_for(restless(), timeout), None);
+            assert!(start.elapsed() >= 2 * timeout);
+            assert_eq!(wait_for(ready(7), timeout), Some(7), "what is there is answered without patience");
         }
     }
 }

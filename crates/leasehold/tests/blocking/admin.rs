@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use leasehold::blocking::wait;
 use leasehold::memory::MemoryService;
-use leasehold::{ErrorKind, LossReason, Recipe, Released, Standing};
+use leasehold::{ContenderState, ErrorKind, LossReason, Recipe, Released};
 
-use crate::{BRIEFLY, nothing_is_left, open};
+use crate::{SHORT_TIMEOUT, open, wait_until_empty};
 
 #[test]
-fn holders_are_found_asked_and_broken() {
+fn admin_lists_asks_and_force_releases_holders() {
     let service = MemoryService::new();
     let (owner, admin) = (open(&service), open(&service).admin().grace(Duration::ZERO));
     let guard = owner.mutex("cache/users").lock().unwrap();
@@ -36,17 +36,17 @@ fn holders_are_found_asked_and_broken() {
     );
     let error = admin.contenders(Recipe::Mutex, "\0").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidName);
-    nothing_is_left(&service);
+    wait_until_empty(&service);
 }
 
 #[test]
-fn a_mutex_looks_at_its_own_queue() {
+fn mutex_lists_contenders_and_asks_the_holder_to_release() {
     let service = MemoryService::new();
     let (owner, other) = (open(&service).mutex("one"), open(&service).mutex("one"));
     let guard = owner.lock().unwrap();
-    assert!(other.try_lock_for(BRIEFLY).unwrap().is_none());
-    let standings: Vec<_> = owner.contenders().unwrap().iter().map(|contender| contender.standing).collect();
-    assert_eq!(standings[0], Standing::Holds);
+    assert!(other.try_lock_for(SHORT_TIMEOUT).unwrap().is_none());
+    let states: Vec<_> = owner.contenders().unwrap().iter().map(|contender| contender.state).collect();
+    assert_eq!(states[0], ContenderState::Holding);
     assert!(other.ask_to_release("the other").unwrap());
     assert_eq!(wait(guard.asked_to_release()), "the other");
     guard.release().unwrap();

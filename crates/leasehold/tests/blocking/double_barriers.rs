@@ -8,7 +8,7 @@ use leasehold::blocking::wait_for;
 use leasehold::memory::MemoryService;
 use leasehold::{ErrorKind, Recipe};
 
-use crate::{BRIEFLY, PATIENCE, open};
+use crate::{SHORT_TIMEOUT, TIMEOUT, open};
 
 const PARTIES: u32 = 3;
 
@@ -26,12 +26,12 @@ fn threads_enter_and_leave_together() {
                 for round in 1..=ROUNDS {
                     let all = round * u64::from(PARTIES);
                     come.fetch_add(1, Ordering::SeqCst);
-                    let inside = barrier.enter().unwrap();
+                    let guard = barrier.enter().unwrap();
                     assert_eq!(come.load(Ordering::SeqCst), all, "all have come, and none for the next");
-                    assert!(inside.round() > last && inside.is_held() && inside.held().is_held());
-                    last = inside.round();
+                    assert!(guard.round() > last && guard.is_held() && guard.held().is_held());
+                    last = guard.round();
                     done.fetch_add(1, Ordering::SeqCst);
-                    inside.leave().unwrap();
+                    guard.leave().unwrap();
                     assert!(done.load(Ordering::SeqCst) >= all);
                 }
             });
@@ -41,7 +41,7 @@ fn threads_enter_and_leave_together() {
 }
 
 #[test]
-fn who_goes_without_leaving_is_told_to_the_others() {
+fn dropped_guard_fails_other_parties_with_peer_lost() {
     let service = MemoryService::new();
     let entering = [0, 1].map(|_| {
         let barrier = open(&service).double_barrier("one", 2);
@@ -51,14 +51,14 @@ fn who_goes_without_leaving_is_told_to_the_others() {
     drop(one);
     assert_eq!(two.leave().unwrap_err().kind(), ErrorKind::PeerLost);
     let barrier = open(&service).double_barrier("two", 2);
-    let waited = wait_for(barrier.as_async().enter(), BRIEFLY);
+    let waited = wait_for(barrier.as_async().enter(), SHORT_TIMEOUT);
     assert!(waited.is_none(), "the other one has not come");
     assert_eq!(
         open(&service).double_barrier("two", 0).enter().unwrap_err().kind(),
         ErrorKind::InvalidArgument
     );
     // Whoever gave up waiting is in nobody's way.
-    let (admin, deadline) = (open(&service).admin(), Instant::now() + PATIENCE);
+    let (admin, deadline) = (open(&service).admin(), Instant::now() + TIMEOUT);
     while !admin.contenders(Recipe::DoubleBarrier, "two").unwrap().is_empty() {
         assert!(Instant::now() < deadline);
         thread::yield_now();

@@ -11,20 +11,20 @@ use leasehold::memory::MemoryService;
 use leasehold::{Candidate, ErrorKind};
 use tokio::sync::oneshot;
 
-use crate::{BRIEFLY, PATIENCE, expire, nothing_is_left, open};
+use crate::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
 
 fn values(candidates: &[Candidate]) -> Vec<&[u8]> {
     candidates.iter().map(Candidate::value).collect()
 }
 
 #[test]
-fn one_leads_and_the_next_one_follows() {
+fn next_candidate_leads_after_the_leader_resigns() {
     let service = MemoryService::new();
     let (one, two) = (open(&service).election("one"), open(&service).election("one"));
     assert_eq!(one.leader().unwrap(), None);
     let first = one.campaign("first").unwrap();
     assert!(two.try_campaign("second").unwrap().is_none());
-    assert!(two.try_campaign_for("second", BRIEFLY).unwrap().is_none());
+    assert!(two.try_campaign_for("second", SHORT_TIMEOUT).unwrap().is_none());
     let standing = thread::spawn({
         let two = two.clone();
         move || two.campaign("second").unwrap()
@@ -40,26 +40,26 @@ fn one_leads_and_the_next_one_follows() {
     let second = standing.join().unwrap();
     assert!(second.is_held() && second.fencing_token() > token);
     second.release().unwrap();
-    nothing_is_left(&service);
-    let leadership = one.try_campaign_for("again", PATIENCE).unwrap().unwrap();
+    wait_until_empty(&service);
+    let leadership = one.try_campaign_for("again", TIMEOUT).unwrap().unwrap();
     drop(leadership);
-    nothing_is_left(&service);
+    wait_until_empty(&service);
     let stats = two.stats();
     assert_eq!((stats.acquisitions(), stats.contended, stats.timed_out), (1, 1, 1));
     assert_eq!(open(&service).election("\0").campaign("").unwrap_err().kind(), ErrorKind::InvalidName);
 }
 
 #[test]
-fn who_leads_is_followed_until_the_shutdown() {
+fn leader_stream_reports_changes_until_shutdown() {
     let service = MemoryService::new();
     let (watching, candidate) = (open(&service), open(&service).election("one"));
     let mut leaders = watching.election("one").observe().unwrap();
     assert_eq!(leaders.name(), "one");
     assert_eq!(leaders.next(), Some(None), "nobody yet");
-    assert_eq!(leaders.next_for(BRIEFLY).unwrap(), None, "nothing has changed");
+    assert_eq!(leaders.next_for(SHORT_TIMEOUT).unwrap(), None, "nothing has changed");
     assert_eq!(leaders.next_for(Duration::ZERO).unwrap(), None);
     let leadership = candidate.campaign("a").unwrap();
-    let leader = leaders.next_for(PATIENCE).unwrap().expect("in time").expect("a leader");
+    let leader = leaders.next_for(TIMEOUT).unwrap().expect("in time").expect("a leader");
     assert_eq!((leader.value(), leader.fencing_token()), (&b"a"[..], leadership.fencing_token()));
     leadership.proclaim("b").unwrap();
     assert_eq!(leaders.next().unwrap().unwrap().value(), b"b");
@@ -67,18 +67,18 @@ fn who_leads_is_followed_until_the_shutdown() {
     let rest = thread::spawn(move || (leaders.by_ref().collect::<Vec<_>>(), leaders));
     leadership.resign().unwrap();
     // The end is seen by the other thread, which may not have seen the resignation by then.
-    watching.shutdown(PATIENCE).unwrap();
+    watching.shutdown(TIMEOUT).unwrap();
     let (seen, mut leaders) = rest.join().unwrap();
     assert!(seen.is_empty() || seen == [None], "{seen:?}");
     assert_eq!(leaders.next(), None, "it stays so");
-    let error = leaders.next_for(PATIENCE).unwrap_err();
+    let error = leaders.next_for(TIMEOUT).unwrap_err();
     assert_eq!((error.kind(), error.name()), (ErrorKind::Closed, Some("one")));
     assert_eq!(watching.election("\0").observe().unwrap_err().kind(), ErrorKind::InvalidName);
 }
 
 /// What was lost is led again, by the same closure; what returns is not.
 #[test]
-fn leading_goes_on_over_a_loss() {
+fn lead_campaigns_again_after_a_loss() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let election = coordinator.election("one").proclaiming("me");
@@ -101,11 +101,11 @@ fn leading_goes_on_over_a_loss() {
     let panicked =
         catch_unwind(AssertUnwindSafe(|| election.lead(pending::<()>(), |_| panic!("on purpose"))));
     assert!(panicked.is_err());
-    nothing_is_left(&service);
+    wait_until_empty(&service);
 }
 
 #[test]
-fn standing_ends_with_the_shutdown_that_was_given() {
+fn lead_ends_on_its_signal_or_on_coordinator_shutdown() {
     let service = MemoryService::new();
     let (leader, standing) = (open(&service).election("one"), open(&service));
     let leadership = leader.campaign("leader").unwrap();
@@ -134,8 +134,8 @@ fn standing_ends_with_the_shutdown_that_was_given() {
         }
     });
     leadership.resign().unwrap();
-    works.recv_timeout(PATIENCE).unwrap();
-    standing.shutdown(PATIENCE).unwrap();
+    works.recv_timeout(TIMEOUT).unwrap();
+    standing.shutdown(TIMEOUT).unwrap();
     assert_eq!(standing_too.join().unwrap().unwrap(), Some(true), "kept until the work had ended");
     let closed = standing.election("one").lead(pending::<()>(), |_| ());
     assert_eq!(closed.unwrap_err().kind(), ErrorKind::Closed);

@@ -10,7 +10,7 @@ use leasehold::memory::MemoryService;
 use leasehold::{ErrorKind, GroupEvent, Member};
 use tokio::sync::oneshot;
 
-use crate::{BRIEFLY, PATIENCE, expire, nothing_is_left, open};
+use crate::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
 
 fn values(members: &[Member]) -> Vec<&[u8]> {
     members.iter().map(|member| &member.value[..]).collect()
@@ -25,12 +25,12 @@ fn members_come_change_and_go() {
     let mut states = two.watch().unwrap();
     assert_eq!((events.name(), states.name()), ("one", "one"));
     assert_eq!(states.next(), Some(vec![]));
-    assert_eq!(states.next_for(BRIEFLY).unwrap(), None, "nothing has changed");
+    assert_eq!(states.next_for(SHORT_TIMEOUT).unwrap(), None, "nothing has changed");
 
     let membership = one.join("a").unwrap();
     let Some(GroupEvent::Joined(joined)) = events.next() else { panic!("somebody joins") };
     assert_eq!((joined.id, &joined.value[..]), (membership.id(), &b"a"[..]));
-    assert_eq!(states.next_for(PATIENCE).unwrap().expect("in time"), [joined]);
+    assert_eq!(states.next_for(TIMEOUT).unwrap().expect("in time"), [joined]);
     membership.set_value("b").unwrap();
     let Some(GroupEvent::Changed(changed)) = events.next() else { panic!("it changes") };
     assert_eq!((changed.id, &changed.value[..]), (membership.id(), &b"b"[..]));
@@ -42,9 +42,9 @@ fn members_come_change_and_go() {
     let Some(GroupEvent::Left(left)) = events.next() else { panic!("one leaves") };
     assert_eq!(left, changed);
     drop(another);
-    let Ok(Some(GroupEvent::Left(left))) = events.next_for(PATIENCE) else { panic!("the other one as well") };
+    let Ok(Some(GroupEvent::Left(left))) = events.next_for(TIMEOUT) else { panic!("the other one as well") };
     assert_eq!(left, joined);
-    nothing_is_left(&service);
+    wait_until_empty(&service);
     assert_eq!((one.stats().acquisitions(), one.stats().holds.count()), (2, 2));
     assert_eq!(open(&service).group("\0").join("").unwrap_err().kind(), ErrorKind::InvalidName);
     assert_eq!(open(&service).group("\0").watch().unwrap_err().kind(), ErrorKind::InvalidName);
@@ -59,46 +59,46 @@ fn watching_ends_with_the_coordinator() {
     let watching = thread::spawn(move || {
         let seen = (states.by_ref().collect::<Vec<_>>(), events.by_ref().collect::<Vec<_>>());
         assert_eq!((states.next(), events.next()), (None, None), "it stays so");
-        let errors = [states.next_for(PATIENCE).unwrap_err(), events.next_for(PATIENCE).unwrap_err()];
+        let errors = [states.next_for(TIMEOUT).unwrap_err(), events.next_for(TIMEOUT).unwrap_err()];
         assert!(errors.iter().all(|error| (error.kind(), error.name()) == (ErrorKind::Closed, Some("one"))));
         seen
     });
-    coordinator.shutdown(PATIENCE).unwrap();
+    coordinator.shutdown(TIMEOUT).unwrap();
     let (states, events) = watching.join().unwrap();
     assert!(states.len() <= 1 && events.is_empty(), "{states:?} {events:?}");
 }
 
 #[test]
-fn a_place_is_taken_again_when_it_was_lost() {
+fn persistent_membership_rejoins_after_a_loss() {
     let service = MemoryService::new();
     let (coordinator, watching) = (open(&service), open(&service));
     let group = coordinator.group("one");
-    let staying = group.stay("a").unwrap();
-    let first = staying.id().unwrap();
+    let persistent = group.join_persistent("a").unwrap();
+    let first = persistent.id().unwrap();
     let mut states = watching.group("one").watch().unwrap();
     let mut until = |reached: &dyn Fn(&[Member]) -> bool| states.find(|state| reached(state)).unwrap();
     until(&|state| state.iter().any(|member| member.id == first));
     expire(&service, &coordinator);
-    staying.set_value("b");
+    persistent.set_value("b");
     let again = until(&|state| values(state) == [b"b"]);
     assert_ne!(again[0].id, first, "another membership");
     // Others may see it before its own task is told.
-    let deadline = Instant::now() + PATIENCE;
-    while staying.id() != Some(again[0].id) {
-        assert!(Instant::now() < deadline, "{:?}", staying.id());
+    let deadline = Instant::now() + TIMEOUT;
+    while persistent.id() != Some(again[0].id) {
+        assert!(Instant::now() < deadline, "{:?}", persistent.id());
         thread::yield_now();
     }
-    staying.leave().unwrap();
+    persistent.leave().unwrap();
     assert_eq!(watching.group("one").members().unwrap(), []);
     assert_eq!((group.stats().acquisitions(), group.stats().losses), (2, 1));
 
-    let staying = group.stay("c").unwrap();
-    let ended = staying.ended();
+    let persistent = group.join_persistent("c").unwrap();
+    let ended = persistent.ended();
     let told = thread::spawn(move || wait(ended));
-    coordinator.shutdown(PATIENCE).unwrap();
+    coordinator.shutdown(TIMEOUT).unwrap();
     assert_eq!(told.join().unwrap().kind(), ErrorKind::Closed);
-    staying.leave().unwrap();
-    nothing_is_left(&service);
+    persistent.leave().unwrap();
+    wait_until_empty(&service);
 }
 
 /// The way that the documentation shows, with what it leaves out.
@@ -137,9 +137,9 @@ fn items_are_divided_among_threads() {
     drop(worked);
     let mut owned = BTreeSet::new();
     while owned.len() < ITEMS.len() {
-        owned.insert(works.recv_timeout(PATIENCE).unwrap().0);
+        owned.insert(works.recv_timeout(TIMEOUT).unwrap().0);
     }
     stops.into_iter().for_each(|stop| stop.send(()).unwrap());
     runs.into_iter().for_each(|run| run.join().unwrap().unwrap());
-    nothing_is_left(&service);
+    wait_until_empty(&service);
 }

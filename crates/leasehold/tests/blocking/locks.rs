@@ -11,7 +11,7 @@ use leasehold::blocking::{self, Coordinator, MultiLock, QuorumLock, wait};
 use leasehold::memory::MemoryService;
 use leasehold::{ErrorKind, FencingToken, LossReason};
 
-use crate::{BRIEFLY, PATIENCE, expire, nothing_is_left, open};
+use crate::{SHORT_TIMEOUT, TIMEOUT, expire, open, wait_until_empty};
 
 #[test]
 fn threads_exclude_each_other() {
@@ -60,7 +60,7 @@ fn a_waiting_thread_is_granted_when_another_releases() {
     assert!(grants.recv_timeout(Duration::from_millis(100)).is_err(), "it is held");
     let first = guard.fencing_token();
     guard.release().unwrap();
-    assert!(grants.recv_timeout(PATIENCE).unwrap() > first);
+    assert!(grants.recv_timeout(TIMEOUT).unwrap() > first);
     waiting.join().unwrap();
     assert!(mutex.try_lock().unwrap().is_some(), "a release that returned is done");
 }
@@ -72,15 +72,15 @@ fn tries_and_time_outs_end_without_a_guard() {
     let guard = one.mutex("one").lock().unwrap();
     assert!(two.mutex("one").try_lock().unwrap().is_none());
     assert!(two.mutex("one").try_lock_for(Duration::ZERO).unwrap().is_none());
-    let (patience, start) = (Duration::from_millis(120), Instant::now());
-    assert!(two.mutex("one").try_lock_for(patience).unwrap().is_none());
-    assert!(start.elapsed() >= patience);
+    let (timeout, start) = (Duration::from_millis(120), Instant::now());
+    assert!(two.mutex("one").try_lock_for(timeout).unwrap().is_none());
+    assert!(start.elapsed() >= timeout);
     guard.release().unwrap();
-    nothing_is_left(&service);
-    let guard = two.mutex("one").try_lock_for(PATIENCE).unwrap().unwrap();
+    wait_until_empty(&service);
+    let guard = two.mutex("one").try_lock_for(TIMEOUT).unwrap().unwrap();
     assert!(guard.is_held());
     drop(guard);
-    nothing_is_left(&service);
+    wait_until_empty(&service);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_service_that_does_not_answer_is_an_error_in_time() {
 }
 
 #[test]
-fn a_loss_during_the_work_is_told_afterwards() {
+fn loss_during_the_work_is_returned_afterwards() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let (told, telling) = mpsc::channel();
@@ -128,7 +128,7 @@ fn a_panic_in_the_work_gives_up_the_lock() {
     let mutex = open(&service).mutex("one");
     let panicked = catch_unwind(AssertUnwindSafe(|| mutex.with(|_| panic!("on purpose"))));
     assert!(panicked.is_err());
-    mutex.try_lock_for(PATIENCE).unwrap().unwrap().release().unwrap();
+    mutex.try_lock_for(TIMEOUT).unwrap().unwrap().release().unwrap();
 }
 
 #[test]
@@ -146,8 +146,8 @@ fn a_shutdown_waits_for_the_threads_that_hold() {
             })
         }
     });
-    held.recv_timeout(PATIENCE).unwrap();
-    coordinator.shutdown(PATIENCE).unwrap();
+    held.recv_timeout(TIMEOUT).unwrap();
+    coordinator.shutdown(TIMEOUT).unwrap();
     assert!(working.join().unwrap().unwrap(), "held until the work had ended");
     assert_eq!(coordinator.mutex("one").lock().unwrap_err().kind(), ErrorKind::Closed);
     let stubborn = open(&service);
@@ -166,7 +166,7 @@ fn readers_share_and_writers_are_alone() {
         assert!(two.try_write().unwrap().is_none());
     })
     .unwrap();
-    let writer = two.try_write_for(PATIENCE).unwrap().unwrap();
+    let writer = two.try_write_for(TIMEOUT).unwrap().unwrap();
     assert!(one.try_read().unwrap().is_none());
     assert!(writer.is_held() && writer.held().is_held());
     writer.release().unwrap();
@@ -180,7 +180,7 @@ fn a_writer_becomes_a_reader() {
     let (one, two) = (open(&service).rw_lock("one"), open(&service).rw_lock("one"));
     let reader = one.write().unwrap().downgrade().unwrap();
     assert_eq!(reader.upgrade().unwrap_err().kind(), ErrorKind::Unsupported);
-    two.try_read_for(PATIENCE).unwrap().unwrap().release().unwrap();
+    two.try_read_for(TIMEOUT).unwrap().unwrap().release().unwrap();
     assert!(two.try_write().unwrap().is_none());
     reader.release().unwrap();
 }
@@ -193,7 +193,7 @@ fn a_semaphore_has_its_permits() {
     assert_eq!((permits.count(), one.limit(), one.name()), (2, 3, "one"));
     let last = two.try_acquire().unwrap().unwrap();
     assert!(two.try_acquire().unwrap().is_none());
-    assert!(two.try_acquire_many_for(2, BRIEFLY).unwrap().is_none());
+    assert!(two.try_acquire_many_for(2, SHORT_TIMEOUT).unwrap().is_none());
     permits.release().unwrap();
     assert!(two.with(|held| held.is_held()).unwrap());
     last.release().unwrap();
@@ -211,9 +211,9 @@ fn a_multi_lock_of_two_services() {
     let guard = both.lock().unwrap();
     assert!(old.mutex("x").try_lock().unwrap().is_none() && new.mutex("x").try_lock().unwrap().is_none());
     assert!(both.try_lock().unwrap().is_none());
-    assert!(both.try_lock_for(BRIEFLY).unwrap().is_none());
+    assert!(both.try_lock_for(SHORT_TIMEOUT).unwrap().is_none());
     guard.release().unwrap();
-    services.iter().for_each(nothing_is_left);
+    services.iter().for_each(wait_until_empty);
     let error = MultiLock::new().lock().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidArgument);
 }
@@ -225,14 +225,14 @@ fn a_majority_of_three_services() {
     let [one, other] = [QuorumLock::new(members(), "x").unwrap(), QuorumLock::new(members(), "x").unwrap()];
     assert_eq!((one.name(), one.majority(), one.labels().collect::<Vec<_>>()), ("x", 2, vec!["0", "1", "2"]));
     assert!(one.with(|held| held.is_held()).unwrap());
-    let guard = one.member_timeout(PATIENCE).lock().unwrap();
+    let guard = one.member_timeout(TIMEOUT).lock().unwrap();
     assert!(other.try_lock().unwrap().is_none());
-    assert!(other.try_lock_for(BRIEFLY).unwrap().is_none());
+    assert!(other.try_lock_for(SHORT_TIMEOUT).unwrap().is_none());
     let held = guard.held();
     guard.release().unwrap();
     assert_eq!(wait(held.lost()).reason, LossReason::Released);
     other.lock().unwrap().release().unwrap();
-    services.iter().for_each(nothing_is_left);
+    services.iter().for_each(wait_until_empty);
     let error = QuorumLock::new(members().take(2), "x").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidArgument);
 }

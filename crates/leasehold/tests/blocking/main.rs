@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use leasehold::blocking::Coordinator;
 use leasehold::memory::MemoryService;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// For what does not happen; the service answers in less, also on a machine that is busy.
-const BRIEFLY: Duration = Duration::from_millis(200);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 fn open(service: &MemoryService) -> Coordinator {
     Coordinator::open(leasehold::Coordinator::builder(service.backend())).unwrap()
@@ -30,8 +30,8 @@ fn expire(service: &MemoryService, coordinator: &Coordinator) {
 }
 
 /// Waits until the service keeps nothing, which is what happens in the background after a drop.
-fn nothing_is_left(service: &MemoryService) {
-    let deadline = Instant::now() + PATIENCE;
+fn wait_until_empty(service: &MemoryService) {
+    let deadline = Instant::now() + TIMEOUT;
     while !service.keys("").is_empty() {
         assert!(Instant::now() < deadline, "{:?}", service.keys(""));
         thread::yield_now();

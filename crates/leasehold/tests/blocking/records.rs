@@ -6,7 +6,7 @@ use std::thread;
 use leasehold::ErrorKind;
 use leasehold::memory::MemoryService;
 
-use crate::{BRIEFLY, expire, open};
+use crate::{SHORT_TIMEOUT, expire, open};
 
 #[test]
 fn registers_and_counters_of_several_threads() {
@@ -43,8 +43,8 @@ fn threads_meet_at_barriers_and_latches() {
     let coordinator = open(&service);
     let (barrier, latch) = (coordinator.barrier("one"), coordinator.latch("two", 2));
     barrier.set().unwrap();
-    assert!(barrier.is_set().unwrap() && !barrier.wait_for(BRIEFLY).unwrap());
-    assert!(!latch.wait_for(BRIEFLY).unwrap());
+    assert!(barrier.is_set().unwrap() && !barrier.wait_for(SHORT_TIMEOUT).unwrap());
+    assert!(!latch.wait_for(SHORT_TIMEOUT).unwrap());
     thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -61,7 +61,7 @@ fn threads_meet_at_barriers_and_latches() {
 }
 
 #[test]
-fn something_is_done_once() {
+fn once_runs_the_work_on_only_one_thread() {
     let service = MemoryService::new();
     let runs = AtomicU64::new(0);
     thread::scope(|scope| {
@@ -79,7 +79,7 @@ fn something_is_done_once() {
     });
     assert_eq!(runs.into_inner(), 1);
     let once = open(&service).once("one");
-    assert!(once.wait_for(BRIEFLY).unwrap().is_none(), "that was another occurrence");
+    assert!(once.wait_for(SHORT_TIMEOUT).unwrap().is_none(), "that was another occurrence");
     assert_eq!(once.try_run(|_| Err::<&str, _>("failed")).unwrap().unwrap().unwrap_err(), "failed");
     assert!(once.completion().unwrap().is_none());
     assert!(once.occurrence("today").wait().is_ok());

@@ -8,10 +8,10 @@ use leasehold::blocking::{self, wait, wait_for};
 use leasehold::memory::MemoryService;
 use leasehold::{ErrorKind, Recipe};
 
-use crate::{PATIENCE, nothing_is_left, open};
+use crate::{TIMEOUT, open, wait_until_empty};
 
 #[test]
-fn handles_of_both_worlds_share_a_session() {
+fn blocking_and_async_handles_share_a_session() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let asynchronous = coordinator.as_async().clone();
@@ -54,13 +54,13 @@ fn waiting_in_asynchronous_code_panics() {
             refused(&|| drop(coordinator.election("one").campaign("")));
             refused(&|| drop(coordinator.election("one").lead(pending::<()>(), |_| unreachable!())));
             refused(&|| drop(coordinator.election("one").observe().unwrap().next()));
-            refused(&|| drop(coordinator.group("one").stay("")));
+            refused(&|| drop(coordinator.group("one").join_persistent("")));
             refused(&|| drop(coordinator.group("one").watch().unwrap().next_for(Duration::ZERO)));
             refused(&|| drop(coordinator.group("one").events().unwrap().next()));
             refused(&|| drop(coordinator.double_barrier("one", 1).enter()));
             refused(&|| drop(coordinator.admin().names(Recipe::Mutex, "")));
-            refused(&|| assert!(wait_for(ready(()), PATIENCE).is_none()));
-            refused(&|| drop(coordinator.shutdown(PATIENCE)));
+            refused(&|| assert!(wait_for(ready(()), TIMEOUT).is_none()));
+            refused(&|| drop(coordinator.shutdown(TIMEOUT)));
             let mutex = coordinator.mutex("one");
             let task = tokio::spawn(async move { drop(mutex.lock()) });
             says(task.await.unwrap_err().into_panic());
@@ -78,17 +78,22 @@ fn a_guard_is_given_up_in_asynchronous_code_too() {
     let (dropped, released) = (mutex.lock().unwrap(), open(&service).mutex("two").lock().unwrap());
     let other = open(&service);
     let (election, group) = (other.election("one"), other.group("one"));
-    let dropped = (dropped, election.campaign("").unwrap(), group.join("").unwrap(), group.stay("").unwrap());
+    let dropped = (
+        dropped,
+        election.campaign("").unwrap(),
+        group.join("").unwrap(),
+        group.join_persistent("").unwrap(),
+    );
     let streams = (election.observe().unwrap(), group.watch().unwrap(), group.events().unwrap());
-    let staying = group.stay("").unwrap();
+    let persistent = group.join_persistent("").unwrap();
     let resigned = other.election("two").campaign("").unwrap();
     runtime.block_on(async {
         drop((dropped, streams));
         catch_unwind(AssertUnwindSafe(|| released.release())).unwrap_err();
-        catch_unwind(AssertUnwindSafe(|| staying.leave())).unwrap_err();
+        catch_unwind(AssertUnwindSafe(|| persistent.leave())).unwrap_err();
         catch_unwind(AssertUnwindSafe(|| resigned.resign())).unwrap_err();
     });
-    nothing_is_left(&service);
+    wait_until_empty(&service);
 }
 
 #[test]

@@ -8,22 +8,22 @@ use leasehold::{Connector, Error, ErrorKind};
 use leasehold_core::{BackendError, BackendErrorKind, LockBackend, Scheme, ServiceUrl};
 
 /// What a URL said to the scheme.
-type Seen = Arc<Mutex<Vec<(Option<String>, Option<Duration>)>>>;
+type RecordedOptions = Arc<Mutex<Vec<(Option<String>, Option<Duration>)>>>;
 
 #[derive(Debug, Clone)]
-struct Mine {
+struct CustomScheme {
     names: &'static [&'static str],
     service: MemoryService,
-    seen: Seen,
+    recorded: RecordedOptions,
 }
 
-impl Mine {
+impl CustomScheme {
     fn named(names: &'static [&'static str]) -> Self {
-        Self { names, service: MemoryService::new(), seen: Seen::default() }
+        Self { names, service: MemoryService::new(), recorded: RecordedOptions::default() }
     }
 }
 
-impl Scheme for Mine {
+impl Scheme for CustomScheme {
     fn names(&self) -> &'static [&'static str] {
         self.names
     }
@@ -33,13 +33,13 @@ impl Scheme for Mine {
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, "mine:// takes a host"));
         }
         let pace = url.take_duration("pace")?;
-        self.seen.lock().unwrap().push((url.user().map(str::to_owned), pace));
+        self.recorded.lock().unwrap().push((url.user().map(str::to_owned), pace));
         Ok(Arc::new(self.service.backend()))
     }
 }
 
-fn knows(mine: &Mine) -> Connector {
-    Connector::new().with_scheme(mine.clone()).expect("the names are free")
+fn connector_with(scheme: &CustomScheme) -> Connector {
+    Connector::new().with_scheme(scheme.clone()).expect("the names are free")
 }
 
 fn fails(connector: &Connector, url: &str) -> Error {
@@ -47,16 +47,16 @@ fn fails(connector: &Connector, url: &str) -> Error {
 }
 
 #[tokio::test]
-async fn another_backend_is_reached_by_each_of_its_names_and_told_what_is_its_own() {
-    let mine = Mine::named(&["mine", "my+own"]);
-    let connector = knows(&mine);
+async fn custom_scheme_connects_by_each_name_and_gets_its_options() {
+    let scheme = CustomScheme::named(&["mine", "my+own"]);
+    let connector = connector_with(&scheme);
     let a = connector.connect("mine://me:secret@host/team?pace=2s&ttl=7s").await.unwrap();
     let b = connector.connect("MY+OWN://host/team").await.unwrap();
     assert_eq!(a.status().borrow().ttl, Some(Duration::from_secs(7)), "that is the coordinator's");
     let held = a.mutex("one").lock().await.unwrap();
     assert!(b.mutex("one").try_lock().await.unwrap().is_none(), "one service, one namespace");
     held.release().await.unwrap();
-    let seen = mine.seen.lock().unwrap().clone();
+    let seen = scheme.recorded.lock().unwrap().clone();
     assert_eq!(seen, [(Some("me".to_owned()), Some(Duration::from_secs(2))), (None, None)]);
     // Those of the library are there as ever.
     connector.connect("memory://").await.unwrap();
@@ -66,7 +66,7 @@ async fn another_backend_is_reached_by_each_of_its_names_and_told_what_is_its_ow
 
 #[test]
 fn an_unknown_scheme_lists_those_that_are_known() {
-    let error = fails(&knows(&Mine::named(&["mine"])), "mime://host");
+    let error = fails(&connector_with(&CustomScheme::named(&["mine"])), "mime://host");
     assert_eq!(error.kind(), ErrorKind::UnknownScheme);
     let line = error.to_string();
     assert!(line.contains("\"mime\"") && line.contains("memory://") && line.contains("mine://"), "{line}");
@@ -76,28 +76,30 @@ fn an_unknown_scheme_lists_those_that_are_known() {
 
 #[test]
 fn a_scheme_is_taken_once() {
-    let twice = knows(&Mine::named(&["mine", "my+own"])).with_scheme(Mine::named(&["other", "my+own"]));
+    let twice = connector_with(&CustomScheme::named(&["mine", "my+own"]))
+        .with_scheme(CustomScheme::named(&["other", "my+own"]));
     let error = twice.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::SchemeTaken);
     assert!(error.to_string().contains("my+own://"), "{error}");
-    let built_in = Connector::new().with_scheme(Mine::named(&["memory"])).map(drop).unwrap_err();
+    let built_in = Connector::new().with_scheme(CustomScheme::named(&["memory"])).map(drop).unwrap_err();
     assert_eq!(built_in.kind(), ErrorKind::SchemeTaken);
     assert!(built_in.to_string().contains("MemoryScheme"), "{built_in}");
-    let within_one = Connector::new().with_scheme(Mine::named(&["mine", "mine"])).map(drop).unwrap_err();
+    let within_one =
+        Connector::new().with_scheme(CustomScheme::named(&["mine", "mine"])).map(drop).unwrap_err();
     assert_eq!(within_one.kind(), ErrorKind::SchemeTaken);
 }
 
 #[test]
 fn a_name_that_no_url_could_have_is_refused() {
     for names in [&[][..], &[""], &["Mine"], &["my own"], &["1mine"], &["mine://"], &["mïne"]] {
-        let error = Connector::new().with_scheme(Mine::named(names)).map(drop).unwrap_err();
+        let error = Connector::new().with_scheme(CustomScheme::named(names)).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{names:?}");
     }
 }
 
 #[test]
-fn what_the_scheme_refuses_and_what_nobody_takes_is_an_error_of_that_backend() {
-    let connector = knows(&Mine::named(&["mine"]));
+fn invalid_url_error_names_option_and_backend() {
+    let connector = connector_with(&CustomScheme::named(&["mine"]));
     for (url, word) in [
         ("mine://", "host"),
         ("mine://host?pace=fast", "pace"),
@@ -114,12 +116,12 @@ fn what_the_scheme_refuses_and_what_nobody_takes_is_an_error_of_that_backend() {
 #[tokio::test]
 async fn the_name_of_a_backend_that_was_not_compiled_in_is_free() {
     assert_eq!(fails(&Connector::new(), "etcd://host").kind(), ErrorKind::FeatureNotEnabled);
-    knows(&Mine::named(&["etcd"])).connect("etcd://host").await.unwrap();
+    connector_with(&CustomScheme::named(&["etcd"])).connect("etcd://host").await.unwrap();
 }
 
 #[test]
 fn a_program_without_async_connects_too() {
-    let connector = knows(&Mine::named(&["mine"]));
+    let connector = connector_with(&CustomScheme::named(&["mine"]));
     let coordinator =
         leasehold::blocking::Coordinator::open(connector.builder("mine://host").unwrap()).unwrap();
     coordinator.mutex("one").lock().unwrap().release().unwrap();

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use leasehold::fencing::{Fence, FencedRegister, ParseFenceError, Stale};
+use leasehold::fencing::{Fence, FencedRegister, ParseFenceError, StaleToken};
 use leasehold::{
-    Admin, Barrier, Bucket, Candidate, Capabilities, Cohort, CohortMutex, CohortMutexGuard, Completion,
-    ContenderInfo, Coordinator, CoordinatorBuilder, CountDownLatch, Counter, DoubleBarrier, Election,
-    EntryDetails, EntryId, Error, ErrorKind, FencingToken, Group, GroupEvent, Held, Histogram, HolderInfo,
-    Inside, Leader, LeaderStream, Leadership, LossReason, Member, MemberEvents, MemberHeld, MemberId,
-    MemberLost, MemberStream, Membership, Mode, MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError,
-    Mutex, MutexGuard, NameError, Namespace, Once, OwnedItem, ParseEntryIdError, ParseModeError,
-    ParseTokenError, Partition, QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember,
-    QuorumReleaseError, Recipe, Register, ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard,
-    Semaphore, SemaphorePermit, SharedGuard, ShutdownError, Standing, State, Stats, Status, Staying, Updated,
-    Versioned, WirePath, WireProfile, blocking,
+    Admin, Barrier, Bucket, Candidate, Capabilities, ClientLayout, Cohort, CohortMutex, CohortMutexGuard,
+    Completion, ContenderInfo, ContenderState, Coordinator, CoordinatorBuilder, CountDownLatch, Counter,
+    DoubleBarrier, DoubleBarrierGuard, Election, EntryDetails, EntryId, Error, ErrorKind, FencingToken,
+    ForeignPath, Group, GroupEvent, Held, Histogram, HolderInfo, Leader, LeaderStream, Leadership,
+    LossReason, Member, MemberEvents, MemberHeld, MemberId, MemberLost, MemberStream, Membership, Mode,
+    MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError, Mutex, MutexGuard, NameError, Namespace, Once,
+    OwnedItem, ParseEntryIdError, ParseModeError, ParseTokenError, Partition, PersistentMembership,
+    QueueStream, QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError, Recipe,
+    Register, ReleaseError, Released, RwLock, RwLockReadGuard, RwLockWriteGuard, Semaphore, SemaphorePermit,
+    SessionState, SharedGuard, ShutdownError, Stats, Status, Updated, VersionedValue, blocking,
 };
 
 fn plain<T: Clone + Send + Sync + 'static>() {}
@@ -41,8 +41,8 @@ fn handles_are_plain_types() {
     plain::<CountDownLatch>();
     plain::<Once>();
     plain::<Admin>();
-    plain::<WirePath>();
-    plain::<WireProfile>();
+    plain::<ForeignPath>();
+    plain::<ClientLayout>();
     plain::<blocking::Coordinator>();
     plain::<blocking::Mutex>();
     plain::<blocking::CohortMutex>();
@@ -88,10 +88,10 @@ fn values_are_plain_types() {
     plain::<MemberId>();
     plain::<GroupEvent>();
     plain::<Completion>();
-    plain::<Versioned>();
+    plain::<VersionedValue>();
     plain::<Updated>();
     plain::<Status>();
-    plain::<State>();
+    plain::<SessionState>();
     plain::<Capabilities>();
     plain::<Namespace>();
     plain::<HolderInfo>();
@@ -103,7 +103,7 @@ fn values_are_plain_types() {
     plain::<ContenderInfo>();
     plain::<EntryDetails>();
     plain::<EntryId>();
-    plain::<Standing>();
+    plain::<ContenderState>();
     plain::<Released>();
     plain::<LossReason>();
     plain::<ErrorKind>();
@@ -123,8 +123,8 @@ fn guards_and_streams_are_owned() {
     owned::<QuorumGuard>();
     owned::<Leadership>();
     owned::<Membership>();
-    owned::<Inside>();
-    owned::<Staying>();
+    owned::<DoubleBarrierGuard>();
+    owned::<PersistentMembership>();
     owned::<LeaderStream>();
     owned::<MemberStream>();
     owned::<QueueStream>();
@@ -138,8 +138,8 @@ fn guards_and_streams_are_owned() {
     owned::<blocking::QuorumGuard>();
     owned::<blocking::Leadership>();
     owned::<blocking::Membership>();
-    owned::<blocking::Inside>();
-    owned::<blocking::Staying>();
+    owned::<blocking::DoubleBarrierGuard>();
+    owned::<blocking::PersistentMembership>();
     owned::<blocking::LeaderStream>();
     owned::<blocking::MemberStream>();
     owned::<blocking::MemberEvents>();
@@ -155,7 +155,7 @@ fn errors_are_errors() {
     error::<ShutdownError>();
     error::<NameError>();
     error::<ParseFenceError>();
-    error::<Stale>();
+    error::<StaleToken>();
     error::<ParseTokenError>();
     error::<ParseEntryIdError>();
     error::<ParseModeError>();
@@ -195,7 +195,11 @@ fn futures_of_a_cohort_are_send(mutex: &CohortMutex, guard: CohortMutexGuard) {
 
 /// Likewise.
 #[allow(dead_code)]
-fn futures_of_several_are_send(multi: &MultiLock, guard: MultiLockGuard, shared: SharedGuard<MutexGuard>) {
+fn futures_of_a_multi_lock_are_send(
+    multi: &MultiLock,
+    guard: MultiLockGuard,
+    shared: SharedGuard<MutexGuard>,
+) {
     send(&multi.lock());
     send(&multi.try_lock());
     send(&multi.try_lock_for(Duration::ZERO));
@@ -295,17 +299,17 @@ fn futures_of_elections_are_send(election: &Election, leadership: Leadership, mu
 fn futures_of_groups_are_send(
     group: &Group,
     membership: Membership,
-    staying: Staying,
+    persistent: PersistentMembership,
     partition: &Partition,
     (mut states, mut events): (MemberStream, MemberEvents),
 ) {
     send(&group.join("x"));
-    send(&group.stay("x"));
+    send(&group.join_persistent("x"));
     send(&group.members());
     send(&membership.set_value("x"));
     independent(membership.release());
-    independent(staying.ended());
-    independent(staying.leave());
+    independent(persistent.ended());
+    independent(persistent.leave());
     send(
         &partition.run(async {}, |item| async move { item.held().while_held(async {}).await.unwrap_or(()) }),
     );
@@ -315,7 +319,7 @@ fn futures_of_groups_are_send(
 
 /// The same.
 #[allow(dead_code)]
-fn futures_of_double_barriers_are_send(barrier: &DoubleBarrier, inside: Inside) {
+fn futures_of_double_barriers_are_send(barrier: &DoubleBarrier, guard: DoubleBarrierGuard) {
     send(&barrier.enter());
-    independent(inside.leave());
+    independent(guard.leave());
 }

@@ -7,7 +7,7 @@ fn fails(url: &str) -> Error {
 }
 
 #[test]
-fn an_unknown_scheme_is_named_with_those_that_are_there() {
+fn unknown_scheme_error_lists_the_known_schemes() {
     let error = fails("etdc://localhost");
     assert_eq!(error.kind(), ErrorKind::UnknownScheme);
     let line = error.to_string();
@@ -26,13 +26,13 @@ fn a_backend_that_was_not_compiled_in_names_its_feature() {
 
 #[cfg(not(feature = "zookeeper"))]
 #[test]
-fn so_does_zookeeper() {
+fn zookeeper_url_needs_its_feature() {
     assert_eq!(fails("zookeeper://localhost").kind(), ErrorKind::FeatureNotEnabled);
 }
 
 #[cfg(not(feature = "redis"))]
 #[test]
-fn so_does_redis() {
+fn redis_url_needs_its_feature() {
     for url in ["redis://localhost", "rediss://localhost"] {
         assert_eq!(fails(url).kind(), ErrorKind::FeatureNotEnabled, "{url}");
     }
@@ -40,7 +40,7 @@ fn so_does_redis() {
 
 #[cfg(feature = "redis")]
 #[test]
-fn redis_refuses_what_it_has_not() {
+fn redis_refuses_invalid_urls_and_hides_passwords() {
     for url in [
         "redis://",
         "redis://a,b",
@@ -75,7 +75,7 @@ fn redis_refuses_what_it_has_not() {
 
 #[cfg(all(feature = "redis", not(feature = "redis-tls")))]
 #[test]
-fn redis_by_tls_has_a_feature_of_its_own() {
+fn redis_over_tls_needs_its_own_feature() {
     for url in ["rediss://me:secret@a", "rediss+sentinel://a/mymaster", "rediss+cluster://a"] {
         let error = fails(url);
         assert_eq!(error.kind(), ErrorKind::FeatureNotEnabled, "{url}");
@@ -85,7 +85,7 @@ fn redis_by_tls_has_a_feature_of_its_own() {
 
 #[cfg(feature = "memory")]
 #[tokio::test]
-async fn equal_names_of_memory_meet() {
+async fn equal_memory_urls_share_locks() {
     let (a, b) = (
         leasehold::connect("memory://meet").await.unwrap(),
         leasehold::connect("memory://meet").await.unwrap(),
@@ -101,7 +101,7 @@ async fn equal_names_of_memory_meet() {
 
 #[cfg(feature = "memory")]
 #[test]
-fn memory_refuses_what_it_has_not() {
+fn memory_refuses_invalid_urls() {
     for url in ["memory://me:secret@name", "memory://a,b", "memory://?tls=on", "memory://?ttl=0s"] {
         let error = match leasehold::builder(url) {
             Err(error) => error,
@@ -113,7 +113,7 @@ fn memory_refuses_what_it_has_not() {
 }
 
 #[test]
-fn each_service_by_tls_has_a_feature_of_its_own() {
+fn each_tls_scheme_needs_its_own_feature() {
     for (url, feature, enabled) in [
         ("etcds://me:secret@a", "etcd-tls", cfg!(feature = "etcd-tls")),
         ("zookeepers://me:secret@a", "zookeeper-tls", cfg!(feature = "zookeeper-tls")),
@@ -130,7 +130,7 @@ fn each_service_by_tls_has_a_feature_of_its_own() {
 
 #[cfg(any(feature = "etcd", feature = "redis", feature = "zookeeper"))]
 #[test]
-fn what_is_said_of_tls_is_said_of_connections_by_tls() {
+fn invalid_tls_options_are_refused_for_every_network_scheme() {
     for scheme in leasehold::Connector::new().schemes().filter(|scheme| *scheme != "memory") {
         for option in ["tls_ca=/nowhere/ca.pem", "tls_cert=a", "tls_key=a", "tls_server_name=no%20name"] {
             let error = fails(&format!("{scheme}://me:secret@a/m?{option}"));
@@ -142,7 +142,7 @@ fn what_is_said_of_tls_is_said_of_connections_by_tls() {
 
 #[cfg(feature = "redis")]
 #[test]
-fn a_password_that_is_elsewhere_is_read_when_the_url_is() {
+fn password_file_and_env_are_read_with_the_url() {
     for (options, named) in [
         ("password_file=/nowhere/password", "/nowhere/password"),
         ("password_env=LEASEHOLD_NO_SUCH_VARIABLE", "LEASEHOLD_NO_SUCH_VARIABLE"),

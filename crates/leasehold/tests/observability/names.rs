@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::recording::Trace;
-use crate::world::{World, settle};
+use crate::world::{TestService, run_until_idle};
 
 const TABLE: &str = include_str!("../../../leasehold-core/src/observe/names.md");
 
@@ -59,9 +59,9 @@ pub(crate) fn check(trace: &Trace, series: &[String]) {
 
 #[test]
 fn every_metric_is_described_and_documented() {
-    let measures = crate::recording::Measures::default();
-    metrics::with_local_recorder(&measures, leasehold::observe::describe_metrics);
-    let described: BTreeSet<_> = measures.described().into_iter().collect();
+    let metrics = crate::recording::RecordedMetrics::default();
+    metrics::with_local_recorder(&metrics, leasehold::observe::describe_metrics);
+    let described: BTreeSet<_> = metrics.described().into_iter().collect();
     let documented = documented().into_iter().filter(|name| name.starts_with("leasehold_"));
     assert_eq!(described, documented.map(str::to_owned).collect());
 }
@@ -69,15 +69,15 @@ fn every_metric_is_described_and_documented() {
 /// A candidate's value is in its entry, and nowhere else.
 #[tokio::test(start_paused = true)]
 async fn no_field_and_no_label_has_the_value_of_an_entry() {
-    let world = World::new();
-    let node = world.node().await;
+    let test_service = TestService::new();
+    let node = test_service.node().await;
     let election = node.election("boss");
     let leadership = election.campaign("the value of an entry").await.unwrap();
     leadership.proclaim("another value").await.unwrap();
-    settle().await;
+    run_until_idle().await;
     leadership.resign().await.unwrap();
     node.shutdown(Duration::from_secs(1)).await.unwrap();
-    let seen = format!("{} {:?}", world.trace.everything(), world.measures.series());
+    let seen = format!("{} {:?}", test_service.trace.everything(), test_service.metrics.series());
     assert!(seen.contains("boss") && seen.contains("elections"), "{seen}");
     assert!(!seen.contains("value of an entry") && !seen.contains("another value"), "{seen}");
 }

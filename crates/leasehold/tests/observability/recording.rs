@@ -18,13 +18,13 @@ use tracing::{Event, Level, Subscriber};
 pub(crate) type Fields = BTreeMap<&'static str, String>;
 
 #[derive(Debug, Clone)]
-pub(crate) struct SeenEvent {
+pub(crate) struct RecordedEvent {
     pub(crate) level: Level,
     pub(crate) fields: Fields,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct SeenSpan {
+pub(crate) struct RecordedSpan {
     pub(crate) name: &'static str,
     pub(crate) fields: Fields,
     /// The name of the span that it is a child of.
@@ -36,34 +36,34 @@ pub(crate) struct SeenSpan {
 /// What the library told of itself.
 #[derive(Default)]
 pub(crate) struct Trace {
-    events: Mutex<Vec<SeenEvent>>,
-    spans: Mutex<BTreeMap<u64, SeenSpan>>,
+    events: Mutex<Vec<RecordedEvent>>,
+    spans: Mutex<BTreeMap<u64, RecordedSpan>>,
     entered: Mutex<Vec<u64>>,
     last: AtomicU64,
 }
 
 impl Trace {
-    pub(crate) fn all_events(&self) -> Vec<SeenEvent> {
+    pub(crate) fn all_events(&self) -> Vec<RecordedEvent> {
         self.events.lock().clone()
     }
 
-    pub(crate) fn all_spans(&self) -> Vec<SeenSpan> {
+    pub(crate) fn all_spans(&self) -> Vec<RecordedSpan> {
         self.spans.lock().values().cloned().collect()
     }
 
     /// The events of that name, as far as there are any.
-    pub(crate) fn events(&self, name: &str) -> Vec<SeenEvent> {
+    pub(crate) fn events(&self, name: &str) -> Vec<RecordedEvent> {
         self.all_events().into_iter().filter(|event| event.fields["message"] == name).collect()
     }
 
     /// The only event of that name.
-    pub(crate) fn event(&self, name: &str) -> SeenEvent {
+    pub(crate) fn event(&self, name: &str) -> RecordedEvent {
         let mut events = self.events(name);
         assert_eq!(events.len(), 1, "of the events {name:?} in {:?}", self.events.lock());
         events.remove(0)
     }
 
-    pub(crate) fn spans(&self, name: &str) -> Vec<SeenSpan> {
+    pub(crate) fn spans(&self, name: &str) -> Vec<RecordedSpan> {
         self.all_spans().into_iter().filter(|span| span.name == name).collect()
     }
 
@@ -73,9 +73,9 @@ impl Trace {
     }
 }
 
-struct Reader<'a>(&'a mut Fields);
+struct FieldVisitor<'a>(&'a mut Fields);
 
-impl Visit for Reader<'_> {
+impl Visit for FieldVisitor<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
         self.0.insert(field.name(), value.to_owned());
     }
@@ -92,7 +92,7 @@ impl Subscriber for Trace {
 
     fn new_span(&self, attributes: &Attributes<'_>) -> Id {
         let mut fields = Fields::new();
-        attributes.record(&mut Reader(&mut fields));
+        attributes.record(&mut FieldVisitor(&mut fields));
         let parent = match attributes.parent() {
             Some(parent) => Some(parent.into_u64()),
             None if attributes.is_contextual() => self.entered.lock().last().copied(),
@@ -101,7 +101,7 @@ impl Subscriber for Trace {
         let parent = parent.and_then(|parent| self.spans.lock().get(&parent).map(|span| span.name));
         let name = attributes.metadata().name();
         let id = self.last.fetch_add(1, Ordering::Relaxed) + 1;
-        self.spans.lock().insert(id, SeenSpan { name, fields, parent, closed: false, references: 1 });
+        self.spans.lock().insert(id, RecordedSpan { name, fields, parent, closed: false, references: 1 });
         Id::from_u64(id)
     }
 
@@ -111,8 +111,8 @@ impl Subscriber for Trace {
 
     fn event(&self, event: &Event<'_>) {
         let mut fields = Fields::new();
-        event.record(&mut Reader(&mut fields));
-        self.events.lock().push(SeenEvent { level: *event.metadata().level(), fields });
+        event.record(&mut FieldVisitor(&mut fields));
+        self.events.lock().push(RecordedEvent { level: *event.metadata().level(), fields });
     }
 
     fn enter(&self, id: &Id) {
@@ -140,12 +140,12 @@ impl Subscriber for Trace {
 
 /// What was measured: the sum of what was counted or recorded, and how often, by `name{label="value",…}`.
 #[derive(Default)]
-pub(crate) struct Measures {
+pub(crate) struct RecordedMetrics {
     values: Arc<Mutex<BTreeMap<String, (f64, u64)>>>,
     described: Mutex<Vec<String>>,
 }
 
-impl Measures {
+impl RecordedMetrics {
     /// The sum and the number of what was recorded under that name and these labels.
     pub(crate) fn get(&self, series: &str) -> (f64, u64) {
         self.values.lock().get(series).copied().unwrap_or_default()
@@ -165,19 +165,19 @@ impl Measures {
         self.described.lock().clone()
     }
 
-    fn measure(&self, key: &Key) -> Arc<Measure> {
+    fn measure(&self, key: &Key) -> Arc<MetricHandle> {
         let labels = key.labels().map(|label| format!("{}={:?}", label.key(), label.value()));
         let series = format!("{}{{{}}}", key.name(), labels.collect::<Vec<_>>().join(","));
-        Arc::new(Measure { series, values: self.values.clone() })
+        Arc::new(MetricHandle { series, values: self.values.clone() })
     }
 }
 
-struct Measure {
+struct MetricHandle {
     series: String,
     values: Arc<Mutex<BTreeMap<String, (f64, u64)>>>,
 }
 
-impl Measure {
+impl MetricHandle {
     fn add(&self, value: f64) {
         let mut values = self.values.lock();
         let (sum, count) = values.entry(self.series.clone()).or_default();
@@ -185,7 +185,7 @@ impl Measure {
     }
 }
 
-impl CounterFn for Measure {
+impl CounterFn for MetricHandle {
     fn increment(&self, value: u64) {
         self.add(value as f64);
     }
@@ -195,7 +195,7 @@ impl CounterFn for Measure {
     }
 }
 
-impl GaugeFn for Measure {
+impl GaugeFn for MetricHandle {
     fn increment(&self, value: f64) {
         self.add(value);
     }
@@ -209,13 +209,13 @@ impl GaugeFn for Measure {
     }
 }
 
-impl HistogramFn for Measure {
+impl HistogramFn for MetricHandle {
     fn record(&self, value: f64) {
         self.add(value);
     }
 }
 
-impl Recorder for Measures {
+impl Recorder for RecordedMetrics {
     fn describe_counter(&self, key: KeyName, _: Option<Unit>, _: SharedString) {
         self.described.lock().push(key.as_str().to_owned());
     }

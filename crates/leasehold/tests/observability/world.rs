@@ -11,32 +11,32 @@ use metrics::LocalRecorderGuard;
 use tokio::runtime::Handle;
 use tracing::subscriber::DefaultGuard;
 
-use crate::recording::{Measures, SeenEvent, Trace};
+use crate::recording::{RecordedEvent, RecordedMetrics, Trace};
 
 pub(crate) const TTL: Duration = Duration::from_secs(12);
 
 /// Time for whatever follows to happen, on a clock that costs nothing.
-pub(crate) async fn settle() {
+pub(crate) async fn run_until_idle() {
     tokio::time::sleep(Duration::from_millis(200)).await;
 }
 
-pub(crate) struct World {
+pub(crate) struct TestService {
     pub(crate) service: MemoryService,
     pub(crate) trace: Arc<Trace>,
-    pub(crate) measures: &'static Measures,
+    pub(crate) metrics: &'static RecordedMetrics,
     _subscriber: DefaultGuard,
     _recorder: LocalRecorderGuard<'static>,
 }
 
-impl World {
+impl TestService {
     pub(crate) fn new() -> Self {
-        let (trace, measures) = (Arc::new(Trace::default()), &*Box::leak(Box::<Measures>::default()));
+        let (trace, metrics) = (Arc::new(Trace::default()), &*Box::leak(Box::<RecordedMetrics>::default()));
         Self {
             service: MemoryService::with_tokio_time(),
             _subscriber: tracing::subscriber::set_default(trace.clone()),
-            _recorder: metrics::set_default_local_recorder(measures),
+            _recorder: metrics::set_default_local_recorder(metrics),
             trace,
-            measures,
+            metrics,
         }
     }
 
@@ -62,15 +62,15 @@ impl World {
     }
 }
 
-impl Drop for World {
+impl Drop for TestService {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            crate::names::check(&self.trace, &self.measures.series());
+            crate::names::check(&self.trace, &self.metrics.series());
         }
     }
 }
 
-impl SeenEvent {
+impl RecordedEvent {
     /// A field that is a time.
     pub(crate) fn seconds(&self, field: &str) -> f64 {
         self.fields[field].parse().unwrap()

@@ -14,7 +14,7 @@ use etcd_client::{
 
 use tokio::sync::Semaphore;
 
-use crate::measure::{self, Contended, Started, Took, Waits};
+use crate::measure::{self, ContentionResult, Cost, Stopwatch, Waits};
 use crate::peers::Peer;
 use crate::{Failure, process};
 
@@ -24,7 +24,7 @@ const TTL: i64 = 3_600;
 const BLOCK: u64 = 120;
 
 /// So many requests are under way: etcd refuses some if there are thousands.
-const AT_ONCE: usize = 1_000;
+const MAX_IN_FLIGHT: usize = 1_000;
 
 /// As long as those of leasehold.
 const VALUE: &str = "f10000000000000f0000000000000001 x\nhost=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
@@ -114,16 +114,16 @@ impl Peer for EtcdFloor {
         contenders == 2
     }
 
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure> {
-        let started = Started::now()?;
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
+        let started = Stopwatch::now()?;
         for _ in 0..rounds {
             self.pair("leasehold/floor/alone/".to_owned()).await?;
         }
-        started.took()
+        started.cost()
     }
 
-    async fn at_once(&mut self, locks: usize) -> Result<Option<Took>, Failure> {
-        let enter = Arc::new(Semaphore::new(AT_ONCE));
+    async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
+        let enter = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         let pairs = (0..locks).map(|lock| {
             let (enter, pair) = (enter.clone(), self.pair(format!("leasehold/floor/{lock:06}/")));
             async move {
@@ -131,14 +131,14 @@ impl Peer for EtcdFloor {
                 pair.await
             }
         });
-        measure::at_once(pairs.collect::<Vec<_>>()).await.map(Some)
+        measure::run_concurrently(pairs.collect::<Vec<_>>()).await.map(Some)
     }
 
     async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
         Ok(())
     }
 
-    async fn contend(&mut self, _contenders: usize, time: Duration) -> Result<Contended, Failure> {
+    async fn contend(&mut self, _contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let mut watches = Vec::new();
         for side in [0, 1] {
             let options = WatchOptions::new().with_prefix();
@@ -158,6 +158,6 @@ impl Peer for EtcdFloor {
         let deleted = blocks * BLOCK;
         let each = took / u32::try_from(deleted)?;
         let (grants, waits) = (vec![deleted / 2; 2], Waits { median: each, p99: each });
-        Ok(Contended { grants, changes: deleted, took, acquisitions: deleted, wake_ups: slept, waits })
+        Ok(ContentionResult { grants, changes: deleted, took, acquisitions: deleted, wake_ups: slept, waits })
     }
 }

@@ -21,7 +21,7 @@ const NODE_EXISTS: i32 = -110;
 const EVENT: i32 = -1;
 
 /// A connection with a session. Requests are written down, sent together, and answered in order.
-pub(super) struct Wire {
+pub(super) struct RawConnection {
     reader: BufReader<OwnedReadHalf>,
     writer: OwnedWriteHalf,
     unsent: Vec<u8>,
@@ -34,7 +34,7 @@ pub(super) enum Message {
     Event,
 }
 
-impl Wire {
+impl RawConnection {
     pub(super) async fn connect(endpoint: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(endpoint).await?;
         stream.set_nodelay(true)?;
@@ -106,7 +106,7 @@ impl Wire {
     }
 
     /// The next reply, which is to be a success.
-    pub(super) async fn done(&mut self) -> io::Result<Vec<u8>> {
+    pub(super) async fn expect_success(&mut self) -> io::Result<Vec<u8>> {
         match self.message().await? {
             Message::Reply { code: 0, body } => Ok(body),
             Message::Reply { code, .. } => Err(io::Error::other(format!("ZooKeeper answered {code}"))),

@@ -9,7 +9,7 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 use crate::Failure;
-use crate::measure::{self, Contended, Started, Took};
+use crate::measure::{self, ContentionResult, Cost, Stopwatch};
 use crate::peers::Peer;
 
 macro_rules! script {
@@ -42,7 +42,7 @@ impl RedisFloor {
 
     /// The same, with the connection on a thread of its own, so that nobody who blocks can stop it: what the way there and back takes.
     /// Leasehold's is read there too, and written where the request is made.
-    pub(crate) async fn open_aside(endpoint: &str) -> Result<Self, Failure> {
+    pub(crate) async fn open_on_own_thread(endpoint: &str) -> Result<Self, Failure> {
         let (connect, (give, given)) = (connect(endpoint.to_owned()), oneshot::channel());
         let runtime = Builder::new_current_thread().enable_all().build()?;
         std::thread::spawn(move || {
@@ -99,24 +99,24 @@ impl Peer for RedisFloor {
         false
     }
 
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure> {
-        let started = Started::now()?;
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
+        let started = Stopwatch::now()?;
         for _ in 0..rounds {
             self.pair("locks/alone".to_owned()).await?;
         }
-        started.took()
+        started.cost()
     }
 
-    async fn at_once(&mut self, locks: usize) -> Result<Option<Took>, Failure> {
+    async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
         let pairs: Vec<_> = (0..locks).map(|lock| self.pair(format!("locks/{lock:06}"))).collect();
-        measure::at_once(pairs).await.map(Some)
+        measure::run_concurrently(pairs).await.map(Some)
     }
 
     async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
         Ok(())
     }
 
-    async fn contend(&mut self, _contenders: usize, _time: Duration) -> Result<Contended, Failure> {
+    async fn contend(&mut self, _contenders: usize, _time: Duration) -> Result<ContentionResult, Failure> {
         Err("the bare scripts do not contend".into())
     }
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 
-use super::jute::{Message, Wire, text};
-use crate::measure::{Contended, Started, Took, Waits};
+use super::jute::{Message, RawConnection, text};
+use crate::measure::{ContentionResult, Cost, Stopwatch, Waits};
 use crate::peers::Peer;
 use crate::{Failure, process};
 
@@ -24,33 +24,33 @@ const DIRECTORY: &str = "/floor";
 pub(crate) struct ZooKeeperFloor {
     endpoint: String,
     /// Anew for each turn: nothing is said in between, which ends a session when the turns of the others are long.
-    wires: [Wire; 2],
+    connections: [RawConnection; 2],
 }
 
 impl ZooKeeperFloor {
     pub(crate) async fn connect(endpoint: &str) -> Result<Self, Failure> {
-        let mut wires = connect(endpoint).await?;
-        wires[0].make_directory(DIRECTORY).await?;
-        Ok(Self { endpoint: endpoint.to_owned(), wires })
+        let mut connections = connect(endpoint).await?;
+        connections[0].make_directory(DIRECTORY).await?;
+        Ok(Self { endpoint: endpoint.to_owned(), connections })
     }
 
     /// Makes the nodes of a block, in turns for each client to delete, each watched by the other.
     async fn make_nodes(&mut self) -> Result<Vec<String>, Failure> {
         for _ in 0..BLOCK {
-            self.wires[0].create("/floor/handoff-", VALUE, true);
+            self.connections[0].create("/floor/handoff-", VALUE, true);
         }
-        self.wires[0].send().await?;
+        self.connections[0].send().await?;
         let mut paths = Vec::new();
         for _ in 0..BLOCK {
-            paths.push(text(&self.wires[0].done().await?)?);
+            paths.push(text(&self.connections[0].expect_success().await?)?);
         }
         for (path, watcher) in paths.iter().zip([1, 0].into_iter().cycle()) {
-            self.wires[watcher].watch_data(path);
+            self.connections[watcher].watch_data(path);
         }
-        for wire in &mut self.wires {
-            wire.send().await?;
+        for connection in &mut self.connections {
+            connection.send().await?;
             for _ in 0..BLOCK / 2 {
-                wire.done().await?;
+                connection.expect_success().await?;
             }
         }
         Ok(paths)
@@ -60,11 +60,11 @@ impl ZooKeeperFloor {
     async fn chain(&mut self, paths: &[String]) -> Result<(), Failure> {
         let mut unanswered = [0_u64; 2];
         for (path, deleter) in paths.iter().zip([0, 1].into_iter().cycle()) {
-            self.wires[deleter].delete(path);
-            self.wires[deleter].send().await?;
+            self.connections[deleter].delete(path);
+            self.connections[deleter].send().await?;
             unanswered[deleter] += 1;
             let watcher = 1 - deleter;
-            while let Message::Reply { code, .. } = self.wires[watcher].message().await? {
+            while let Message::Reply { code, .. } = self.connections[watcher].message().await? {
                 // Of its own deletion before.
                 unanswered[watcher] -= 1;
                 if code != 0 {
@@ -72,17 +72,17 @@ impl ZooKeeperFloor {
                 }
             }
         }
-        for (wire, unanswered) in self.wires.iter_mut().zip(unanswered) {
+        for (connection, unanswered) in self.connections.iter_mut().zip(unanswered) {
             for _ in 0..unanswered {
-                wire.done().await?;
+                connection.expect_success().await?;
             }
         }
         Ok(())
     }
 }
 
-async fn connect(endpoint: &str) -> Result<[Wire; 2], Failure> {
-    Ok([Wire::connect(endpoint).await?, Wire::connect(endpoint).await?])
+async fn connect(endpoint: &str) -> Result<[RawConnection; 2], Failure> {
+    Ok([RawConnection::connect(endpoint).await?, RawConnection::connect(endpoint).await?])
 }
 
 #[async_trait]
@@ -95,49 +95,49 @@ impl Peer for ZooKeeperFloor {
         contenders == 2
     }
 
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure> {
-        self.wires = connect(&self.endpoint).await?;
-        let wire = &mut self.wires[0];
-        let started = Started::now()?;
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
+        self.connections = connect(&self.endpoint).await?;
+        let connection = &mut self.connections[0];
+        let started = Stopwatch::now()?;
         for _ in 0..rounds {
-            wire.create("/floor/alone-", VALUE, true);
-            wire.children(DIRECTORY);
-            wire.send().await?;
-            let path = text(&wire.done().await?)?;
-            wire.done().await?;
-            wire.delete(&path);
-            wire.send().await?;
-            wire.done().await?;
+            connection.create("/floor/alone-", VALUE, true);
+            connection.children(DIRECTORY);
+            connection.send().await?;
+            let path = text(&connection.expect_success().await?)?;
+            connection.expect_success().await?;
+            connection.delete(&path);
+            connection.send().await?;
+            connection.expect_success().await?;
         }
-        started.took()
+        started.cost()
     }
 
-    async fn at_once(&mut self, locks: usize) -> Result<Option<Took>, Failure> {
-        self.wires = connect(&self.endpoint).await?;
-        let wire = &mut self.wires[0];
-        let started = Started::now()?;
+    async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
+        self.connections = connect(&self.endpoint).await?;
+        let connection = &mut self.connections[0];
+        let started = Stopwatch::now()?;
         for _ in 0..locks {
-            wire.create("/floor/alone-", VALUE, true);
+            connection.create("/floor/alone-", VALUE, true);
         }
-        wire.send().await?;
+        connection.send().await?;
         for _ in 0..locks {
             // Each deletion as soon as its creation is known.
-            let path = text(&wire.done().await?)?;
-            wire.delete(&path);
-            wire.send().await?;
+            let path = text(&connection.expect_success().await?)?;
+            connection.delete(&path);
+            connection.send().await?;
         }
         for _ in 0..locks {
-            wire.done().await?;
+            connection.expect_success().await?;
         }
-        started.took().map(Some)
+        started.cost().map(Some)
     }
 
     async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
         Ok(())
     }
 
-    async fn contend(&mut self, _contenders: usize, time: Duration) -> Result<Contended, Failure> {
-        self.wires = connect(&self.endpoint).await?;
+    async fn contend(&mut self, _contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
+        self.connections = connect(&self.endpoint).await?;
         let (mut took, mut deleted, mut slept) = (Duration::ZERO, 0, 0);
         while took < time {
             let paths = self.make_nodes().await?;
@@ -149,6 +149,6 @@ impl Peer for ZooKeeperFloor {
         }
         let each = took / u32::try_from(deleted)?;
         let (grants, waits) = (vec![deleted / 2; 2], Waits { median: each, p99: each });
-        Ok(Contended { grants, changes: deleted, took, acquisitions: deleted, wake_ups: slept, waits })
+        Ok(ContentionResult { grants, changes: deleted, took, acquisitions: deleted, wake_ups: slept, waits })
     }
 }

@@ -7,7 +7,7 @@ use leasehold::{Cohort, CohortMutex, Coordinator};
 
 use super::Peer;
 use crate::Failure;
-use crate::measure::{self, Contended, Contender, Started, Took};
+use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 
 pub(crate) struct OneCohort {
     coordinator: Coordinator,
@@ -35,22 +35,22 @@ impl Peer for OneCohort {
         &["evalsha", "eval", "subscribe", "unsubscribe"]
     }
 
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure> {
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
         let lock = self.lock("lingering");
         // From then on it stays with the process, which is what is measured.
         lock.lock().await?.release().await?;
-        let started = Started::now()?;
+        let started = Stopwatch::now()?;
         for _ in 0..rounds {
             lock.lock().await?.release().await?;
         }
-        started.took()
+        started.cost()
     }
 
     async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
         Ok(())
     }
 
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<Contended, Failure> {
+    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let lock = self.lock(&format!("cohort of {contenders}"));
         measure::contend(vec![Member(lock); contenders], time).await
     }
@@ -60,7 +60,7 @@ impl Peer for OneCohort {
 struct Member(CohortMutex);
 
 impl Contender for Member {
-    async fn once(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
+    async fn lock_and_release(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
         let guard = self.0.lock().await?;
         inside();
         Ok(guard.release().await?)

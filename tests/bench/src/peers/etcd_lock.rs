@@ -7,7 +7,7 @@ use etcd_client::{Client, LockOptions};
 
 use super::Peer;
 use crate::Failure;
-use crate::measure::{self, Contended, Contender, Started, Took};
+use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 
 /// Longer than any run, so that nobody has to renew it.
 const TTL: i64 = 3_600;
@@ -29,13 +29,13 @@ impl Peer for EtcdLock {
         "etcd's lock call".to_owned()
     }
 
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure> {
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
         let alone = self.nodes[0].on("lock call: alone".to_owned());
-        let started = Started::now()?;
+        let started = Stopwatch::now()?;
         for _ in 0..rounds {
-            alone.once(|| {}).await?;
+            alone.lock_and_release(|| {}).await?;
         }
-        started.took()
+        started.cost()
     }
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
@@ -45,7 +45,7 @@ impl Peer for EtcdLock {
         Ok(())
     }
 
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<Contended, Failure> {
+    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let nodes = self.nodes.iter().take(contenders);
         let nodes = nodes.map(|node| node.on(format!("lock call: of {contenders}"))).collect();
         measure::contend(nodes, time).await
@@ -71,7 +71,7 @@ impl Node {
 }
 
 impl Contender for Node {
-    async fn once(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
+    async fn lock_and_release(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
         let mut client = self.client.clone();
         let options = LockOptions::new().with_lease(self.lease);
         let held = client.lock(self.name.as_str(), Some(options)).await?;

@@ -9,10 +9,10 @@ use tokio::runtime::Handle;
 
 use super::Peer;
 use crate::Failure;
-use crate::measure::{self, Contended, Contender, Started, Took};
+use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 
 /// So many of the locks that are held for a while are taken, and given up, at a time.
-const TOGETHER: usize = 100;
+const BATCH_SIZE: usize = 100;
 
 pub(crate) struct Leasehold {
     name: &'static str,
@@ -28,7 +28,7 @@ impl Leasehold {
     }
 
     /// All contenders are tasks of one process.
-    pub(crate) async fn in_one(url: &str) -> Result<Self, Failure> {
+    pub(crate) async fn in_one_process(url: &str) -> Result<Self, Failure> {
         Self::of("leasehold, one coordinator", leasehold::builder(url)?, true).await
     }
 
@@ -54,25 +54,25 @@ impl Peer for Leasehold {
         &["evalsha", "eval", "subscribe", "unsubscribe"]
     }
 
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure> {
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
         let mutex = self.coordinators[0].mutex("alone");
-        let started = Started::now()?;
+        let started = Stopwatch::now()?;
         for _ in 0..rounds {
             mutex.lock().await?.release().await?;
         }
-        started.took()
+        started.cost()
     }
 
-    async fn at_once(&mut self, locks: usize) -> Result<Option<Took>, Failure> {
+    async fn at_once(&mut self, locks: usize) -> Result<Option<Cost>, Failure> {
         if !self.shared {
             return Ok(None);
         }
         let mutexes = (0..locks).map(|lock| self.coordinators[0].mutex(format!("{lock:06}")));
         let tasks = mutexes.map(|mutex| async move { Ok(mutex.lock().await?.release().await?) });
-        measure::at_once(tasks.collect::<Vec<_>>()).await.map(Some)
+        measure::run_concurrently(tasks.collect::<Vec<_>>()).await.map(Some)
     }
 
-    async fn hold(&mut self, locks: usize) -> Result<Option<Held>, Failure> {
+    async fn hold(&mut self, locks: usize) -> Result<Option<HeldLocks>, Failure> {
         let holds = stream::iter(0..locks).map(|lock| {
             let builder = (!self.shared).then(|| self.builder.clone());
             let one = self.coordinators[0].clone();
@@ -85,7 +85,7 @@ impl Peer for Leasehold {
                 Ok::<_, Failure>((guard, own))
             }
         });
-        Ok(Some(Held(holds.buffer_unordered(TOGETHER).try_collect().await?)))
+        Ok(Some(HeldLocks(holds.buffer_unordered(BATCH_SIZE).try_collect().await?)))
     }
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
@@ -95,7 +95,7 @@ impl Peer for Leasehold {
         Ok(())
     }
 
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<Contended, Failure> {
+    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let coordinators = self.coordinators.iter().cycle().take(contenders);
         // Each way has locks of its own: a session follows a queue for some seconds after it was used.
         let lock = format!("{}: of {contenders}", self.name);
@@ -105,9 +105,9 @@ impl Peer for Leasehold {
 }
 
 /// Locks, each with its coordinator if that has no other one.
-pub(crate) struct Held(Vec<(MutexGuard, Option<Coordinator>)>);
+pub(crate) struct HeldLocks(Vec<(MutexGuard, Option<Coordinator>)>);
 
-impl Held {
+impl HeldLocks {
     pub(crate) async fn end(self) -> Result<(), Failure> {
         let ends = stream::iter(self.0).map(|(guard, own)| async move {
             guard.release().await?;
@@ -116,7 +116,7 @@ impl Held {
             }
             Ok(())
         });
-        ends.buffer_unordered(TOGETHER).try_collect().await
+        ends.buffer_unordered(BATCH_SIZE).try_collect().await
     }
 }
 
@@ -124,7 +124,7 @@ impl Held {
 struct Node(Mutex);
 
 impl Contender for Node {
-    async fn once(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
+    async fn lock_and_release(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
         let guard = self.0.lock().await?;
         inside();
         Ok(guard.release().await?)

@@ -13,12 +13,12 @@ use async_trait::async_trait;
 
 pub(crate) use self::cohort::OneCohort;
 pub(crate) use self::etcd_lock::EtcdLock;
-pub(crate) use self::leasehold::{Held, Leasehold};
+pub(crate) use self::leasehold::{HeldLocks, Leasehold};
 pub(crate) use self::program::Program;
 pub(crate) use self::rslock::Rslock;
 pub(crate) use self::zookeeper_client::ZooKeeperClient;
 use crate::Failure;
-use crate::measure::{Contended, Took};
+use crate::measure::{ContentionResult, Cost};
 
 /// Whoever locks and unlocks, against one server.
 #[async_trait]
@@ -42,15 +42,15 @@ pub(crate) trait Peer: Send + Sync {
     }
 
     /// What so many locks and unlocks of one client take.
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure>;
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure>;
 
     /// Tasks of one process take so many locks at once, each one of its own, and give them up; `None` if that is not measured.
-    async fn at_once(&mut self, _locks: usize) -> Result<Option<Took>, Failure> {
+    async fn at_once(&mut self, _locks: usize) -> Result<Option<Cost>, Failure> {
         Ok(None)
     }
 
     /// Takes so many locks and keeps them; `None` if that is not measured.
-    async fn hold(&mut self, _locks: usize) -> Result<Option<Held>, Failure> {
+    async fn hold(&mut self, _locks: usize) -> Result<Option<HeldLocks>, Failure> {
         Ok(None)
     }
 
@@ -58,5 +58,5 @@ pub(crate) trait Peer: Send + Sync {
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure>;
 
     /// Lets that many clients contend for one lock, each with a connection of its own.
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<Contended, Failure>;
+    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure>;
 }

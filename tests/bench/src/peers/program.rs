@@ -16,7 +16,7 @@ use leasehold_testkit::process::Worker;
 
 use super::Peer;
 use crate::Failure;
-use crate::measure::{Contended, Took, Waits};
+use crate::measure::{ContentionResult, Cost, Waits};
 
 /// Where the project is.
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -41,13 +41,13 @@ impl Program {
 
     /// The mutex of etcd's own client in Go.
     pub(crate) async fn go(endpoint: &str) -> Result<Self, Failure> {
-        let program = made_by("tests/bench/programs/go-mutex.sh").await?;
+        let program = run_build_script("tests/bench/programs/go-mutex.sh").await?;
         Self::start("Go's concurrency.Mutex", vec![program, endpoint.to_owned()]).await
     }
 
     /// Curator's mutex, which is taken `warm` times before.
     pub(crate) async fn curator(endpoint: &str, warm: usize) -> Result<Self, Failure> {
-        let class_path = made_by("tests/bench/programs/curator-mutex.sh").await?;
+        let class_path = run_build_script("tests/bench/programs/curator-mutex.sh").await?;
         let java = std::env::var("LEASEHOLD_JAVA_BIN").unwrap_or_else(|_| "java".into());
         let warm = warm.to_string();
         let line =
@@ -56,7 +56,7 @@ impl Program {
     }
 
     async fn python(name: &str, program: &str, endpoint: &str) -> Result<Self, Failure> {
-        let interpreter = made_by("ci/python-venv.sh").await?;
+        let interpreter = run_build_script("ci/python-venv.sh").await?;
         let program = Path::new(ROOT).join("tests/bench/programs").join(program);
         // Nothing is compiled into the source directory.
         let line = vec![interpreter, "-B".into(), program.display().to_string(), endpoint.to_owned()];
@@ -71,12 +71,12 @@ impl Program {
     }
 
     /// The numbers that the program answers.
-    async fn ask(&mut self, line: &str) -> Result<Vec<u64>, Failure> {
-        let answer = self.worker.ask(line, "done").await;
+    async fn request(&mut self, line: &str) -> Result<Vec<u64>, Failure> {
+        let answer = self.worker.request(line, "done").await;
         Ok(answer.split_whitespace().map(str::parse).collect::<Result<_, _>>()?)
     }
 
-    fn misunderstood(&self, answer: &[u64]) -> Failure {
+    fn protocol_error(&self, answer: &[u64]) -> Failure {
         format!("{} answered {answer:?}", self.name).into()
     }
 }
@@ -95,20 +95,20 @@ impl Peer for Program {
         self.worker.pid()
     }
 
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure> {
-        match self.ask(&format!("uncontended {rounds}")).await?.as_slice() {
-            [nanos, wake_ups] => Ok(Took { time: Duration::from_nanos(*nanos), wake_ups: *wake_ups }),
-            answer => Err(self.misunderstood(answer)),
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
+        match self.request(&format!("uncontended {rounds}")).await?.as_slice() {
+            [nanos, wake_ups] => Ok(Cost { time: Duration::from_nanos(*nanos), wake_ups: *wake_ups }),
+            answer => Err(self.protocol_error(answer)),
         }
     }
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
-        self.ask(&format!("prepare {contenders}")).await.map(drop)
+        self.request(&format!("prepare {contenders}")).await.map(drop)
     }
 
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<Contended, Failure> {
-        match self.ask(&format!("contend {contenders} {}", time.as_secs_f64())).await?.as_slice() {
-            [nanos, changes, acquisitions, wake_ups, median, p99, grants @ ..] => Ok(Contended {
+    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
+        match self.request(&format!("contend {contenders} {}", time.as_secs_f64())).await?.as_slice() {
+            [nanos, changes, acquisitions, wake_ups, median, p99, grants @ ..] => Ok(ContentionResult {
                 grants: grants.to_vec(),
                 changes: *changes,
                 took: Duration::from_nanos(*nanos),
@@ -116,14 +116,14 @@ impl Peer for Program {
                 wake_ups: *wake_ups,
                 waits: Waits { median: Duration::from_nanos(*median), p99: Duration::from_nanos(*p99) },
             }),
-            answer => Err(self.misunderstood(answer)),
+            answer => Err(self.protocol_error(answer)),
         }
     }
 }
 
 /// What a script makes, or finds; an error says what this machine lacks. It may take long, and clients that are connected already have
 /// sessions to renew on this thread.
-async fn made_by(script: &str) -> Result<String, Failure> {
+async fn run_build_script(script: &str) -> Result<String, Failure> {
     let script: PathBuf = Path::new(ROOT).join(script);
     let shown = script.display().to_string();
     let made = tokio::task::spawn_blocking(move || Command::new(script).output()).await?;

@@ -7,7 +7,7 @@ use rslock::LockManager;
 
 use super::Peer;
 use crate::Failure;
-use crate::measure::{self, Contended, Contender, Started, Took};
+use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 
 const TTL: Duration = Duration::from_secs(15);
 
@@ -33,12 +33,12 @@ impl Peer for Rslock {
         &["set", "evalsha", "eval"]
     }
 
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure> {
-        let started = Started::now()?;
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
+        let started = Stopwatch::now()?;
         for _ in 0..rounds {
-            self.alone.once(|| {}).await?;
+            self.alone.lock_and_release(|| {}).await?;
         }
-        started.took()
+        started.cost()
     }
 
     /// It connects when it is first asked for a lock.
@@ -46,7 +46,7 @@ impl Peer for Rslock {
         Ok(())
     }
 
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<Contended, Failure> {
+    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let key = format!("rslock: of {contenders}");
         let nodes = (0..contenders).map(|_| Node::new(&self.endpoint, key.clone())).collect();
         measure::contend(nodes, time).await
@@ -66,7 +66,7 @@ impl Node {
 }
 
 impl Contender for Node {
-    async fn once(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
+    async fn lock_and_release(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
         let guard = self.manager.acquire(self.key.as_bytes(), TTL).await?;
         inside();
         guard.release().await;

@@ -7,7 +7,7 @@ use zookeeper_client::{Acls, Client, CreateMode, LockOptions, LockPrefix};
 
 use super::Peer;
 use crate::Failure;
-use crate::measure::{self, Contended, Contender, Started, Took};
+use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 
 pub(crate) struct ZooKeeperClient {
     endpoint: String,
@@ -26,15 +26,15 @@ impl Peer for ZooKeeperClient {
         "zookeeper-client".to_owned()
     }
 
-    async fn uncontended(&mut self, rounds: usize) -> Result<Took, Failure> {
+    async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
         let alone = self.nodes[0].on("/zookeeper-client/alone".to_owned());
-        let started = Started::now()?;
+        let started = Stopwatch::now()?;
         for _ in 0..rounds {
-            alone.once(|| {}).await?;
+            alone.lock_and_release(|| {}).await?;
         }
         // A release is sent when the lock is dropped, and nobody is told of its end.
         alone.client.check_stat("/").await?;
-        started.took()
+        started.cost()
     }
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
@@ -44,7 +44,7 @@ impl Peer for ZooKeeperClient {
         Ok(())
     }
 
-    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<Contended, Failure> {
+    async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let nodes = self.nodes.iter().take(contenders);
         let nodes = nodes.map(|node| node.on(format!("/zookeeper-client/of-{contenders}"))).collect();
         measure::contend(nodes, time).await
@@ -67,7 +67,7 @@ impl Node {
 }
 
 impl Contender for Node {
-    async fn once(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
+    async fn lock_and_release(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
         let prefix = LockPrefix::new_curator(&self.directory, "lock-")?;
         let parents = CreateMode::Container.with_acls(Acls::anyone_all());
         let options = LockOptions::new(Acls::anyone_all()).with_ancestor_options(parents)?;

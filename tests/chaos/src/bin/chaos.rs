@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use leasehold_chaos::dice::Dice;
+use leasehold_chaos::dice::SeededRng;
 use leasehold_chaos::nemesis::registry;
 use leasehold_chaos::run::{Options, run};
-use leasehold_chaos::scenario::{Common, Scenario};
+use leasehold_chaos::scenario::{CommonOptions, Scenario};
 use leasehold_chaos::service::ServiceKind;
 use leasehold_chaos::worker::Recipe;
 use lexopt::{Arg, Parser, ValueExt};
@@ -20,7 +20,7 @@ const USAGE: &str = "usage: leasehold-chaos [--service etcd|zookeeper|redis] [--
 const PAIRS: usize = 5;
 
 /// What the command line says.
-struct Line {
+struct Arguments {
     service: Option<ServiceKind>,
     scenario: Scenario,
     fault: Option<String>,
@@ -34,8 +34,8 @@ struct Line {
     list: bool,
 }
 
-fn line() -> Result<Line, lexopt::Error> {
-    let mut line = Line {
+fn parse_arguments() -> Result<Arguments, lexopt::Error> {
+    let mut line = Arguments {
         service: None,
         scenario: Scenario::Faults,
         fault: None,
@@ -70,7 +70,7 @@ fn line() -> Result<Line, lexopt::Error> {
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> ExitCode {
-    let line = match line() {
+    let line = match parse_arguments() {
         Ok(line) => line,
         Err(error) => {
             eprintln!("leasehold-chaos: {error}\n{USAGE}");
@@ -88,11 +88,11 @@ async fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    all(&runs).await
+    run_all(&runs).await
 }
 
 /// Runs them one after the other; prints each, and all once more at the end.
-async fn all(runs: &[Options]) -> ExitCode {
+async fn run_all(runs: &[Options]) -> ExitCode {
     let (mut lines, mut sound) = (Vec::new(), true);
     for options in runs {
         match run(options).await {
@@ -126,7 +126,7 @@ fn list() {
 }
 
 /// The runs that a command line asks for.
-fn runs(line: Line) -> Result<Vec<Options>, String> {
+fn runs(line: Arguments) -> Result<Vec<Options>, String> {
     let programs = std::env::current_exe().map_err(|error| error.to_string())?;
     let services = line.service.map_or(ServiceKind::ALL.to_vec(), |service| vec![service]);
     // In a selection the time is that of all services together.
@@ -134,7 +134,7 @@ fn runs(line: Line) -> Result<Vec<Options>, String> {
         (minutes, true) => (minutes.unwrap_or(2.0), 1.0),
         (minutes, false) => (minutes.unwrap_or(10.0), services.len() as f64),
     };
-    let common = Common {
+    let common = CommonOptions {
         time: Duration::from_secs_f64(minutes * 60.0 / shared),
         recipes: line.recipes,
         fenced: line.fenced,
@@ -148,7 +148,7 @@ fn runs(line: Line) -> Result<Vec<Options>, String> {
         let faults = match (&line.fault, line.each) {
             (Some(fault), _) => vec![fault.clone()],
             (None, false) => vec!["all".to_owned()],
-            (None, true) => each(service, seed),
+            (None, true) => faults_and_pairs(service, seed),
         };
         for fault in faults {
             runs.push(common.options(service, line.scenario, &fault, seed)?);
@@ -158,12 +158,12 @@ fn runs(line: Line) -> Result<Vec<Options>, String> {
 }
 
 /// Every fault of a service, and some pairs of different ones.
-fn each(service: ServiceKind, seed: u64) -> Vec<String> {
-    let names: Vec<&str> = registry::of(service).map(|make| make().name()).collect();
-    let mut dice = Dice::of(seed, service.name());
+fn faults_and_pairs(service: ServiceKind, seed: u64) -> Vec<String> {
+    let names: Vec<&str> = registry::for_service(service).map(|make| make().name()).collect();
+    let mut rng = SeededRng::for_actor(seed, service.name());
     let mut runs: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     while runs.len() < names.len() + PAIRS {
-        let (one, other) = (dice.one_of(&names), dice.one_of(&names));
+        let (one, other) = (rng.one_of(&names), rng.one_of(&names));
         if one != other {
             runs.push(format!("{one}+{other}"));
         }

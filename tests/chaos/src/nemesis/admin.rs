@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::fault::{Aim, Arena, Class, Fault};
-use crate::dice::Dice;
-use crate::tap::TappedEntry;
+use super::fault::{Fault, FaultClass, FaultContext, Injection};
+use crate::dice::SeededRng;
+use crate::tap::ObservedEntry;
 
 /// A session that an administrator ends: a lease that is revoked, a ZooKeeper session that a second connection closes.
 #[derive(Debug, Default)]
@@ -17,12 +17,12 @@ pub(super) struct EndSession {
 /// An entry that an administrator deletes.
 #[derive(Debug, Default)]
 pub(super) struct DeleteEntry {
-    entry: Option<TappedEntry>,
+    entry: Option<ObservedEntry>,
 }
 
-fn any_entry(arena: &Arena, dice: &mut Dice) -> Option<TappedEntry> {
-    let entries = arena.tap.entries();
-    (!entries.is_empty()).then(|| dice.one_of(&entries).clone())
+fn any_entry(context: &FaultContext, rng: &mut SeededRng) -> Option<ObservedEntry> {
+    let entries = context.event_log.entries();
+    (!entries.is_empty()).then(|| rng.one_of(&entries).clone())
 }
 
 #[async_trait]
@@ -31,19 +31,19 @@ impl Fault for EndSession {
         "end-session"
     }
 
-    fn class(&self) -> Class {
-        Class::Admin
+    fn class(&self) -> FaultClass {
+        FaultClass::Admin
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        self.session = any_entry(arena, dice)?.session;
-        Some(Aim { target: format!("session {}", self.session), lasts: Duration::ZERO })
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        self.session = any_entry(context, rng)?.session;
+        Some(Injection { target: format!("session {}", self.session), duration: Duration::ZERO })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
-        arena.tap.force_session(&self.session);
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+        context.event_log.force_session(&self.session);
         // Where it fails, the servers are disturbed: then nothing was done, or it is done later.
-        let _ = arena.service.end_session(&self.session).await;
+        let _ = context.service.end_session(&self.session).await;
     }
 }
 
@@ -53,21 +53,21 @@ impl Fault for DeleteEntry {
         "delete-entry"
     }
 
-    fn class(&self) -> Class {
-        Class::Admin
+    fn class(&self) -> FaultClass {
+        FaultClass::Admin
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        let entry = any_entry(arena, dice)?;
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        let entry = any_entry(context, rng)?;
         let target = format!("{} {}", entry.lock, entry.entry);
         self.entry = Some(entry);
-        Some(Aim { target, lasts: Duration::ZERO })
+        Some(Injection { target, duration: Duration::ZERO })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
         if let Some(entry) = self.entry.take() {
-            arena.tap.force_entry(&entry);
-            let _ = arena.service.delete_entry(&entry).await;
+            context.event_log.force_entry(&entry);
+            let _ = context.service.delete_entry(&entry).await;
         }
     }
 }

@@ -5,11 +5,11 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::{ServerOptions, Set, WallClock};
+use leasehold_testkit::servers::{ClockOffset, ServerOptions, WallClock};
 use tokio::sync::OwnedMutexGuard;
 
-use super::fault::{Aim, Arena, Class, Excuses, Fault};
-use crate::dice::Dice;
+use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
+use crate::dice::SeededRng;
 use crate::service::ServiceKind;
 
 /// Forward, in milliseconds: past every TTL.
@@ -24,7 +24,7 @@ const LATER: Duration = Duration::from_millis(*FORWARD.end());
 #[derive(Debug, Default)]
 pub(super) struct ClockJump {
     clock: OnceLock<WallClock>,
-    to: Option<Set>,
+    to: Option<ClockOffset>,
     reserved: Option<OwnedMutexGuard<()>>,
 }
 
@@ -34,49 +34,49 @@ impl Fault for ClockJump {
         "clock-jump"
     }
 
-    fn class(&self) -> Class {
-        Class::Server
+    fn class(&self) -> FaultClass {
+        FaultClass::Server
     }
 
     fn services(&self) -> &'static [ServiceKind] {
         &[ServiceKind::ZooKeeper, ServiceKind::Redis]
     }
 
-    fn needs(&self) -> &'static [(&'static str, &'static str)] {
+    fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
         &[("cc", "gcc")]
     }
 
     fn prepare(&self, options: ServerOptions) -> ServerOptions {
-        let clock = options.by_clock().cloned().unwrap_or_else(WallClock::start);
+        let clock = options.configured_wall_clock().cloned().unwrap_or_else(WallClock::start);
         let options = options.wall_clock(&clock);
         let _ = self.clock.set(clock);
         options
     }
 
-    fn excuses(&self) -> Excuses {
-        Excuses { only_the_fence: true, recovery: LATER, ..Excuses::default() }
+    fn exemptions(&self) -> Exemptions {
+        Exemptions { only_the_fence: true, recovery: LATER, ..Exemptions::default() }
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        self.reserved = Some(arena.reserve_servers()?);
-        let to = if dice.percent(60) {
-            Set::Forward(dice.millis(FORWARD))
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        self.reserved = Some(context.reserve_servers()?);
+        let to = if rng.percent(60) {
+            ClockOffset::Forward(rng.millis(FORWARD))
         } else {
-            Set::Back(dice.millis(500..=5_000))
+            ClockOffset::Back(rng.millis(500..=5_000))
         };
         self.to = Some(to);
-        Some(Aim { target: format!("{to:?}"), lasts: dice.millis(500..=4_000) })
+        Some(Injection { target: format!("{to:?}"), duration: rng.millis(500..=4_000) })
     }
 
-    async fn inject(&mut self, _arena: &Arena, _dice: &mut Dice) {
+    async fn inject(&mut self, _context: &FaultContext, _rng: &mut SeededRng) {
         if let (Some(clock), Some(to)) = (self.clock.get(), self.to) {
             clock.set(to);
         }
     }
 
-    async fn heal(&mut self, _arena: &Arena) {
+    async fn heal(&mut self, _context: &FaultContext) {
         if let Some(clock) = self.clock.get() {
-            clock.set(Set::Right);
+            clock.set(ClockOffset::Zero);
         }
         self.reserved = None;
     }

@@ -6,12 +6,12 @@ use async_trait::async_trait;
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::sleep;
 
-use super::fault::{Aim, Arena, Class, Fault};
-use crate::dice::Dice;
+use super::fault::{Fault, FaultClass, FaultContext, Injection};
+use crate::dice::SeededRng;
 
 /// What happens to a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Trouble {
+pub(super) enum ConnectionFaultKind {
     /// Closed, and refused.
     Cut,
     /// Aborted, and refused.
@@ -34,94 +34,96 @@ pub(super) enum Trouble {
 
 /// One kind of trouble, for some of the ways of one process, or the ways of all to one server.
 #[derive(Debug)]
-pub(super) struct Connection {
-    trouble: Trouble,
+pub(super) struct ConnectionFault {
+    kind: ConnectionFaultKind,
     /// The ways: process and server.
-    ways: Vec<(usize, usize)>,
+    routes: Vec<(usize, usize)>,
 }
 
-impl Connection {
-    pub(super) fn new(trouble: Trouble) -> Self {
-        Self { trouble, ways: Vec::new() }
+impl ConnectionFault {
+    pub(super) fn new(trouble: ConnectionFaultKind) -> Self {
+        Self { kind: trouble, routes: Vec::new() }
     }
 
-    fn proxies<'a>(&'a self, arena: &'a Arena) -> impl Iterator<Item = &'a Proxy> {
-        self.ways.iter().map(|(member, server)| &arena.crew.members()[*member].proxies[*server])
+    fn proxies<'a>(&'a self, context: &'a FaultContext) -> impl Iterator<Item = &'a Proxy> {
+        self.routes.iter().map(|(member, server)| &context.pool.workers()[*member].proxies[*server])
     }
 }
 
 #[async_trait]
-impl Fault for Connection {
+impl Fault for ConnectionFault {
     fn name(&self) -> &'static str {
-        match self.trouble {
-            Trouble::Cut => "cut",
-            Trouble::Reset => "reset",
-            Trouble::BlackHole => "black-hole",
-            Trouble::HoldRequests => "one-way-in",
-            Trouble::DropReplies => "one-way-out",
-            Trouble::Delay => "delay",
-            Trouble::CutOnReply => "cut-on-reply",
-            Trouble::CutOnRequest => "cut-on-request",
-            Trouble::LateRequests => "late-requests",
+        match self.kind {
+            ConnectionFaultKind::Cut => "cut",
+            ConnectionFaultKind::Reset => "reset",
+            ConnectionFaultKind::BlackHole => "black-hole",
+            ConnectionFaultKind::HoldRequests => "one-way-in",
+            ConnectionFaultKind::DropReplies => "one-way-out",
+            ConnectionFaultKind::Delay => "delay",
+            ConnectionFaultKind::CutOnReply => "cut-on-reply",
+            ConnectionFaultKind::CutOnRequest => "cut-on-request",
+            ConnectionFaultKind::LateRequests => "late-requests",
         }
     }
 
-    fn class(&self) -> Class {
-        Class::Connection
+    fn class(&self) -> FaultClass {
+        FaultClass::Connection
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        let members = arena.crew.members();
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        let members = context.pool.workers();
         let servers = members[0].proxies.len();
-        let target = if dice.percent(40) {
-            let server = dice.below(servers);
-            self.ways = (0..members.len()).map(|member| (member, server)).collect();
+        let target = if rng.percent(40) {
+            let server = rng.below(servers);
+            self.routes = (0..members.len()).map(|member| (member, server)).collect();
             format!("all to server {server}")
         } else {
-            let member = dice.below(members.len());
-            self.ways = (0..servers).map(|server| (member, server)).collect();
+            let member = rng.below(members.len());
+            self.routes = (0..servers).map(|server| (member, server)).collect();
             format!("process {member}")
         };
         // Both shorter and longer than the TTL.
-        Some(Aim { target, lasts: dice.millis(100..=5000) })
+        Some(Injection { target, duration: rng.millis(100..=5000) })
     }
 
-    async fn inject(&mut self, arena: &Arena, dice: &mut Dice) {
-        let (delay, bytes) = (dice.millis(20..=600), dice.below(400));
-        for proxy in self.proxies(arena) {
-            match self.trouble {
-                Trouble::Cut => proxy.cut(),
-                Trouble::Reset => proxy.reset(),
-                Trouble::BlackHole => proxy.black_hole(),
-                Trouble::HoldRequests | Trouble::LateRequests => proxy.hold_requests(),
-                Trouble::DropReplies => proxy.drop_replies(),
-                Trouble::Delay => proxy.delay(delay),
-                Trouble::CutOnReply | Trouble::CutOnRequest => {
+    async fn inject(&mut self, context: &FaultContext, rng: &mut SeededRng) {
+        let (delay, bytes) = (rng.millis(20..=600), rng.below(400));
+        for proxy in self.proxies(context) {
+            match self.kind {
+                ConnectionFaultKind::Cut => proxy.cut(),
+                ConnectionFaultKind::Reset => proxy.reset(),
+                ConnectionFaultKind::BlackHole => proxy.black_hole(),
+                ConnectionFaultKind::HoldRequests | ConnectionFaultKind::LateRequests => {
+                    proxy.hold_requests()
+                }
+                ConnectionFaultKind::DropReplies => proxy.drop_replies(),
+                ConnectionFaultKind::Delay => proxy.delay(delay),
+                ConnectionFaultKind::CutOnReply | ConnectionFaultKind::CutOnRequest => {
                     // Nobody connects anew as long as the old connection is good.
                     proxy.cut();
                     proxy.heal();
-                    match self.trouble {
-                        Trouble::CutOnReply => proxy.cut_after_reply_bytes(bytes),
+                    match self.kind {
+                        ConnectionFaultKind::CutOnReply => proxy.cut_after_reply_bytes(bytes),
                         _ => proxy.cut_after_request_bytes(bytes),
                     }
                 }
             }
         }
-        if self.trouble == Trouble::LateRequests {
+        if self.kind == ConnectionFaultKind::LateRequests {
             // Some requests are to be under way.
             sleep(Duration::from_millis(300)).await;
-            self.proxies(arena).for_each(Proxy::close_clients);
+            self.proxies(context).for_each(Proxy::close_clients);
         }
     }
 
-    async fn heal(&mut self, arena: &Arena) {
-        if self.trouble == Trouble::LateRequests {
-            self.proxies(arena).for_each(Proxy::release);
+    async fn heal(&mut self, context: &FaultContext) {
+        if self.kind == ConnectionFaultKind::LateRequests {
+            self.proxies(context).for_each(Proxy::release);
             sleep(Duration::from_millis(50)).await;
             // Else nobody ever tells the server that these clients have gone, and one that does not ask keeps what they had: Redis their subscriptions.
-            self.proxies(arena).for_each(Proxy::cut);
+            self.proxies(context).for_each(Proxy::cut);
         }
-        self.proxies(arena).for_each(Proxy::heal);
-        self.ways.clear();
+        self.proxies(context).for_each(Proxy::heal);
+        self.routes.clear();
     }
 }

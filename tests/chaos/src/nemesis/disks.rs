@@ -8,45 +8,48 @@ use async_trait::async_trait;
 use leasehold_testkit::servers::{ServerOptions, Storage, SyncFault, fill_disk, free_disk};
 use tokio::sync::OwnedMutexGuard;
 
-use super::fault::{Aim, Arena, Class, Excuses, Fault, LONGER_THAN_A_TTL};
-use crate::dice::Dice;
+use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection, LONGER_THAN_A_TTL};
+use crate::dice::SeededRng;
 
 /// A server that ends, starts, and catches up; and for as long nobody may lead.
 const RECOVERY: Duration = Duration::from_secs(10);
 
 /// What every service starts on: etcd preallocates two segments of 64 MB.
-const SMALL: Storage = Storage::Small(200);
+const SMALL_DISK_SIZE: Storage = Storage::Small(200);
 
 const STRACE: &[(&str, &str)] = &[("strace", "strace")];
 
 /// The leader, or now and then another one.
-async fn target(arena: &Arena, dice: &mut Dice) -> Option<(usize, OwnedMutexGuard<()>)> {
-    let reserved = arena.reserve_servers()?;
-    let servers = arena.service.servers().endpoints().len();
-    let leader = arena.service.servers().leader().await?;
-    let step = if dice.percent(70) { 0 } else { dice.below(servers) };
+async fn target(context: &FaultContext, rng: &mut SeededRng) -> Option<(usize, OwnedMutexGuard<()>)> {
+    let reserved = context.reserve_servers()?;
+    let servers = context.service.servers().endpoints().len();
+    let leader = context.service.servers().leader().await?;
+    let step = if rng.percent(70) { 0 } else { rng.below(servers) };
     Some(((leader + step) % servers, reserved))
 }
 
 /// Starts a server again if it has ended, and waits for it: the next fault may take another one out. What keeps it from starting, now or the next time, is taken
 /// away as its operator would, when the others have all that it has.
-async fn mend(arena: &Arena, server: usize) {
-    let servers = arena.service.servers();
+async fn restart_if_exited(context: &FaultContext, server: usize) {
+    let servers = context.service.servers();
     // One that has met the fault may still be on the way to its end.
-    if is_running(arena, server) && servers.ready_or_ended(server).await && arena.service.is_spoilt(server) {
+    if is_running(context, server)
+        && servers.ready_or_ended(server).await
+        && context.service.is_corrupted(server)
+    {
         servers.kill(server).await;
     }
-    if !is_running(arena, server) {
-        if arena.service.is_spoilt(server) {
-            arena.service.wipe(server);
+    if !is_running(context, server) {
+        if context.service.is_corrupted(server) {
+            context.service.wipe(server);
         }
         servers.respawn(server).await;
     }
     servers.ready().await;
 }
 
-fn is_running(arena: &Arena, server: usize) -> bool {
-    arena.service.servers().pid(server).is_some_and(leasehold_testkit::process::runs)
+fn is_running(context: &FaultContext, server: usize) -> bool {
+    context.service.servers().pid(server).is_some_and(leasehold_testkit::process::is_running)
 }
 
 /// Each sync takes longer.
@@ -71,46 +74,46 @@ impl Fault for SlowFsync {
         "slow-fsync"
     }
 
-    fn class(&self) -> Class {
-        Class::Server
+    fn class(&self) -> FaultClass {
+        FaultClass::Server
     }
 
-    fn needs(&self) -> &'static [(&'static str, &'static str)] {
+    fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
         STRACE
     }
 
-    fn excuses(&self) -> Excuses {
-        Excuses { recovery: RECOVERY, tap_lag: RECOVERY, ..Excuses::default() }
+    fn exemptions(&self) -> Exemptions {
+        Exemptions { recovery: RECOVERY, event_log_lag: RECOVERY, ..Exemptions::default() }
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        let (server, reserved) = target(arena, dice).await?;
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        let (server, reserved) = target(context, rng).await?;
         self.target = Some((server, reserved));
         let lasts = match self.always_by {
             Some(delay) => {
                 self.by = delay;
-                dice.millis(LONGER_THAN_A_TTL)
+                rng.millis(LONGER_THAN_A_TTL)
             }
             None => {
-                let ttl = u64::try_from(arena.ttl.as_millis()).unwrap_or(u64::MAX);
-                self.by = dice.millis(20..=ttl);
-                dice.millis(1_000..=8_000)
+                let ttl = u64::try_from(context.ttl.as_millis()).unwrap_or(u64::MAX);
+                self.by = rng.millis(20..=ttl);
+                rng.millis(1_000..=8_000)
             }
         };
-        Some(Aim { target: format!("server {server} by {:?}", self.by), lasts })
+        Some(Injection { target: format!("server {server} by {:?}", self.by), duration: lasts })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
         let Some((server, _)) = &self.target else { return };
-        if let Some(pid) = arena.service.servers().pid(*server) {
+        if let Some(pid) = context.service.servers().pid(*server) {
             self.fault = Some(SyncFault::slow(pid, self.by).await);
         }
     }
 
-    async fn heal(&mut self, arena: &Arena) {
+    async fn heal(&mut self, context: &FaultContext) {
         self.fault = None;
         if let Some((server, _reserved)) = self.target.take() {
-            mend(arena, server).await;
+            restart_if_exited(context, server).await;
         }
     }
 }
@@ -128,35 +131,35 @@ impl Fault for Eio {
         "eio"
     }
 
-    fn class(&self) -> Class {
-        Class::Server
+    fn class(&self) -> FaultClass {
+        FaultClass::Server
     }
 
-    fn needs(&self) -> &'static [(&'static str, &'static str)] {
+    fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
         STRACE
     }
 
-    fn excuses(&self) -> Excuses {
-        Excuses { tap_lag: RECOVERY, recovery: RECOVERY, ..Excuses::default() }
+    fn exemptions(&self) -> Exemptions {
+        Exemptions { event_log_lag: RECOVERY, recovery: RECOVERY, ..Exemptions::default() }
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        let (server, reserved) = target(arena, dice).await?;
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        let (server, reserved) = target(context, rng).await?;
         self.target = Some((server, reserved));
-        Some(Aim { target: format!("server {server}"), lasts: dice.millis(500..=4_000) })
+        Some(Injection { target: format!("server {server}"), duration: rng.millis(500..=4_000) })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
         let Some((server, _)) = &self.target else { return };
-        if let Some(pid) = arena.service.servers().pid(*server) {
+        if let Some(pid) = context.service.servers().pid(*server) {
             self.fault = Some(SyncFault::failing(pid).await);
         }
     }
 
-    async fn heal(&mut self, arena: &Arena) {
+    async fn heal(&mut self, context: &FaultContext) {
         self.fault = None;
         if let Some((server, _reserved)) = self.target.take() {
-            mend(arena, server).await;
+            restart_if_exited(context, server).await;
         }
     }
 }
@@ -173,38 +176,38 @@ impl Fault for DiskFull {
         "disk-full"
     }
 
-    fn class(&self) -> Class {
-        Class::Server
+    fn class(&self) -> FaultClass {
+        FaultClass::Server
     }
 
-    fn needs(&self) -> &'static [(&'static str, &'static str)] {
+    fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
         &[("mount", "mount")]
     }
 
     fn prepare(&self, options: ServerOptions) -> ServerOptions {
-        options.storage(SMALL)
+        options.storage(SMALL_DISK_SIZE)
     }
 
-    fn excuses(&self) -> Excuses {
-        Excuses { tap_lag: RECOVERY, recovery: RECOVERY, ..Excuses::default() }
+    fn exemptions(&self) -> Exemptions {
+        Exemptions { event_log_lag: RECOVERY, recovery: RECOVERY, ..Exemptions::default() }
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        let (server, reserved) = target(arena, dice).await?;
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        let (server, reserved) = target(context, rng).await?;
         self.target = Some((server, reserved));
-        Some(Aim { target: format!("server {server}"), lasts: dice.millis(1_000..=6_000) })
+        Some(Injection { target: format!("server {server}"), duration: rng.millis(1_000..=6_000) })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
         if let Some((server, _)) = &self.target {
-            fill_disk(&arena.service.servers().dir(*server));
+            fill_disk(&context.service.servers().dir(*server));
         }
     }
 
-    async fn heal(&mut self, arena: &Arena) {
+    async fn heal(&mut self, context: &FaultContext) {
         if let Some((server, _reserved)) = self.target.take() {
-            free_disk(&arena.service.servers().dir(server));
-            mend(arena, server).await;
+            free_disk(&context.service.servers().dir(server));
+            restart_if_exited(context, server).await;
         }
     }
 }

@@ -10,46 +10,46 @@ use leasehold_history::Recorder;
 use leasehold_testkit::servers::ServerOptions;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::crew::Crew;
-use crate::dice::Dice;
+use crate::crew::WorkerPool;
+use crate::dice::SeededRng;
 use crate::service::{Service, ServiceKind};
-use crate::tap::Tap;
+use crate::tap::EventLog;
 
 /// The milliseconds of a fault that outlasts the TTL that a coordinator has by default.
 pub(super) const LONGER_THAN_A_TTL: RangeInclusive<u64> = 17_000..=25_000;
 
 /// Where faults happen.
-pub struct Arena {
+pub struct FaultContext {
     /// The servers.
     pub service: Box<dyn Service>,
     /// The worker processes with their proxies.
-    pub crew: Crew,
+    pub pool: WorkerPool,
     /// The service's own word.
-    pub tap: Tap,
+    pub event_log: EventLog,
     /// In the name of the nemesis.
     pub recorder: Recorder,
     /// The TTL of the sessions.
     pub ttl: Duration,
-    /// Who has the servers: see [`Arena::reserve_servers`].
+    /// Who has the servers: see [`FaultContext::reserve_servers`].
     pub servers: Arc<Mutex<()>>,
 }
 
-impl Arena {
+impl FaultContext {
     /// The servers for one fault alone: two at once could take the quorum for as long as either lasts.
     pub fn reserve_servers(&self) -> Option<OwnedMutexGuard<()>> {
         Arc::clone(&self.servers).try_lock_owned().ok()
     }
 }
 
-impl fmt::Debug for Arena {
+impl fmt::Debug for FaultContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Arena").field("service", &self.service.kind()).finish_non_exhaustive()
+        f.debug_struct("FaultContext").field("service", &self.service.kind()).finish_non_exhaustive()
     }
 }
 
 /// What a fault does something to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Class {
+pub enum FaultClass {
     /// A worker process.
     Client,
     /// The way between a worker process and a server.
@@ -62,29 +62,29 @@ pub enum Class {
 
 /// What a fault breaks by design, so that nobody can promise it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Excuses {
+pub struct Exemptions {
     /// Only the fence saves the resource: a run with this fault has to see at least one stale access rejected.
     pub only_the_fence: bool,
     /// Two may believe at the same time that they hold.
-    pub two_believers: bool,
+    pub two_holders: bool,
     /// How much later than it happened the tap may see something, beyond what it may anyway.
-    pub tap_lag: Duration,
+    pub event_log_lag: Duration,
     /// How much longer than otherwise it may take until everybody gets on after it.
     pub recovery: Duration,
 }
 
 /// What a fault is about to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Aim {
+pub struct Injection {
     /// To what, for the history.
     pub target: String,
     /// How long it goes on; one that takes no time is not healed.
-    pub lasts: Duration,
+    pub duration: Duration,
 }
 
 /// A family of faults.
 ///
-/// The nemesis calls [`aim`](Fault::aim), [`inject`](Fault::inject), and after the time that it lasts [`heal`](Fault::heal), in this order and each once,
+/// The nemesis calls [`choose_target`](Fault::choose_target), [`inject`](Fault::inject), and after the time that it lasts [`heal`](Fault::heal), in this order and each once,
 /// again and again. What was reserved for it is given back by `heal`. A fault that lasts no time is over when `inject` returns, and gives
 /// back there.
 #[async_trait]
@@ -93,7 +93,7 @@ pub trait Fault: Send {
     fn name(&self) -> &'static str;
 
     /// What it does something to.
-    fn class(&self) -> Class;
+    fn class(&self) -> FaultClass;
 
     /// The services that it can be done to.
     fn services(&self) -> &'static [ServiceKind] {
@@ -101,7 +101,7 @@ pub trait Fault: Send {
     }
 
     /// The programs that have to be installed, each with its Debian package.
-    fn needs(&self) -> &'static [(&'static str, &'static str)] {
+    fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
         &[]
     }
 
@@ -111,21 +111,21 @@ pub trait Fault: Send {
     }
 
     /// What it breaks by design.
-    fn excuses(&self) -> Excuses {
-        Excuses::default()
+    fn exemptions(&self) -> Exemptions {
+        Exemptions::default()
     }
 
     /// Whether it is written down by itself, with events of its own, and not as a fault.
-    fn is_written_down(&self) -> bool {
+    fn records_own_events(&self) -> bool {
         false
     }
 
     /// Chooses a target; `None` if there is none at the moment.
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim>;
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection>;
 
     /// Does it.
-    async fn inject(&mut self, arena: &Arena, dice: &mut Dice);
+    async fn inject(&mut self, context: &FaultContext, rng: &mut SeededRng);
 
     /// Ends it; returns when it is over.
-    async fn heal(&mut self, _arena: &Arena) {}
+    async fn heal(&mut self, _context: &FaultContext) {}
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::fault::{Aim, Arena, Class, Fault};
-use crate::dice::Dice;
+use super::fault::{Fault, FaultClass, FaultContext, Injection};
+use crate::dice::SeededRng;
 use crate::service::ServiceKind;
 
 /// etcd forgets its history up to now, while everybody watches.
@@ -18,21 +18,21 @@ impl Fault for Compact {
         "compact"
     }
 
-    fn class(&self) -> Class {
-        Class::Admin
+    fn class(&self) -> FaultClass {
+        FaultClass::Admin
     }
 
     fn services(&self) -> &'static [ServiceKind] {
         &[ServiceKind::Etcd]
     }
 
-    async fn aim(&mut self, _arena: &Arena, _dice: &mut Dice) -> Option<Aim> {
-        Some(Aim { target: "the history".into(), lasts: Duration::ZERO })
+    async fn choose_target(&mut self, _context: &FaultContext, _rng: &mut SeededRng) -> Option<Injection> {
+        Some(Injection { target: "the history".into(), duration: Duration::ZERO })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
         // Where it fails, the servers are disturbed.
-        let _ = arena.service.tidy().await;
+        let _ = context.service.compact().await;
     }
 }
 
@@ -48,24 +48,24 @@ impl Fault for DeleteQueue {
         "delete-queue"
     }
 
-    fn class(&self) -> Class {
-        Class::Admin
+    fn class(&self) -> FaultClass {
+        FaultClass::Admin
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        let entries = arena.tap.entries();
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        let entries = context.event_log.entries();
         if entries.is_empty() {
             return None;
         }
-        self.lock.clone_from(&dice.one_of(&entries).lock);
-        Some(Aim { target: self.lock.clone(), lasts: Duration::ZERO })
+        self.lock.clone_from(&rng.one_of(&entries).lock);
+        Some(Injection { target: self.lock.clone(), duration: Duration::ZERO })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
-        for entry in arena.tap.entries().iter().filter(|entry| entry.lock == self.lock) {
-            arena.tap.force_entry(entry);
-            let _ = arena.service.delete_entry(entry).await;
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+        for entry in context.event_log.entries().iter().filter(|entry| entry.lock == self.lock) {
+            context.event_log.force_entry(entry);
+            let _ = context.service.delete_entry(entry).await;
         }
-        let _ = arena.service.delete_directory(&self.lock).await;
+        let _ = context.service.delete_directory(&self.lock).await;
     }
 }

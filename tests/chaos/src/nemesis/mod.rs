@@ -15,62 +15,62 @@ mod servers;
 
 use std::time::{Duration, Instant};
 
-use leasehold_history::What;
+use leasehold_history::EventKind;
 use tokio::time::sleep;
 
-pub use fault::{Aim, Arena, Class, Excuses, Fault};
+pub use fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
 
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 
 /// How long a strand rests between two faults.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
+pub struct FaultInterval {
     /// At least, in milliseconds.
-    pub least_ms: u64,
+    pub min_ms: u64,
     /// At most, in milliseconds.
-    pub most_ms: u64,
+    pub max_ms: u64,
 }
 
 /// Injects these faults, one at a time and each time another one by chance, until `until`; then everything is healed. Several strands may
 /// do so side by side.
-pub async fn strand(
-    arena: &Arena,
+pub async fn run_fault_loop(
+    context: &FaultContext,
     mut faults: Vec<Box<dyn Fault>>,
-    mut dice: Dice,
-    pace: Pace,
+    mut rng: SeededRng,
+    pace: FaultInterval,
     until: Instant,
 ) {
     if faults.is_empty() {
         return;
     }
     loop {
-        let rest = dice.millis(pace.least_ms..=pace.most_ms);
+        let rest = rng.millis(pace.min_ms..=pace.max_ms);
         let left = until.saturating_duration_since(Instant::now());
         if left <= rest {
             return sleep(left).await;
         }
         sleep(rest).await;
-        let number = dice.below(faults.len());
-        once(arena, faults[number].as_mut(), &mut dice, until).await;
+        let number = rng.below(faults.len());
+        inject_once(context, faults[number].as_mut(), &mut rng, until).await;
     }
 }
 
 /// Injects a fault once, and heals it: after its time, or when the run is over.
-async fn once(arena: &Arena, fault: &mut dyn Fault, dice: &mut Dice, until: Instant) {
-    let Some(aim) = fault.aim(arena, dice).await else { return };
-    let id = arena.recorder.number();
-    let lasting = aim.lasts > Duration::ZERO;
-    if !fault.is_written_down() {
-        let (kind, target) = (fault.name().to_owned(), aim.target);
-        arena.recorder.record(What::Fault { id, kind, target, lasting });
+async fn inject_once(context: &FaultContext, fault: &mut dyn Fault, rng: &mut SeededRng, until: Instant) {
+    let Some(injection) = fault.choose_target(context, rng).await else { return };
+    let id = context.recorder.next_id();
+    let lasting = injection.duration > Duration::ZERO;
+    if !fault.records_own_events() {
+        let (kind, target) = (fault.name().to_owned(), injection.target);
+        context.recorder.record(EventKind::Fault { id, kind, target, lasting });
     }
-    fault.inject(arena, dice).await;
+    fault.inject(context, rng).await;
     if !lasting {
         return;
     }
-    sleep(aim.lasts.min(until.saturating_duration_since(Instant::now()))).await;
-    fault.heal(arena).await;
-    if !fault.is_written_down() {
-        arena.recorder.record(What::Healed { id });
+    sleep(injection.duration.min(until.saturating_duration_since(Instant::now()))).await;
+    fault.heal(context).await;
+    if !fault.records_own_events() {
+        context.recorder.record(EventKind::Healed { id });
     }
 }

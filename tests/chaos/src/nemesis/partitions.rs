@@ -10,8 +10,8 @@ use leasehold_testkit::network::Network;
 use leasehold_testkit::servers::ServerOptions;
 use tokio::sync::OwnedMutexGuard;
 
-use super::fault::{Aim, Arena, Class, Excuses, Fault};
-use crate::dice::Dice;
+use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
+use crate::dice::SeededRng;
 use crate::service::ServiceKind;
 
 /// What is sent again after a cut comes some seconds after it, and then a member has to catch up.
@@ -19,7 +19,7 @@ const RECOVERY: Duration = Duration::from_secs(10);
 
 /// Which member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Whom {
+pub(super) enum MemberRole {
     Leader,
     Follower,
 }
@@ -27,74 +27,74 @@ pub(super) enum Whom {
 /// Packets between one member and all others are dropped, both ways.
 #[derive(Debug)]
 pub(super) struct Partition {
-    whom: Whom,
+    role: MemberRole,
     network: OnceLock<Network>,
     target: Option<(usize, OwnedMutexGuard<()>)>,
 }
 
 impl Partition {
-    pub(super) fn of(whom: Whom) -> Self {
-        Self { whom, network: OnceLock::new(), target: None }
+    pub(super) fn of(role: MemberRole) -> Self {
+        Self { role, network: OnceLock::new(), target: None }
     }
 }
 
 #[async_trait]
 impl Fault for Partition {
     fn name(&self) -> &'static str {
-        match self.whom {
-            Whom::Leader => "partition-leader",
-            Whom::Follower => "partition-follower",
+        match self.role {
+            MemberRole::Leader => "partition-leader",
+            MemberRole::Follower => "partition-follower",
         }
     }
 
-    fn class(&self) -> Class {
-        Class::Server
+    fn class(&self) -> FaultClass {
+        FaultClass::Server
     }
 
     fn services(&self) -> &'static [ServiceKind] {
         &[ServiceKind::Etcd, ServiceKind::ZooKeeper]
     }
 
-    fn needs(&self) -> &'static [(&'static str, &'static str)] {
+    fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
         &[("ip", "iproute2"), ("nft", "nftables"), ("nsenter", "util-linux")]
     }
 
     fn prepare(&self, options: ServerOptions) -> ServerOptions {
         // One network for all partitions of a run.
-        let network = options.in_network().cloned().unwrap_or_else(|| Network::start(3));
+        let network = options.configured_network().cloned().unwrap_or_else(|| Network::start(3));
         let options = options.network(&network);
         let _ = self.network.set(network);
         options
     }
 
-    fn excuses(&self) -> Excuses {
-        Excuses { tap_lag: RECOVERY, recovery: RECOVERY, ..Excuses::default() }
+    fn exemptions(&self) -> Exemptions {
+        Exemptions { event_log_lag: RECOVERY, recovery: RECOVERY, ..Exemptions::default() }
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        let reserved = arena.reserve_servers()?;
-        let leader = arena.service.servers().leader().await?;
-        let target = match self.whom {
-            Whom::Leader => leader,
-            Whom::Follower => (leader + 1 + dice.below(2)) % 3,
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        let reserved = context.reserve_servers()?;
+        let leader = context.service.servers().leader().await?;
+        let target = match self.role {
+            MemberRole::Leader => leader,
+            MemberRole::Follower => (leader + 1 + rng.below(2)) % 3,
         };
         self.target = Some((target, reserved));
         // From shorter than a TTL to longer than what any service serves on without its quorum.
-        Some(Aim { target: format!("server {target}"), lasts: dice.millis(500..=8_000) })
+        Some(Injection { target: format!("server {target}"), duration: rng.millis(500..=8_000) })
     }
 
-    async fn inject(&mut self, _arena: &Arena, _dice: &mut Dice) {
+    async fn inject(&mut self, _context: &FaultContext, _rng: &mut SeededRng) {
         if let (Some(network), Some((target, _))) = (self.network.get(), &self.target) {
             network.isolate(*target);
         }
     }
 
-    async fn heal(&mut self, arena: &Arena) {
+    async fn heal(&mut self, context: &FaultContext) {
         if let Some(network) = self.network.get() {
             network.heal();
         }
         // Before the next fault takes another one out.
-        arena.service.servers().ready().await;
+        context.service.servers().ready().await;
         self.target = None;
     }
 }

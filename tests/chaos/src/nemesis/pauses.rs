@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::fault::{Aim, Arena, Class, Excuses, Fault};
-use crate::crew::{Member, Reserved};
-use crate::dice::Dice;
+use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
+use crate::crew::{ReservedWorker, WorkerHandle};
+use crate::dice::SeededRng;
 
 /// Beyond this the service is too disturbed to end anything.
 const LONGEST_PAUSE: Duration = Duration::from_secs(12);
@@ -17,7 +17,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(12);
 /// send when it goes on.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
-    whom: Option<Reserved>,
+    victim: Option<ReservedWorker>,
     /// How long it goes on after the sessions have expired, or in all.
     time: Duration,
     until_expired: bool,
@@ -29,61 +29,61 @@ impl Fault for Pause {
         "pause"
     }
 
-    fn class(&self) -> Class {
-        Class::Client
+    fn class(&self) -> FaultClass {
+        FaultClass::Client
     }
 
-    fn excuses(&self) -> Excuses {
-        Excuses { only_the_fence: true, ..Excuses::default() }
+    fn exemptions(&self) -> Exemptions {
+        Exemptions { only_the_fence: true, ..Exemptions::default() }
     }
 
-    fn is_written_down(&self) -> bool {
+    fn records_own_events(&self) -> bool {
         true
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        let firsts = arena.tap.first_sessions();
-        let holds = |member: &Member| {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        let firsts = context.event_log.first_sessions();
+        let holds = |member: &WorkerHandle| {
             let sessions = member.sessions();
             firsts.iter().filter(|first| sessions.contains(first)).count()
         };
-        let whom = if dice.percent(25) {
-            arena.crew.reserve(dice)?
+        let victim = if rng.percent(25) {
+            context.pool.reserve(rng)?
         } else {
-            let whom = arena.crew.reserve_by(dice, holds)?;
+            let victim = context.pool.reserve_by(rng, holds)?;
             // While nobody gets anything, it waits until somebody does.
-            (holds(&arena.crew.members()[whom.member]) > 0).then_some(whom)?
+            (holds(&context.pool.workers()[victim.worker]) > 0).then_some(victim)?
         };
-        self.until_expired = dice.percent(80);
+        self.until_expired = rng.percent(80);
         self.time = if self.until_expired {
-            dice.millis(20..=900)
+            rng.millis(20..=900)
         } else {
             // Around the deadline.
-            let ttl = u64::try_from(arena.ttl.as_millis()).unwrap_or(u64::MAX);
-            dice.millis(ttl / 2..=ttl * 5 / 4)
+            let ttl = u64::try_from(context.ttl.as_millis()).unwrap_or(u64::MAX);
+            rng.millis(ttl / 2..=ttl * 5 / 4)
         };
-        let target = format!("process {}", whom.member);
-        self.whom = Some(whom);
-        Some(Aim { target, lasts: Duration::ZERO })
+        let target = format!("process {}", victim.worker);
+        self.victim = Some(victim);
+        Some(Injection { target, duration: Duration::ZERO })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
-        let Some(whom) = self.whom.take() else { return };
-        arena.crew.pause(whom.member).await;
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+        let Some(victim) = self.victim.take() else { return };
+        context.pool.pause(victim.worker).await;
         if self.until_expired {
             // Those that it opens are none of the ones that it has to lose.
-            let sessions = arena.crew.members()[whom.member].sessions();
-            arena.tap.until_over(&sessions, LONGEST_PAUSE).await;
+            let sessions = context.pool.workers()[victim.worker].sessions();
+            context.event_log.wait_for_sessions_to_end(&sessions, LONGEST_PAUSE).await;
         }
         tokio::time::sleep(self.time).await;
-        arena.crew.resume(whom.member).await;
+        context.pool.resume(victim.worker).await;
     }
 }
 
 /// SIGKILL, and another life some time later.
 #[derive(Debug, Default)]
 pub(super) struct Kill {
-    whom: Option<Reserved>,
+    victim: Option<ReservedWorker>,
 }
 
 #[async_trait]
@@ -92,30 +92,30 @@ impl Fault for Kill {
         "kill-worker"
     }
 
-    fn class(&self) -> Class {
-        Class::Client
+    fn class(&self) -> FaultClass {
+        FaultClass::Client
     }
 
-    fn is_written_down(&self) -> bool {
+    fn records_own_events(&self) -> bool {
         true
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        let whom = arena.crew.reserve(dice)?;
-        let target = format!("process {}", whom.member);
-        self.whom = Some(whom);
-        Some(Aim { target, lasts: dice.millis(100..=4000) })
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        let victim = context.pool.reserve(rng)?;
+        let target = format!("process {}", victim.worker);
+        self.victim = Some(victim);
+        Some(Injection { target, duration: rng.millis(100..=4000) })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
-        if let Some(whom) = &self.whom {
-            arena.crew.kill(whom.member).await;
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+        if let Some(victim) = &self.victim {
+            context.pool.kill(victim.worker).await;
         }
     }
 
-    async fn heal(&mut self, arena: &Arena) {
-        if let Some(whom) = self.whom.take() {
-            arena.crew.revive(whom.member).await;
+    async fn heal(&mut self, context: &FaultContext) {
+        if let Some(victim) = self.victim.take() {
+            context.pool.restart(victim.worker).await;
         }
     }
 }

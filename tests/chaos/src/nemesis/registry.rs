@@ -5,39 +5,39 @@ use std::time::Duration;
 
 use super::admin::{DeleteEntry, EndSession};
 use super::clock_jumps::ClockJump;
-use super::connections::{Connection, Trouble};
+use super::connections::{ConnectionFault, ConnectionFaultKind};
 use super::disks::{DiskFull, Eio, SlowFsync};
-use super::fault::{Class, Fault};
+use super::fault::{Fault, FaultClass};
 use super::keeping::{Compact, DeleteQueue};
-use super::partitions::{Partition, Whom};
+use super::partitions::{MemberRole, Partition};
 use super::pauses::{Kill, Pause};
-use super::servers::{How, Servers, Which};
+use super::servers::{ServerAction, ServerFault, ServerSelection};
 use crate::service::ServiceKind;
 
 /// Makes a fault.
-pub type Make = fn() -> Box<dyn Fault>;
+pub type FaultFactory = fn() -> Box<dyn Fault>;
 
 /// One line a fault.
-const FAULTS: &[Make] = &[
+const FAULTS: &[FaultFactory] = &[
     || Box::<Pause>::default(),
     || Box::<Kill>::default(),
-    || Box::new(Connection::new(Trouble::Cut)),
-    || Box::new(Connection::new(Trouble::Reset)),
-    || Box::new(Connection::new(Trouble::BlackHole)),
-    || Box::new(Connection::new(Trouble::HoldRequests)),
-    || Box::new(Connection::new(Trouble::DropReplies)),
-    || Box::new(Connection::new(Trouble::Delay)),
-    || Box::new(Connection::new(Trouble::CutOnReply)),
-    || Box::new(Connection::new(Trouble::CutOnRequest)),
-    || Box::new(Connection::new(Trouble::LateRequests)),
-    || Box::new(Servers::new(How::Killed, Which::Any)),
-    || Box::new(Servers::new(How::Killed, Which::Leader)),
-    || Box::new(Servers::new(How::Killed, Which::Rolling)),
-    || Box::new(Servers::new(How::Killed, Which::All)),
-    || Box::new(Servers::new(How::Stopped, Which::Any)),
-    || Box::new(Servers::new(How::Stopped, Which::Leader)),
-    || Box::new(Partition::of(Whom::Leader)),
-    || Box::new(Partition::of(Whom::Follower)),
+    || Box::new(ConnectionFault::new(ConnectionFaultKind::Cut)),
+    || Box::new(ConnectionFault::new(ConnectionFaultKind::Reset)),
+    || Box::new(ConnectionFault::new(ConnectionFaultKind::BlackHole)),
+    || Box::new(ConnectionFault::new(ConnectionFaultKind::HoldRequests)),
+    || Box::new(ConnectionFault::new(ConnectionFaultKind::DropReplies)),
+    || Box::new(ConnectionFault::new(ConnectionFaultKind::Delay)),
+    || Box::new(ConnectionFault::new(ConnectionFaultKind::CutOnReply)),
+    || Box::new(ConnectionFault::new(ConnectionFaultKind::CutOnRequest)),
+    || Box::new(ConnectionFault::new(ConnectionFaultKind::LateRequests)),
+    || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::Any)),
+    || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::Leader)),
+    || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::Rolling)),
+    || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::All)),
+    || Box::new(ServerFault::new(ServerAction::Stopped, ServerSelection::Any)),
+    || Box::new(ServerFault::new(ServerAction::Stopped, ServerSelection::Leader)),
+    || Box::new(Partition::of(MemberRole::Leader)),
+    || Box::new(Partition::of(MemberRole::Follower)),
     || Box::<SlowFsync>::default(),
     || Box::<Eio>::default(),
     || Box::<DiskFull>::default(),
@@ -49,28 +49,28 @@ const FAULTS: &[Make] = &[
 ];
 
 /// What happens to one member of a cluster, and may cost nobody a lock. A frozen one takes so long that other runs do not have it.
-const OF_A_MEMBER: &[Make] = &[
-    || Box::new(Servers::new(How::Frozen, Which::Any)),
-    || Box::new(Servers::new(How::Frozen, Which::Leader)),
-    || Box::new(Servers::new(How::Killed, Which::Any)),
-    || Box::new(Servers::new(How::Killed, Which::Leader)),
-    || Box::new(Servers::new(How::Killed, Which::Rolling)),
-    || Box::new(Servers::new(How::Replaced, Which::Any)),
+const MEMBER_FAULTS: &[FaultFactory] = &[
+    || Box::new(ServerFault::new(ServerAction::Frozen, ServerSelection::Any)),
+    || Box::new(ServerFault::new(ServerAction::Frozen, ServerSelection::Leader)),
+    || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::Any)),
+    || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::Leader)),
+    || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::Rolling)),
+    || Box::new(ServerFault::new(ServerAction::Replaced, ServerSelection::Any)),
     || Box::new(SlowFsync::by(Duration::from_secs(1))),
-    || Box::new(Partition::of(Whom::Leader)),
-    || Box::new(Partition::of(Whom::Follower)),
+    || Box::new(Partition::of(MemberRole::Leader)),
+    || Box::new(Partition::of(MemberRole::Follower)),
 ];
 
 /// All faults of one member.
-pub fn of_a_member() -> Vec<Make> {
-    OF_A_MEMBER.to_vec()
+pub fn member_faults() -> Vec<FaultFactory> {
+    MEMBER_FAULTS.to_vec()
 }
 
 /// The one of this name.
 ///
 /// # Errors
 /// If there is none, with the names of all.
-pub fn by_name(name: &str) -> Result<Make, String> {
+pub fn by_name(name: &str) -> Result<FaultFactory, String> {
     let names = || all().map(|make| make().name()).collect::<Vec<_>>().join(", ");
     all()
         .find(|make| make().name() == name)
@@ -78,29 +78,29 @@ pub fn by_name(name: &str) -> Result<Make, String> {
 }
 
 /// All of them.
-pub fn all() -> impl Iterator<Item = Make> {
+pub fn all() -> impl Iterator<Item = FaultFactory> {
     FAULTS.iter().copied()
 }
 
 /// Those that can be done to a service.
-pub fn of(service: ServiceKind) -> impl Iterator<Item = Make> {
+pub fn for_service(service: ServiceKind) -> impl Iterator<Item = FaultFactory> {
     all().filter(move |make| make().services().contains(&service))
 }
 
 /// Those of a class that can be done to a service.
-pub fn of_class(service: ServiceKind, class: Class) -> impl Iterator<Item = Make> {
-    of(service).filter(move |make| make().class() == class)
+pub fn of_class(service: ServiceKind, class: FaultClass) -> impl Iterator<Item = FaultFactory> {
+    for_service(service).filter(move |make| make().class() == class)
 }
 
 /// Whether the programs that a fault needs are there.
 ///
 /// # Errors
 /// If one is missing, with its package.
-pub fn check_needs(fault: &dyn Fault) -> Result<(), String> {
+pub fn check_required_programs(fault: &dyn Fault) -> Result<(), String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there =
         |program: &str| std::env::split_paths(&path).any(|dir| Path::new(&dir).join(program).is_file());
-    match fault.needs().iter().find(|(program, _)| !is_there(program)) {
+    match fault.required_programs().iter().find(|(program, _)| !is_there(program)) {
         Some((program, package)) => {
             Err(format!("{} needs `{program}` (Debian package `{package}`)", fault.name()))
         }
@@ -120,7 +120,7 @@ mod tests {
         names.dedup();
         assert_eq!(names.len(), count);
         for service in ServiceKind::ALL {
-            for class in [Class::Client, Class::Connection, Class::Server, Class::Admin] {
+            for class in [FaultClass::Client, FaultClass::Connection, FaultClass::Server, FaultClass::Admin] {
                 assert!(of_class(service, class).next().is_some(), "{service:?} has nothing of {class:?}");
             }
         }

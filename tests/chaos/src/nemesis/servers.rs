@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::sleep;
 
-use super::fault::{Aim, Arena, Class, Excuses, Fault, LONGER_THAN_A_TTL};
-use crate::dice::Dice;
+use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection, LONGER_THAN_A_TTL};
+use crate::dice::SeededRng;
 use crate::service::ServiceKind;
 
 const CLUSTERS: &[ServiceKind] = &[ServiceKind::Etcd, ServiceKind::ZooKeeper];
@@ -17,7 +17,7 @@ const ELECTION: Duration = Duration::from_secs(6);
 
 /// Which server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Which {
+pub(super) enum ServerSelection {
     Any,
     Leader,
     /// One after the other, each when the one before serves again.
@@ -27,7 +27,7 @@ pub(super) enum Which {
 
 /// What happens to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum How {
+pub(super) enum ServerAction {
     Killed,
     Stopped,
     /// Stopped for longer than the TTL that a coordinator has by default, and then killed.
@@ -38,120 +38,123 @@ pub(super) enum How {
 
 /// One server, or all, killed or stopped.
 #[derive(Debug)]
-pub(super) struct Servers {
-    which: Which,
-    how: How,
+pub(super) struct ServerFault {
+    selection: ServerSelection,
+    action: ServerAction,
     server: usize,
     reserved: Option<OwnedMutexGuard<()>>,
 }
 
-impl Servers {
-    pub(super) fn new(how: How, which: Which) -> Self {
-        Self { which, how, server: 0, reserved: None }
+impl ServerFault {
+    pub(super) fn new(action: ServerAction, selection: ServerSelection) -> Self {
+        Self { selection, action, server: 0, reserved: None }
     }
 
-    fn count(arena: &Arena) -> usize {
-        arena.service.servers().endpoints().len()
+    fn count(context: &FaultContext) -> usize {
+        context.service.servers().endpoints().len()
     }
 }
 
 #[async_trait]
-impl Fault for Servers {
+impl Fault for ServerFault {
     fn name(&self) -> &'static str {
-        match (self.how, self.which) {
-            (How::Killed, Which::Any) => "kill-server",
-            (How::Killed, Which::Leader) => "kill-leader",
-            (How::Killed, Which::Rolling) => "rolling-restart",
-            (How::Killed, Which::All) => "restart-all",
-            (How::Frozen, Which::Leader) => "freeze-leader",
-            (How::Frozen, _) => "freeze-server",
-            (How::Replaced, _) => "replace-server",
-            (How::Stopped, Which::Leader) => "pause-leader",
-            (How::Stopped, _) => "pause-server",
+        match (self.action, self.selection) {
+            (ServerAction::Killed, ServerSelection::Any) => "kill-server",
+            (ServerAction::Killed, ServerSelection::Leader) => "kill-leader",
+            (ServerAction::Killed, ServerSelection::Rolling) => "rolling-restart",
+            (ServerAction::Killed, ServerSelection::All) => "restart-all",
+            (ServerAction::Frozen, ServerSelection::Leader) => "freeze-leader",
+            (ServerAction::Frozen, _) => "freeze-server",
+            (ServerAction::Replaced, _) => "replace-server",
+            (ServerAction::Stopped, ServerSelection::Leader) => "pause-leader",
+            (ServerAction::Stopped, _) => "pause-server",
         }
     }
 
-    fn class(&self) -> Class {
-        Class::Server
+    fn class(&self) -> FaultClass {
+        FaultClass::Server
     }
 
     fn services(&self) -> &'static [ServiceKind] {
-        match self.which {
-            Which::Any | Which::All => &ServiceKind::ALL,
-            Which::Leader | Which::Rolling => CLUSTERS,
+        match self.selection {
+            ServerSelection::Any | ServerSelection::All => &ServiceKind::ALL,
+            ServerSelection::Leader | ServerSelection::Rolling => CLUSTERS,
         }
     }
 
-    fn excuses(&self) -> Excuses {
-        Excuses { tap_lag: ELECTION, recovery: ELECTION, ..Excuses::default() }
+    fn exemptions(&self) -> Exemptions {
+        Exemptions { event_log_lag: ELECTION, recovery: ELECTION, ..Exemptions::default() }
     }
 
-    async fn aim(&mut self, arena: &Arena, dice: &mut Dice) -> Option<Aim> {
-        self.reserved = Some(arena.reserve_servers()?);
-        self.server = match self.which {
-            Which::Any => dice.below(Self::count(arena)),
-            Which::Leader => match arena.service.servers().leader().await {
+    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
+        self.reserved = Some(context.reserve_servers()?);
+        self.server = match self.selection {
+            ServerSelection::Any => rng.below(Self::count(context)),
+            ServerSelection::Leader => match context.service.servers().leader().await {
                 Some(leader) => leader,
                 None => {
                     self.reserved = None;
                     return None;
                 }
             },
-            Which::Rolling | Which::All => 0,
+            ServerSelection::Rolling | ServerSelection::All => 0,
         };
-        let target = match self.which {
-            Which::Rolling | Which::All => "all servers".to_owned(),
-            Which::Any | Which::Leader => format!("server {}", self.server),
+        let target = match self.selection {
+            ServerSelection::Rolling | ServerSelection::All => "all servers".to_owned(),
+            ServerSelection::Any | ServerSelection::Leader => format!("server {}", self.server),
         };
         // Past the election time-out, and sometimes past the TTL.
-        let lasts = match self.how {
-            How::Killed | How::Replaced => dice.millis(200..=3000),
-            How::Stopped => dice.millis(1500..=6000),
-            How::Frozen => dice.millis(LONGER_THAN_A_TTL),
+        let lasts = match self.action {
+            ServerAction::Killed | ServerAction::Replaced => rng.millis(200..=3000),
+            ServerAction::Stopped => rng.millis(1500..=6000),
+            ServerAction::Frozen => rng.millis(LONGER_THAN_A_TTL),
         };
-        Some(Aim { target, lasts })
+        Some(Injection { target, duration: lasts })
     }
 
-    async fn inject(&mut self, arena: &Arena, _dice: &mut Dice) {
-        match (self.how, self.which) {
-            (How::Stopped | How::Frozen, _) => arena.service.servers().pause(self.server),
-            (How::Killed, Which::Any | Which::Leader) | (How::Replaced, _) => {
-                arena.service.servers().kill(self.server).await;
+    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
+        match (self.action, self.selection) {
+            (ServerAction::Stopped | ServerAction::Frozen, _) => context.service.servers().pause(self.server),
+            (ServerAction::Killed, ServerSelection::Any | ServerSelection::Leader)
+            | (ServerAction::Replaced, _) => {
+                context.service.servers().kill(self.server).await;
             }
-            (How::Killed, Which::All) => {
-                for server in 0..Self::count(arena) {
-                    arena.service.servers().kill(server).await;
+            (ServerAction::Killed, ServerSelection::All) => {
+                for server in 0..Self::count(context) {
+                    context.service.servers().kill(server).await;
                 }
             }
-            (How::Killed, Which::Rolling) => {
-                for server in 0..Self::count(arena) {
-                    arena.service.servers().kill(server).await;
+            (ServerAction::Killed, ServerSelection::Rolling) => {
+                for server in 0..Self::count(context) {
+                    context.service.servers().kill(server).await;
                     sleep(Duration::from_millis(200)).await;
-                    arena.service.servers().respawn(server).await;
-                    arena.service.servers().ready().await;
+                    context.service.servers().respawn(server).await;
+                    context.service.servers().ready().await;
                 }
             }
         }
     }
 
-    async fn heal(&mut self, arena: &Arena) {
-        match (self.how, self.which) {
-            (How::Stopped, _) => arena.service.servers().resume(self.server),
+    async fn heal(&mut self, context: &FaultContext) {
+        match (self.action, self.selection) {
+            (ServerAction::Stopped, _) => context.service.servers().resume(self.server),
             // A leader of etcd that goes on after a TTL revokes leases that another leader has renewed meanwhile (seen with 3.4.23 and 3.6.17).
-            (How::Frozen, _) => {
-                arena.service.servers().kill(self.server).await;
-                arena.service.servers().respawn(self.server).await;
+            (ServerAction::Frozen, _) => {
+                context.service.servers().kill(self.server).await;
+                context.service.servers().respawn(self.server).await;
             }
-            (How::Replaced, _) => arena.service.replace(self.server).await,
-            (How::Killed, Which::Any | Which::Leader) => arena.service.servers().respawn(self.server).await,
-            (How::Killed, Which::All) => {
-                for server in 0..Self::count(arena) {
-                    arena.service.servers().respawn(server).await;
+            (ServerAction::Replaced, _) => context.service.replace(self.server).await,
+            (ServerAction::Killed, ServerSelection::Any | ServerSelection::Leader) => {
+                context.service.servers().respawn(self.server).await
+            }
+            (ServerAction::Killed, ServerSelection::All) => {
+                for server in 0..Self::count(context) {
+                    context.service.servers().respawn(server).await;
                 }
             }
-            (How::Killed, Which::Rolling) => {}
+            (ServerAction::Killed, ServerSelection::Rolling) => {}
         }
-        arena.service.servers().ready().await;
+        context.service.servers().ready().await;
         self.reserved = None;
     }
 }

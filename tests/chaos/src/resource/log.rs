@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use leasehold_history::{Call, Event, Outcome, STALE, What};
+use leasehold_history::{Call, Event, EventKind, Outcome, STALE};
 use serde::{Deserialize, Serialize};
 
 use super::Request;
@@ -31,12 +31,12 @@ pub fn cross_check(log: &[LogLine], events: &[Event]) -> Vec<String> {
     let mut calls = HashMap::new();
     let mut problems = Vec::new();
     for event in events {
-        let heard = match &event.what {
-            What::Invoke { op, call } => {
+        let heard = match &event.kind {
+            EventKind::Invoke { op, call } => {
                 calls.insert((&event.process, *op), call);
                 continue;
             }
-            What::Ok { op, outcome } => match (calls.get(&(&event.process, *op)), outcome) {
+            EventKind::Ok { op, outcome } => match (calls.get(&(&event.process, *op)), outcome) {
                 (Some(Call::Read { resource, token, shared }), Outcome::Value { version, .. }) => {
                     signature(resource, &token.to_string(), Some(*shared), true, *version)
                 }
@@ -45,7 +45,7 @@ pub fn cross_check(log: &[LogLine], events: &[Event]) -> Vec<String> {
                 }
                 _ => continue,
             },
-            What::Fail { op, error } if error == STALE => match calls.get(&(&event.process, *op)) {
+            EventKind::Fail { op, error } if error == STALE => match calls.get(&(&event.process, *op)) {
                 Some(Call::Read { resource, token, shared }) => {
                     signature(resource, &token.to_string(), Some(*shared), false, 0)
                 }
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_heard_was_decided() {
+    fn cross_check_compares_history_with_resource_log() {
         let recorder = Recorder::in_memory("a", Clock::system());
         let token = FencingToken::new(0, 7, 0);
         let resource = "disk".to_owned();

@@ -42,7 +42,7 @@ pub enum Request {
 /// What the resource answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "answer", rename_all = "snake_case")]
-pub enum Answer {
+pub enum Response {
     /// The access was accepted.
     Accepted {
         /// How many writes the register has accepted.

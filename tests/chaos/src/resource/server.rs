@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::log::LogLine;
-use super::{Answer, Request, token};
+use super::{Request, Response, token};
 
 struct Register {
     fence: Fence,
@@ -44,16 +44,16 @@ pub async fn serve(socket: &Path, log: &Path, fenced: bool) -> io::Result<()> {
     println!("serves");
     loop {
         let (client, _) = listener.accept().await?;
-        tokio::spawn(attend(client, Arc::clone(&resource)));
+        tokio::spawn(serve_client(client, Arc::clone(&resource)));
     }
 }
 
 /// Answers one client until it is gone.
-async fn attend(client: UnixStream, resource: Arc<Mutex<Resource>>) -> io::Result<()> {
+async fn serve_client(client: UnixStream, resource: Arc<Mutex<Resource>>) -> io::Result<()> {
     let (requests, mut answers) = client.into_split();
     let mut requests = BufReader::new(requests).lines();
     while let Some(line) = requests.next_line().await? {
-        let answer = resource.lock().answer(&line);
+        let answer = resource.lock().respond(&line);
         let mut answer = serde_json::to_vec(&answer)?;
         answer.push(b'\n');
         answers.write_all(&answer).await?;
@@ -62,22 +62,22 @@ async fn attend(client: UnixStream, resource: Arc<Mutex<Resource>>) -> io::Resul
 }
 
 impl Resource {
-    fn answer(&mut self, line: &str) -> Answer {
+    fn respond(&mut self, line: &str) -> Response {
         let request: Request = match serde_json::from_str(line) {
             Ok(request) => request,
-            Err(error) => return Answer::Unreadable { why: format!("{line:?}: {error}") },
+            Err(error) => return Response::Unreadable { why: format!("{line:?}: {error}") },
         };
-        self.decide(request).unwrap_or_else(|why| Answer::Unreadable { why })
+        self.decide(request).unwrap_or_else(|why| Response::Unreadable { why })
     }
 
-    fn decide(&mut self, request: Request) -> Result<Answer, String> {
+    fn decide(&mut self, request: Request) -> Result<Response, String> {
         let (name, text, shared) = match &request {
             Request::Read { register, token, shared } => (register, token, *shared),
             Request::Write { register, token, .. } => (register, token, false),
             Request::Inspect => {
                 let all = self.registers.iter();
                 let all = all.map(|(name, register)| (name.clone(), register.version, register.value));
-                return Ok(Answer::Registers { all: all.collect() });
+                return Ok(Response::Registers { all: all.collect() });
             }
         };
         let token = token(text)?;
@@ -86,17 +86,17 @@ impl Resource {
         let checked =
             if shared { register.fence.check_shared(token) } else { register.fence.check_exclusive(token) };
         let answer = match checked {
-            Err(stale) if self.fenced => Answer::Stale { highest: stale.highest.to_string() },
+            Err(stale) if self.fenced => Response::Stale { highest: stale.highest.to_string() },
             _ => {
                 if let Request::Write { value, .. } = request {
                     register.version += 1;
                     register.value = value;
                 }
-                Answer::Accepted { version: register.version, value: register.value }
+                Response::Accepted { version: register.version, value: register.value }
             }
         };
         let version = register.version;
-        let accepted = matches!(answer, Answer::Accepted { .. });
+        let accepted = matches!(answer, Response::Accepted { .. });
         let at = u64::try_from(self.clock.now().since_origin().as_nanos()).unwrap_or(u64::MAX);
         let mut line = serde_json::to_string(&LogLine { at, request, accepted, version })
             .map_err(|error| error.to_string())?;
@@ -113,23 +113,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_stale_is_rejected_unless_there_is_no_fence() {
+    fn stale_token_is_rejected_only_with_a_fence() {
         for fenced in [true, false] {
             let log = File::create("/dev/null").unwrap();
             let mut resource = Resource { registers: BTreeMap::new(), fenced, clock: Clock::system(), log };
             let token = |order| FencingToken::new(0, order, 0).to_string();
             let write = |order, value| Request::Write { register: "r".into(), token: token(order), value };
             let read = |order| Request::Read { register: "r".into(), token: token(order), shared: false };
-            assert_eq!(resource.decide(write(2, 20)), Ok(Answer::Accepted { version: 1, value: 20 }));
+            assert_eq!(resource.decide(write(2, 20)), Ok(Response::Accepted { version: 1, value: 20 }));
             let late = resource.decide(write(1, 10)).unwrap();
-            assert_eq!(matches!(late, Answer::Stale { .. }), fenced, "{late:?}");
+            assert_eq!(matches!(late, Response::Stale { .. }), fenced, "{late:?}");
             let (version, value) = if fenced { (1, 20) } else { (2, 10) };
-            assert_eq!(resource.decide(read(3)), Ok(Answer::Accepted { version, value }));
+            assert_eq!(resource.decide(read(3)), Ok(Response::Accepted { version, value }));
             let all = vec![("r".into(), version, value)];
-            let answer = resource.answer(r#"{"ask":"inspect"}"#);
+            let answer = resource.respond(r#"{"ask":"inspect"}"#);
             // As it is sent.
             assert!(serde_json::to_string(&answer).is_ok());
-            assert_eq!(answer, Answer::Registers { all });
+            assert_eq!(answer, Response::Registers { all });
         }
     }
 }

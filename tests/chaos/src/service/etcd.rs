@@ -12,13 +12,13 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Servers, Service, ServiceKind, any};
-use crate::tap::{Tap, TappedEntry};
+use crate::tap::{EventLog, ObservedEntry};
 
 /// The number of a lease that does not exist.
 const NO_LEASE: i64 = 1;
 
 /// How long an administrator's request may take.
-const REQUEST: Duration = Duration::from_secs(5);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Three etcd servers.
 #[derive(Debug)]
@@ -36,13 +36,13 @@ impl EtcdService {
         connect(&self.cluster.endpoints()).await.map_err(|error| error.to_string())
     }
 
-    async fn ask<T, E: ToString>(
+    async fn request<T, E: ToString>(
         what: &str,
         request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, String> {
-        match timeout(REQUEST, request).await {
+        match timeout(ADMIN_TIMEOUT, request).await {
             Ok(answer) => answer.map_err(|error| format!("{what}: {}", error.to_string())),
-            Err(_) => Err(format!("{what}: no answer within {REQUEST:?}")),
+            Err(_) => Err(format!("{what}: no answer within {ADMIN_TIMEOUT:?}")),
         }
     }
 }
@@ -51,10 +51,13 @@ impl EtcdService {
 ///
 /// # Panics
 /// If it does not agree within a minute.
-async fn insist<'a, T>(what: &str, ask: impl Fn() -> BoxFuture<'a, Result<T, etcd_client::Error>>) -> T {
+async fn retry_until_accepted<'a, T>(
+    what: &str,
+    ask: impl Fn() -> BoxFuture<'a, Result<T, etcd_client::Error>>,
+) -> T {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
-        match EtcdService::ask(what, ask()).await {
+        match EtcdService::request(what, ask()).await {
             Ok(answer) => return answer,
             Err(why) => assert!(Instant::now() < deadline, "{why}"),
         }
@@ -63,7 +66,9 @@ async fn insist<'a, T>(what: &str, ask: impl Fn() -> BoxFuture<'a, Result<T, etc
 }
 
 pub(crate) async fn connect(endpoints: &[String]) -> Result<Client, etcd_client::Error> {
-    let options = ConnectOptions::new().with_connect_timeout(REQUEST).with_keep_alive(REQUEST, REQUEST);
+    let options = ConnectOptions::new()
+        .with_connect_timeout(ADMIN_TIMEOUT)
+        .with_keep_alive(ADMIN_TIMEOUT, ADMIN_TIMEOUT);
     Client::connect(endpoints, Some(options)).await
 }
 
@@ -80,23 +85,23 @@ impl Service for EtcdService {
     async fn end_session(&self, session: &str) -> Result<(), String> {
         let lease = i64::from_str_radix(session, 16).map_err(|error| format!("{session:?}: {error}"))?;
         let mut client = self.client().await?;
-        Self::ask("revoking a lease", client.lease_revoke(lease)).await.map(drop)
+        Self::request("revoking a lease", client.lease_revoke(lease)).await.map(drop)
     }
 
     /// Unless the key is another entry's by now.
-    async fn delete_entry(&self, entry: &TappedEntry) -> Result<(), String> {
+    async fn delete_entry(&self, entry: &ObservedEntry) -> Result<(), String> {
         let mut client = self.client().await?;
         let created = i64::try_from(entry.order).map_err(|error| error.to_string())?;
         let is_it = Compare::create_revision(entry.key.as_str(), CompareOp::Equal, created);
         let deletion = Txn::new().when([is_it]).and_then([TxnOp::delete(entry.key.as_str(), None)]);
-        Self::ask("deleting a key", client.txn(deletion)).await.map(drop)
+        Self::request("deleting a key", client.txn(deletion)).await.map(drop)
     }
 
-    async fn tidy(&self) -> Result<(), String> {
+    async fn compact(&self) -> Result<(), String> {
         let mut client = self.client().await?;
-        let now = Self::ask("reading the revision", client.get("revision", None)).await?;
+        let now = Self::request("reading the revision", client.get("revision", None)).await?;
         let revision = now.header().map_or(0, |header| header.revision());
-        Self::ask("compacting", client.compact(revision, None)).await.map(drop)
+        Self::request("compacting", client.compact(revision, None)).await.map(drop)
     }
 
     /// The new server is a learner until it has what the others have.
@@ -107,7 +112,7 @@ impl Service for EtcdService {
         let members =
             || async { Ok(connect(&others).await?.member_list().await?.members().to_vec()) }.boxed();
         let url = format!("http://{}", node.endpoint());
-        let old = insist("listing the members", members).await;
+        let old = retry_until_accepted("listing the members", members).await;
         let old = old.into_iter().find(|member| member.client_urls().contains(&url));
         let Some(old) = old else { panic!("{url} is no member of its cluster") };
         // A change may have been made though no answer came: so each attempt looks first.
@@ -117,7 +122,7 @@ impl Service for EtcdService {
             }
             Ok(())
         };
-        insist("removing a member", || remove().boxed()).await;
+        retry_until_accepted("removing a member", || remove().boxed()).await;
         let add = || async {
             let added = members().await?.into_iter().find(|member| member.peer_urls() == old.peer_urls());
             if let Some(added) = added {
@@ -127,7 +132,7 @@ impl Service for EtcdService {
             let added = connect(&others).await?.member_add(old.peer_urls(), Some(options)).await?;
             Ok(added.member().map_or(0, Member::id))
         };
-        let learner = insist("adding a learner", || add().boxed()).await;
+        let learner = retry_until_accepted("adding a learner", || add().boxed()).await;
         node.join().await;
         let promote = || async {
             // It ends if the member that it asks does not know of it yet.
@@ -139,7 +144,7 @@ impl Service for EtcdService {
             }
             Ok(())
         };
-        insist("promoting the learner", || promote().boxed()).await;
+        retry_until_accepted("promoting the learner", || promote().boxed()).await;
     }
 
     /// A leader with a slow disk answers reads, and renews no lease for seconds. So a member has to do both.
@@ -154,22 +159,22 @@ impl Service for EtcdService {
                     renewed => renewed.map(drop),
                 }
             };
-            matches!(timeout(REQUEST, served).await, Ok(Ok(())))
+            matches!(timeout(ADMIN_TIMEOUT, served).await, Ok(Ok(())))
         });
         any(asked).await
     }
 
-    fn tap(&self, tap: Tap) {
-        crate::tap::etcd::start(self.cluster.endpoints(), &tap);
+    fn start_event_log(&self, event_log: EventLog) {
+        crate::tap::etcd::start(self.cluster.endpoints(), &event_log);
     }
 
     async fn leftovers(&self, namespace: &str) -> Result<Vec<String>, String> {
         let mut client = self.client().await?;
         let options = GetOptions::new().with_prefix().with_keys_only();
-        let keys = Self::ask("listing keys", client.get(format!("{namespace}/"), Some(options))).await?;
+        let keys = Self::request("listing keys", client.get(format!("{namespace}/"), Some(options))).await?;
         let mut left: Vec<String> =
             keys.kvs().iter().map(|kv| String::from_utf8_lossy(kv.key()).into_owned()).collect();
-        let leases = Self::ask("listing leases", client.leases()).await?;
+        let leases = Self::request("listing leases", client.leases()).await?;
         left.extend(leases.leases().iter().map(|lease| format!("lease {:x}", lease.id())));
         Ok(left)
     }
@@ -186,11 +191,12 @@ impl Service for EtcdService {
         left
     }
 
-    async fn census(&self, namespace: &str) -> Vec<(String, f64)> {
+    async fn object_counts(&self, namespace: &str) -> Vec<(String, f64)> {
         let mut counts = Vec::new();
         if let Ok(mut client) = self.client().await {
             let options = GetOptions::new().with_prefix().with_count_only();
-            let keys = Self::ask("counting keys", client.get(format!("{namespace}/"), Some(options))).await;
+            let keys =
+                Self::request("counting keys", client.get(format!("{namespace}/"), Some(options))).await;
             counts.extend(keys.ok().map(|keys| ("keys".to_owned(), keys.count() as f64)));
         }
         let watchers: Option<Vec<f64>> = self.watchers().await.into_iter().collect();
@@ -204,7 +210,7 @@ impl EtcdService {
     async fn watchers(&self) -> Vec<Option<f64>> {
         let mut watchers = Vec::new();
         for endpoint in self.cluster.endpoints() {
-            let metrics = timeout(REQUEST, metrics(&endpoint)).await.ok().and_then(Result::ok);
+            let metrics = timeout(ADMIN_TIMEOUT, metrics(&endpoint)).await.ok().and_then(Result::ok);
             watchers.push(metrics.map(|text| Metrics::parse(&text).sum("etcd_debugging_mvcc_watcher_total")));
         }
         watchers

@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_testkit::servers::ServerOptions;
 use serde::{Deserialize, Serialize};
 
-use crate::tap::{Tap, TappedEntry};
+use crate::tap::{EventLog, ObservedEntry};
 
 pub use etcd::EtcdService;
 pub(crate) use etcd::connect as etcd_connect;
@@ -84,7 +84,7 @@ pub trait Service: Send + Sync {
     async fn end_session(&self, session: &str) -> Result<(), String>;
 
     /// Deletes an entry of somebody else's.
-    async fn delete_entry(&self, entry: &TappedEntry) -> Result<(), String>;
+    async fn delete_entry(&self, entry: &ObservedEntry) -> Result<(), String>;
 
     /// Deletes the directory of a queue, if it is empty, where the service has such.
     async fn delete_directory(&self, _lock: &str) -> Result<(), String> {
@@ -92,17 +92,17 @@ pub trait Service: Send + Sync {
     }
 
     /// Has the service forget what it need not know, where it keeps such.
-    async fn tidy(&self) -> Result<(), String> {
+    async fn compact(&self) -> Result<(), String> {
         Ok(())
     }
 
     /// Whether a server cannot be started any more over its data, after its disk has failed: by a bug of its own.
-    fn is_spoilt(&self, _server: usize) -> bool {
+    fn is_corrupted(&self, _server: usize) -> bool {
         false
     }
 
     /// A server that has other data than the others, by what they have noticed since they were asked last.
-    async fn astray(&self) -> Option<usize> {
+    async fn diverged_server(&self) -> Option<usize> {
         None
     }
 
@@ -121,7 +121,7 @@ pub trait Service: Send + Sync {
     async fn serves(&self) -> bool;
 
     /// Starts to write down what the service does to its queues; until the tap is closed.
-    fn tap(&self, tap: Tap);
+    fn start_event_log(&self, event_log: EventLog);
 
     /// What is there of entries, tombstones, sessions and leases.
     async fn leftovers(&self, namespace: &str) -> Result<Vec<String>, String>;
@@ -130,7 +130,7 @@ pub trait Service: Send + Sync {
     async fn watches(&self) -> Vec<String>;
 
     /// What may not grow for ever, counted: keys, watches. A server that is disturbed tells nothing.
-    async fn census(&self, namespace: &str) -> Vec<(String, f64)>;
+    async fn object_counts(&self, namespace: &str) -> Vec<(String, f64)>;
 }
 
 /// Starts the servers of a service.

@@ -2,7 +2,7 @@ use async_trait::async_trait;
 use leasehold_testkit::servers::{RedisClient, RedisReply, RedisServer, ServerOptions};
 
 use super::{Servers, Service, ServiceKind};
-use crate::tap::{Tap, TappedEntry};
+use crate::tap::{EventLog, ObservedEntry};
 
 /// Removes one entry, as an administrator might: without telling anybody.
 const REMOVE: &str = r"
@@ -61,7 +61,7 @@ impl Service for RedisService {
     }
 
     /// The key of an entry is that of the hash of all.
-    async fn delete_entry(&self, entry: &TappedEntry) -> Result<(), String> {
+    async fn delete_entry(&self, entry: &ObservedEntry) -> Result<(), String> {
         let Some(start) = entry.key.strip_suffix(":entries") else { return Err(entry.key.clone()) };
         let index = format!("{start}:index");
         self.command(&["EVAL", REMOVE, "2", &index, &entry.key, &entry.entry]).await.map(drop)
@@ -71,8 +71,8 @@ impl Service for RedisService {
         self.leftovers("probe").await.is_ok()
     }
 
-    fn tap(&self, tap: Tap) {
-        crate::tap::redis::start(self.server.dir().join("data"), &tap);
+    fn start_event_log(&self, event_log: EventLog) {
+        crate::tap::redis::start(self.server.dir().join("data"), &event_log);
     }
 
     /// All keys but the counters, which stay.
@@ -89,7 +89,7 @@ impl Service for RedisService {
         }
     }
 
-    async fn census(&self, _namespace: &str) -> Vec<(String, f64)> {
+    async fn object_counts(&self, _namespace: &str) -> Vec<(String, f64)> {
         let keys = self.command(&["DBSIZE"]).await.ok().and_then(|keys| keys.text().parse().ok());
         let channels =
             self.command(&["PUBSUB", "CHANNELS"]).await.ok().map(|channels| channels.texts().len() as f64);

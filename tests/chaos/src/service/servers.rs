@@ -68,7 +68,7 @@ impl<S: Service> Servers for Cluster<S> {
     }
 
     async fn ready_or_ended(&self, server: usize) -> bool {
-        self.node(server).ready_or_ended().await
+        self.node(server).ready_or_exited().await
     }
 
     fn pause(&self, server: usize) {
@@ -112,7 +112,7 @@ impl<S: Service> Servers for Server<S> {
     }
 
     async fn ready_or_ended(&self, _server: usize) -> bool {
-        self.ready_or_ended().await
+        self.ready_or_exited().await
     }
 
     fn pause(&self, _server: usize) {

@@ -11,10 +11,10 @@ use tokio::time::timeout;
 use zookeeper_client::Client;
 
 use super::{Servers, Service, ServiceKind, ZOOKEEPER_TICK, any};
-use crate::tap::{Tap, TappedEntry};
+use crate::tap::{EventLog, ObservedEntry};
 
 /// How long an administrator's request may take.
-const REQUEST: Duration = Duration::from_secs(3);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Three ZooKeeper servers.
 #[derive(Debug)]
@@ -37,7 +37,9 @@ impl ZooKeeperService {
             let client = Client::connect(&endpoints).await.map_err(|error| error.to_string())?;
             client.delete(path, None).await.map_err(|error| error.to_string())
         };
-        timeout(REQUEST, delete).await.unwrap_or_else(|_| Err(format!("no answer within {REQUEST:?}")))
+        timeout(ADMIN_TIMEOUT, delete)
+            .await
+            .unwrap_or_else(|_| Err(format!("no answer within {ADMIN_TIMEOUT:?}")))
     }
 
     /// Where a server keeps its data.
@@ -46,10 +48,10 @@ impl ZooKeeperService {
     }
 
     /// The answer of each server that gives one to a question of four letters.
-    async fn answers(&self, word: &str) -> Vec<Result<String, String>> {
+    async fn query_all_servers(&self, word: &str) -> Vec<Result<String, String>> {
         let mut answers = Vec::new();
         for endpoint in self.cluster.endpoints() {
-            let asked = timeout(REQUEST, four_letters(&endpoint, word)).await;
+            let asked = timeout(ADMIN_TIMEOUT, four_letter_command(&endpoint, word)).await;
             answers.push(match asked {
                 Ok(answer) => answer.map_err(|error| format!("{endpoint}: {error}")),
                 Err(_) => Err(format!("{endpoint}: no answer to {word}")),
@@ -59,7 +61,7 @@ impl ZooKeeperService {
     }
 }
 
-async fn four_letters(endpoint: &str, word: &str) -> std::io::Result<String> {
+async fn four_letter_command(endpoint: &str, word: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(endpoint).await?;
     stream.write_all(word.as_bytes()).await?;
     let mut answer = String::new();
@@ -68,7 +70,7 @@ async fn four_letters(endpoint: &str, word: &str) -> std::io::Result<String> {
 }
 
 /// A number of an answer to `mntr`.
-fn monitored(answer: &str, name: &str) -> Option<f64> {
+fn mntr_value(answer: &str, name: &str) -> Option<f64> {
     let mut fields = answer.lines().filter_map(|line| line.split_once('\t'));
     fields.find(|(key, _)| *key == name)?.1.trim().parse().ok()
 }
@@ -87,7 +89,7 @@ impl Service for ZooKeeperService {
         let asked = self.cluster.endpoints().into_iter().map(|endpoint| async move {
             // To open a session takes a majority of the servers.
             let opened = Client::connect(&endpoint);
-            matches!(timeout(REQUEST, opened).await, Ok(Ok(_)))
+            matches!(timeout(ADMIN_TIMEOUT, opened).await, Ok(Ok(_)))
         });
         any(asked).await
     }
@@ -95,7 +97,7 @@ impl Service for ZooKeeperService {
     async fn end_session(&self, session: &str) -> Result<(), String> {
         let mut why = String::new();
         for endpoint in self.cluster.endpoints() {
-            match timeout(REQUEST, end_zookeeper_session(&endpoint, session)).await {
+            match timeout(ADMIN_TIMEOUT, end_zookeeper_session(&endpoint, session)).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => why = error.to_string(),
                 Err(_) => why = format!("no answer of {endpoint}"),
@@ -104,7 +106,7 @@ impl Service for ZooKeeperService {
         Err(why)
     }
 
-    async fn delete_entry(&self, entry: &TappedEntry) -> Result<(), String> {
+    async fn delete_entry(&self, entry: &ObservedEntry) -> Result<(), String> {
         self.delete(&entry.key).await
     }
 
@@ -115,7 +117,7 @@ impl Service for ZooKeeperService {
 
     /// A server whose disk fails while it becomes the leader may go on with an epoch that it could not write down as accepted, write it down as the current one
     /// later, and refuse to start over that (3.8.0; compare ZOOKEEPER-2307).
-    fn is_spoilt(&self, server: usize) -> bool {
+    fn is_corrupted(&self, server: usize) -> bool {
         let data = self.data(server);
         let epoch = |name| std::fs::read_to_string(data.join(name)).ok()?.trim().parse::<i64>().ok();
         epoch("acceptedEpoch")
@@ -124,9 +126,9 @@ impl Service for ZooKeeperService {
     }
 
     /// A follower that differs from its leader; the leader, if all followers do.
-    async fn astray(&self) -> Option<usize> {
-        let answers = self.answers("mntr").await;
-        let count = |answer: &String| monitored(answer, "zk_digest_mismatches_count").unwrap_or_default();
+    async fn diverged_server(&self) -> Option<usize> {
+        let answers = self.query_all_servers("mntr").await;
+        let count = |answer: &String| mntr_value(answer, "zk_digest_mismatches_count").unwrap_or_default();
         let counts: Vec<f64> = answers.iter().map(|answer| answer.as_ref().map_or(0.0, count)).collect();
         let before = std::mem::replace(&mut *self.mismatches.lock(), counts.clone());
         // It counts from when it was started.
@@ -148,15 +150,15 @@ impl Service for ZooKeeperService {
         }
     }
 
-    fn tap(&self, tap: Tap) {
+    fn start_event_log(&self, event_log: EventLog) {
         let logs = (0..self.cluster.endpoints().len()).map(|server| self.data(server));
-        crate::tap::zookeeper::start(logs.collect(), &tap);
+        crate::tap::zookeeper::start(logs.collect(), &event_log);
     }
 
     /// The leader knows all sessions, and every server all ephemeral nodes.
     async fn leftovers(&self, namespace: &str) -> Result<Vec<String>, String> {
         let mut left = Vec::new();
-        for dump in self.answers("dump").await {
+        for dump in self.query_all_servers("dump").await {
             for line in dump?.lines().filter(|line| line.starts_with('\t')).map(str::trim) {
                 let is_session = line.strip_prefix("0x").is_some_and(|id| !id.contains(' '));
                 if line.starts_with(&format!("/{namespace}/")) || is_session {
@@ -171,7 +173,7 @@ impl Service for ZooKeeperService {
 
     async fn watches(&self) -> Vec<String> {
         let mut left = Vec::new();
-        for (server, summary) in self.answers("wchs").await.into_iter().enumerate() {
+        for (server, summary) in self.query_all_servers("wchs").await.into_iter().enumerate() {
             let count = summary
                 .as_deref()
                 .ok()
@@ -185,10 +187,10 @@ impl Service for ZooKeeperService {
         left
     }
 
-    async fn census(&self, _namespace: &str) -> Vec<(String, f64)> {
-        let answers: Result<Vec<String>, String> = self.answers("mntr").await.into_iter().collect();
+    async fn object_counts(&self, _namespace: &str) -> Vec<(String, f64)> {
+        let answers: Result<Vec<String>, String> = self.query_all_servers("mntr").await.into_iter().collect();
         let Ok(answers) = answers else { return Vec::new() };
-        let sum = |name: &str| answers.iter().filter_map(|answer| monitored(answer, name)).sum();
+        let sum = |name: &str| answers.iter().filter_map(|answer| mntr_value(answer, name)).sum();
         vec![("nodes".to_owned(), sum("zk_znode_count")), ("watches".to_owned(), sum("zk_watch_count"))]
     }
 }

@@ -17,24 +17,24 @@ use leasehold_core::sync::Mutex;
 use leasehold_core::{AttemptId, Mode};
 use tokio::time::sleep;
 
-use super::{Tap, TappedEntry};
+use super::{EventLog, ObservedEntry};
 use crate::service::etcd_connect as connect;
 
 /// Between two attempts to reach a server that is down.
-const PACE: Duration = Duration::from_millis(100);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts to read.
-pub(crate) fn start(endpoints: Vec<String>, tap: &Tap) {
-    let seen = Arc::new(Mutex::new(Seen::default()));
+pub(crate) fn start(endpoints: Vec<String>, event_log: &EventLog) {
+    let seen = Arc::new(Mutex::new(RecordedChanges::default()));
     for endpoint in endpoints {
-        let reader = Reader { endpoint, tap: tap.clone(), seen: Arc::clone(&seen), next: 1 };
-        tap.reader(tokio::spawn(reader.run()));
+        let reader = Reader { endpoint, event_log: event_log.clone(), seen: Arc::clone(&seen), next: 1 };
+        event_log.reader(tokio::spawn(reader.run()));
     }
 }
 
 /// What any reader has written down.
 #[derive(Default)]
-struct Seen {
+struct RecordedChanges {
     /// The newest revision.
     newest: i64,
     /// By key: the attempts whose entries are there.
@@ -43,8 +43,8 @@ struct Seen {
 
 struct Reader {
     endpoint: String,
-    tap: Tap,
-    seen: Arc<Mutex<Seen>>,
+    event_log: EventLog,
+    seen: Arc<Mutex<RecordedChanges>>,
     /// The first revision that this one has not seen.
     next: i64,
 }
@@ -54,25 +54,25 @@ impl Reader {
         loop {
             // A server that is down is asked again, from where it ended.
             let _ = self.watch().await;
-            sleep(PACE).await;
+            sleep(RECONNECT_INTERVAL).await;
         }
     }
 
     async fn watch(&mut self) -> Result<(), etcd_client::Error> {
         let mut client = connect(std::slice::from_ref(&self.endpoint)).await?;
         let options = WatchOptions::new().with_prefix().with_start_revision(self.next);
-        let mut answers = client.watch(format!("{}/", self.tap.namespace()), Some(options)).await?;
+        let mut answers = client.watch(format!("{}/", self.event_log.namespace()), Some(options)).await?;
         while let Some(answer) = answers.message().await? {
             if answer.compact_revision() > 0 {
                 self.next = self.next.max(answer.compact_revision());
                 return Ok(());
             }
-            self.answered(&answer);
+            self.handle_response(&answer);
         }
         Ok(())
     }
 
-    fn answered(&mut self, answer: &WatchResponse) {
+    fn handle_response(&mut self, answer: &WatchResponse) {
         let mut seen = self.seen.lock();
         let revision = |event: &Event| event.kv().map_or(0, etcd_client::KeyValue::mod_revision);
         for change in answer.events().chunk_by(|one, next| revision(one) == revision(next)) {
@@ -87,12 +87,12 @@ impl Reader {
 
     /// What one transaction, or the end of one lease, did.
     fn changed(&self, change: &[Event], entries: &mut HashMap<String, String>) {
-        let sessions = format!("{}/!sessions/", self.tap.namespace());
+        let sessions = format!("{}/!sessions/", self.event_log.namespace());
         for event in change {
             if let (EventType::Delete, Some(kv)) = (event.event_type(), event.kv())
                 && let Some(session) = kv.key_str().ok().and_then(|key| key.strip_prefix(&sessions))
             {
-                self.tap.session_ended(session, false);
+                self.event_log.session_ended(session, false);
             }
         }
         for event in change {
@@ -102,18 +102,18 @@ impl Reader {
             if event.event_type() == EventType::Delete {
                 if let Some(entry) = entries.remove(key) {
                     // Unless it went with its session.
-                    self.tap.removed(lock, &entry);
+                    self.event_log.removed(lock, &entry);
                 }
                 continue;
             }
             let Some((entry, mode)) = header(kv.value()) else { continue };
             entries.insert(key.to_owned(), entry.to_owned());
             if kv.create_revision() != kv.mod_revision() {
-                self.tap.changed(lock, entry, mode);
+                self.event_log.changed(lock, entry, mode);
                 continue;
             }
             let order = kv.create_revision().unsigned_abs();
-            self.tap.created(TappedEntry {
+            self.event_log.created(ObservedEntry {
                 lock: lock.to_owned(),
                 entry: entry.to_owned(),
                 key: key.to_owned(),

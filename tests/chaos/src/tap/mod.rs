@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use leasehold_core::Mode;
 use leasehold_core::sync::Mutex;
-use leasehold_history::{Recorder, Removal, What};
+use leasehold_history::{EventKind, Recorder, RemovalCause};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// What the tap has seen and writes down; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Tap {
+pub struct EventLog {
     namespace: Arc<str>,
     recorder: Recorder,
     shared: Arc<Shared>,
@@ -24,20 +24,20 @@ pub struct Tap {
 
 #[derive(Debug)]
 struct Shared {
-    seen: Mutex<Seen>,
+    seen: Mutex<ObservedState>,
     /// Grows with every session that ends.
     ended: watch::Sender<usize>,
     readers: Mutex<Vec<JoinHandle<()>>>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct ObservedState {
     /// By queue and entry.
-    entries: BTreeMap<(String, String), TappedEntry>,
+    entries: BTreeMap<(String, String), ObservedEntry>,
     /// When each session expired.
     expired: HashMap<String, u64>,
     /// The sessions that are over, for whatever reason.
-    over: HashSet<String>,
+    ended_sessions: HashSet<String>,
     /// What somebody other than the owner is about to remove: sessions, and entries by name and key. Alone neither tells them apart:
     /// an entry may go on under another key, and a key may be that of many entries, or of one after the other.
     forced_sessions: HashSet<String>,
@@ -46,7 +46,7 @@ struct Seen {
 
 /// An entry that is there.
 #[derive(Debug, Clone)]
-pub struct TappedEntry {
+pub struct ObservedEntry {
     /// The queue.
     pub lock: String,
     /// Whose entry.
@@ -63,7 +63,7 @@ pub struct TappedEntry {
     pub mode: Mode,
 }
 
-impl Tap {
+impl EventLog {
     /// One that has seen nothing.
     pub fn new(namespace: &str, recorder: Recorder) -> Self {
         let shared =
@@ -86,17 +86,17 @@ impl Tap {
         readers.drain(..).for_each(|reader| reader.abort());
     }
 
-    pub(crate) fn created(&self, entry: TappedEntry) {
-        let TappedEntry { lock, entry: name, order, position, mode, .. } = entry.clone();
+    pub(crate) fn created(&self, entry: ObservedEntry) {
+        let ObservedEntry { lock, entry: name, order, position, mode, .. } = entry.clone();
         self.shared.seen.lock().entries.insert((lock.clone(), name.clone()), entry);
-        self.recorder.record(What::EntryCreated { lock, entry: name, order, position, mode });
+        self.recorder.record(EventKind::EntryCreated { lock, entry: name, order, position, mode });
     }
 
     pub(crate) fn changed(&self, lock: &str, entry: &str, mode: Mode) {
         let mut seen = self.shared.seen.lock();
         let Some(known) = seen.entries.get_mut(&(lock.to_owned(), entry.to_owned())) else { return };
         if std::mem::replace(&mut known.mode, mode) != mode {
-            self.recorder.record(What::EntryChanged { lock: lock.into(), entry: entry.into(), mode });
+            self.recorder.record(EventKind::EntryChanged { lock: lock.into(), entry: entry.into(), mode });
         }
     }
 
@@ -113,30 +113,30 @@ impl Tap {
         let mut seen = self.shared.seen.lock();
         let Some(known) = seen.entries.remove(&(lock.to_owned(), entry.to_owned())) else { return };
         let forced = seen.forced_entries.remove(&(known.entry, known.key));
-        let why = if forced { Removal::Forced } else { Removal::Withdrawn };
-        self.recorder.record(What::EntryRemoved { lock: lock.into(), entry: entry.into(), why });
+        let why = if forced { RemovalCause::Forced } else { RemovalCause::Withdrawn };
+        self.recorder.record(EventKind::EntryRemoved { lock: lock.into(), entry: entry.into(), why });
     }
 
     /// A session is over, and so are its entries. `by_owner` where the service tells that its owner closed it.
     pub(crate) fn session_ended(&self, session: &str, by_owner: bool) {
         let mut seen = self.shared.seen.lock();
         let why = match (seen.forced_sessions.contains(session), by_owner) {
-            (true, _) => Removal::Forced,
-            (false, true) => Removal::Withdrawn,
-            (false, false) => Removal::Expired,
+            (true, _) => RemovalCause::Forced,
+            (false, true) => RemovalCause::Withdrawn,
+            (false, false) => RemovalCause::Expired,
         };
         let of_it = seen.entries.iter().filter(|(_, entry)| entry.session == session);
         let gone: Vec<_> = of_it.map(|(name, _)| name.clone()).collect();
         for name in gone {
             seen.entries.remove(&name);
             let (lock, entry) = name;
-            self.recorder.record(What::EntryRemoved { lock, entry, why });
+            self.recorder.record(EventKind::EntryRemoved { lock, entry, why });
         }
         let now = self.recorder.nanos(leasehold_core::Clock::system().now());
-        if why == Removal::Expired {
+        if why == RemovalCause::Expired {
             seen.expired.insert(session.to_owned(), now);
         }
-        seen.over.insert(session.to_owned());
+        seen.ended_sessions.insert(session.to_owned());
         drop(seen);
         self.shared.ended.send_modify(|ended| *ended += 1);
     }
@@ -147,19 +147,19 @@ impl Tap {
     }
 
     /// What happens to this entry next is somebody else's doing.
-    pub fn force_entry(&self, entry: &TappedEntry) {
+    pub fn force_entry(&self, entry: &ObservedEntry) {
         self.shared.seen.lock().forced_entries.insert((entry.entry.clone(), entry.key.clone()));
     }
 
     /// The entries that are there now.
-    pub fn entries(&self) -> Vec<TappedEntry> {
+    pub fn entries(&self) -> Vec<ObservedEntry> {
         self.shared.seen.lock().entries.values().cloned().collect()
     }
 
     /// The session of the first in each queue that hands out a hold of its own: those who hold now, as a rule.
     pub fn first_sessions(&self) -> Vec<String> {
         let seen = self.shared.seen.lock();
-        let mut firsts: BTreeMap<&str, &TappedEntry> = BTreeMap::new();
+        let mut firsts: BTreeMap<&str, &ObservedEntry> = BTreeMap::new();
         for entry in seen.entries.values().filter(|entry| !matches!(entry.mode, Mode::Permits { .. })) {
             let first = firsts.entry(&entry.lock).or_insert(entry);
             if entry.position < first.position {
@@ -170,18 +170,18 @@ impl Tap {
     }
 
     /// Returns once these sessions are over, or that time is.
-    pub async fn until_over(&self, sessions: &[String], at_most: Duration) {
+    pub async fn wait_for_sessions_to_end(&self, sessions: &[String], at_most: Duration) {
         let mut ended = self.shared.ended.subscribe();
         let all = ended.wait_for(|_| {
             let seen = self.shared.seen.lock();
-            sessions.iter().all(|session| seen.over.contains(session))
+            sessions.iter().all(|session| seen.ended_sessions.contains(session))
         });
         let _ = tokio::time::timeout(at_most, all).await;
     }
 
     /// Whether a session is over.
-    pub fn is_over(&self, session: &str) -> bool {
-        self.shared.seen.lock().over.contains(session)
+    pub fn has_session_ended(&self, session: &str) -> bool {
+        self.shared.seen.lock().ended_sessions.contains(session)
     }
 
     /// The sessions that the service has ended by itself, and when. Some of them were closed by their owners, where the service does not tell.
@@ -196,10 +196,10 @@ mod tests {
 
     /// As the entries of a namespace of Redis have.
     #[test]
-    fn who_was_removed_by_force_is_told_apart_though_all_have_one_key() {
+    fn forced_removal_is_tracked_per_entry_not_per_key() {
         let recorder = Recorder::in_memory("tap", leasehold_core::Clock::system());
-        let tap = Tap::new("chaos", recorder.clone());
-        let entry = |name: &str, order| TappedEntry {
+        let event_log = EventLog::new("chaos", recorder.clone());
+        let entry = |name: &str, order| ObservedEntry {
             lock: "chaos/locks/a".into(),
             entry: name.into(),
             key: "entries".into(),
@@ -209,14 +209,17 @@ mod tests {
             mode: Mode::Exclusive,
         };
         let entries = [entry("a", 1), entry("b", 2), entry("c", 3)];
-        entries.iter().cloned().for_each(|entry| tap.created(entry));
-        tap.force_entry(&entries[0]);
-        tap.force_entry(&entries[2]);
-        entries.iter().for_each(|entry| tap.removed(&entry.lock, &entry.entry));
-        let removals = recorder.events().into_iter().filter_map(|event| match event.what {
-            What::EntryRemoved { why, .. } => Some(why),
+        entries.iter().cloned().for_each(|entry| event_log.created(entry));
+        event_log.force_entry(&entries[0]);
+        event_log.force_entry(&entries[2]);
+        entries.iter().for_each(|entry| event_log.removed(&entry.lock, &entry.entry));
+        let removals = recorder.events().into_iter().filter_map(|event| match event.kind {
+            EventKind::EntryRemoved { why, .. } => Some(why),
             _ => None,
         });
-        assert_eq!(removals.collect::<Vec<_>>(), [Removal::Forced, Removal::Withdrawn, Removal::Forced]);
+        assert_eq!(
+            removals.collect::<Vec<_>>(),
+            [RemovalCause::Forced, RemovalCause::Withdrawn, RemovalCause::Forced]
+        );
     }
 }

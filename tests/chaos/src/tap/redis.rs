@@ -15,24 +15,24 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{Tap, TappedEntry};
+use super::{EventLog, ObservedEntry};
 
 /// Between two looks at the file.
-const PACE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How much is read at once.
 const CHUNK: usize = 1 << 20;
 
 /// Starts to read below the server's data directory.
-pub(crate) fn start(data: PathBuf, tap: &Tap) {
-    let mut reader = Reader { tap: tap.clone(), offset: 0, queues: HashMap::new() };
-    tap.reader(tokio::spawn(async move {
+pub(crate) fn start(data: PathBuf, event_log: &EventLog) {
+    let mut reader = Reader { event_log: event_log.clone(), offset: 0, queues: HashMap::new() };
+    event_log.reader(tokio::spawn(async move {
         loop {
             if let Some(file) = log(&data) {
                 // A file that cannot be read now is read later; the judge misses what is never read.
-                let _ = reader.read_on(&file);
+                let _ = reader.read_more(&file);
             }
-            sleep(PACE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }));
 }
@@ -46,14 +46,14 @@ fn log(data: &Path) -> Option<PathBuf> {
 type Command = Vec<Vec<u8>>;
 
 struct Reader {
-    tap: Tap,
+    event_log: EventLog,
     offset: u64,
     /// The queue of each entry that is there, by hash and attempt.
     queues: HashMap<(String, String), String>,
 }
 
 impl Reader {
-    fn read_on(&mut self, file: &Path) -> io::Result<()> {
+    fn read_more(&mut self, file: &Path) -> io::Result<()> {
         let file = File::open(file)?;
         let mut bytes = vec![0; CHUNK];
         loop {
@@ -61,7 +61,7 @@ impl Reader {
             let mut rest = &bytes[..count];
             while let Some((commands, after)) = transaction(rest) {
                 for command in &commands {
-                    self.done(command);
+                    self.apply_command(command);
                 }
                 rest = after;
             }
@@ -73,32 +73,32 @@ impl Reader {
         }
     }
 
-    fn done(&mut self, command: &Command) {
+    fn apply_command(&mut self, command: &Command) {
         // What is not text is a value of an entry.
         let words: Vec<&str> =
             command.iter().map(|word| std::str::from_utf8(word).unwrap_or_default()).collect();
-        let start = format!("{{{}}}:", self.tap.namespace());
+        let start = format!("{{{}}}:", self.event_log.namespace());
         match words[..] {
             [name, key, attempt, header, ..]
-                if is(name, "HSET") && key.starts_with(&start) && key.ends_with(":entries") =>
+                if is_command(name, "HSET") && key.starts_with(&start) && key.ends_with(":entries") =>
             {
                 self.stored(key, attempt, header);
             }
             [name, key, ref attempts @ ..]
-                if is(name, "HDEL") && key.starts_with(&start) && key.ends_with(":entries") =>
+                if is_command(name, "HDEL") && key.starts_with(&start) && key.ends_with(":entries") =>
             {
                 for attempt in attempts {
                     if let Some(lock) = self.queues.remove(&(key.to_owned(), (*attempt).to_owned())) {
-                        self.tap.removed(&lock, attempt);
+                        self.event_log.removed(&lock, attempt);
                     }
                 }
             }
-            [name, ref keys @ ..] if is(name, "DEL") || is(name, "UNLINK") => {
+            [name, ref keys @ ..] if is_command(name, "DEL") || is_command(name, "UNLINK") => {
                 for key in keys.iter().filter(|key| key.starts_with(&start)) {
                     if let Some((_, session)) = key.split_once(":session:")
-                        && !self.tap.is_over(session)
+                        && !self.event_log.has_session_ended(session)
                     {
-                        self.tap.session_ended(session, false);
+                        self.event_log.session_ended(session, false);
                     }
                 }
             }
@@ -114,13 +114,13 @@ impl Reader {
         else {
             return;
         };
-        let lock = format!("{}/{queue}", self.tap.namespace());
+        let lock = format!("{}/{queue}", self.event_log.namespace());
         if order != version {
-            return self.tap.changed(&lock, attempt, mode);
+            return self.event_log.changed(&lock, attempt, mode);
         }
         let (entry, session) = (attempt.to_owned(), session.to_owned());
         self.queues.insert((key.to_owned(), entry.clone()), lock.clone());
-        self.tap.created(TappedEntry {
+        self.event_log.created(ObservedEntry {
             lock,
             entry,
             key: key.to_owned(),
@@ -132,7 +132,7 @@ impl Reader {
     }
 }
 
-fn is(word: &str, name: &str) -> bool {
+fn is_command(word: &str, name: &str) -> bool {
     word.eq_ignore_ascii_case(name)
 }
 

@@ -17,31 +17,36 @@ use std::time::Duration;
 use leasehold_core::{AttemptId, Mode};
 use tokio::time::sleep;
 
-use super::{Tap, TappedEntry};
+use super::{EventLog, ObservedEntry};
 use log::{Change, LogReader, Transaction};
 
 /// Between two looks at the logs.
-const PACE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How many logs make a quorum of three.
 const QUORUM: u32 = 2;
 
 /// Starts to read the logs in these directories.
-pub(crate) fn start(directories: Vec<PathBuf>, tap: &Tap) {
+pub(crate) fn start(directories: Vec<PathBuf>, event_log: &EventLog) {
     let logs = directories.into_iter().map(LogReader::new).collect();
-    let mut reader =
-        Reader { logs, tap: tap.clone(), pending: BTreeMap::new(), newest: 0, nodes: HashMap::new() };
-    tap.reader(tokio::spawn(async move {
+    let mut reader = Reader {
+        logs,
+        event_log: event_log.clone(),
+        pending: BTreeMap::new(),
+        newest: 0,
+        nodes: HashMap::new(),
+    };
+    event_log.reader(tokio::spawn(async move {
         loop {
-            reader.look();
-            sleep(PACE).await;
+            reader.read_logs();
+            sleep(POLL_INTERVAL).await;
         }
     }));
 }
 
 struct Reader {
     logs: Vec<LogReader>,
-    tap: Tap,
+    event_log: EventLog,
     /// By zxid: what is not known to be committed, and which logs hold it.
     pending: BTreeMap<i64, (u32, Transaction)>,
     /// The newest transaction that was written down.
@@ -51,9 +56,9 @@ struct Reader {
 }
 
 impl Reader {
-    fn look(&mut self) {
+    fn read_logs(&mut self) {
         for number in 0..self.logs.len() {
-            let (bit, look) = (1 << number, self.logs[number].look());
+            let (bit, look) = (1 << number, self.logs[number].read_new());
             for gone in look.cut_off {
                 if let Some((votes, _)) = self.pending.get_mut(&gone) {
                     *votes &= !bit;
@@ -88,30 +93,30 @@ impl Reader {
             match change {
                 Change::Created { .. } => {}
                 Change::Deleted { path } => self.deleted(&path),
-                Change::SessionClosed => self.tap.session_ended(&format!("{session:#x}"), by_client),
+                Change::SessionClosed => self.event_log.session_ended(&format!("{session:#x}"), by_client),
             }
         }
     }
 
     fn created(&mut self, path: &str, zxid: i64, session: i64) {
-        let prefix = format!("/{}/", self.tap.namespace());
+        let prefix = format!("/{}/", self.event_log.namespace());
         let Some((lock, name)) = path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) else {
             return;
         };
-        let Some(name) = Name::read(name).filter(|_| path.starts_with(&prefix)) else { return };
+        let Some(name) = NodeName::read(name).filter(|_| path.starts_with(&prefix)) else { return };
         let (lock, attempt) = (lock.to_owned(), name.attempt.to_string());
         if name.origin.is_some() {
             // The same entry in another mode: the node of the last mode goes in the same transaction.
             self.nodes.retain(|_, known| known.0 != lock || known.1 != attempt);
             self.nodes.insert(path.to_owned(), (lock.clone(), attempt.clone()));
-            self.tap.replaced(&lock, &attempt, path, name.mode);
+            self.event_log.replaced(&lock, &attempt, path, name.mode);
             return;
         }
         let taken = self.nodes.values().any(|known| known.0 == lock && known.1 == attempt);
         // A second node of one attempt is a ghost, which has to go by itself.
         let entry = if taken { format!("{attempt}-{}", name.sequence) } else { attempt };
         self.nodes.insert(path.to_owned(), (lock.clone(), entry.clone()));
-        self.tap.created(TappedEntry {
+        self.event_log.created(ObservedEntry {
             lock,
             entry,
             key: path.to_owned(),
@@ -124,20 +129,20 @@ impl Reader {
 
     fn deleted(&mut self, path: &str) {
         if let Some((lock, entry)) = self.nodes.remove(path) {
-            self.tap.removed(&lock, &entry);
+            self.event_log.removed(&lock, &entry);
         }
     }
 }
 
 /// What the name of an entry's node says: `<attempt>-<mode>-<sequence>`, with the zxid of the first node before the sequence if this is a later one.
-struct Name {
+struct NodeName {
     attempt: AttemptId,
     mode: Mode,
     origin: Option<i64>,
     sequence: u32,
 }
 
-impl Name {
+impl NodeName {
     fn read(text: &str) -> Option<Self> {
         let parts: Vec<&str> = text.split('-').collect();
         let (attempt, mode, origin, sequence) = match parts[..] {

@@ -7,8 +7,8 @@ use leasehold_history::{Call, OpId, Outcome, STALE};
 use tokio::time::sleep;
 
 use super::Io;
-use super::holder::{Actor, Place};
-use crate::resource::{Answer, Request};
+use super::holder::{Actor, LockTarget};
+use crate::resource::{Request, Response};
 
 /// What a register holds, as it was seen.
 #[derive(Debug, Clone, Copy)]
@@ -19,22 +19,22 @@ struct Content {
 impl Actor {
     /// Reads the resource behind the lock and adds to it, once or twice. Some holders look whether they still hold before each
     /// access, and some never do: to keep those out is the business of the fence.
-    pub(super) async fn work(&mut self, held: &Held, place: &Place) -> Io<()> {
-        let careful = self.dice.percent(25);
-        if !place.guards {
-            self.rest().await;
+    pub(super) async fn work(&mut self, held: &Held, target: &LockTarget) -> Io<()> {
+        let careful = self.rng.percent(25);
+        if !target.guards {
+            self.sleep_randomly().await;
             return Ok(());
         }
-        let Some(mut content) = self.read(held, place).await? else { return Ok(()) };
-        for _ in 0..1 + self.dice.below(2) {
-            self.rest().await;
+        let Some(mut content) = self.read(held, target).await? else { return Ok(()) };
+        for _ in 0..1 + self.rng.below(2) {
+            self.sleep_randomly().await;
             if careful && !held.is_held() {
                 return Ok(());
             }
-            let next = if place.mode == Mode::Exclusive {
-                self.write(held, place, content).await?
+            let next = if target.mode == Mode::Exclusive {
+                self.write(held, target, content).await?
             } else {
-                self.read(held, place).await?
+                self.read(held, target).await?
             };
             let Some(next) = next else { return Ok(()) };
             content = next;
@@ -42,45 +42,47 @@ impl Actor {
         Ok(())
     }
 
-    async fn rest(&mut self) {
+    async fn sleep_randomly(&mut self) {
         let longest = self.plan.longest_rest_ms;
-        let time = self.dice.millis(0..=longest);
+        let time = self.rng.millis(0..=longest);
         if time > Duration::ZERO {
             sleep(time).await;
         }
     }
 
-    async fn read(&mut self, held: &Held, place: &Place) -> Io<Option<Content>> {
-        let (token, shared) = (held.fencing_token(), place.mode == Mode::Shared);
-        let op = self.recorder.invoke(Call::Read { resource: place.path.clone(), token, shared });
-        let register = place.path.clone();
-        let answer = self.resource.ask(&Request::Read { register, token: token.to_string(), shared }).await?;
-        self.answered(op, answer, |version, value| Outcome::Value { version, value })
+    async fn read(&mut self, held: &Held, target: &LockTarget) -> Io<Option<Content>> {
+        let (token, shared) = (held.fencing_token(), target.mode == Mode::Shared);
+        let op = self.recorder.invoke(Call::Read { resource: target.path.clone(), token, shared });
+        let register = target.path.clone();
+        let answer =
+            self.resource.request(&Request::Read { register, token: token.to_string(), shared }).await?;
+        self.record_response(op, answer, |version, value| Outcome::Value { version, value })
     }
 
-    async fn write(&mut self, held: &Held, place: &Place, seen: Content) -> Io<Option<Content>> {
+    async fn write(&mut self, held: &Held, target: &LockTarget, seen: Content) -> Io<Option<Content>> {
         let (token, based_on) = (held.fencing_token(), seen.version);
         // Another one each time, so that it tells which write was seen.
-        let value = self.dice.number();
-        let resource = place.path.clone();
+        let value = self.rng.number();
+        let resource = target.path.clone();
         let op = self.recorder.invoke(Call::Write { resource, token, based_on, value });
-        let register = place.path.clone();
-        let answer = self.resource.ask(&Request::Write { register, token: token.to_string(), value }).await?;
-        self.answered(op, answer, |version, _| Outcome::Written { version })
+        let register = target.path.clone();
+        let answer =
+            self.resource.request(&Request::Write { register, token: token.to_string(), value }).await?;
+        self.record_response(op, answer, |version, _| Outcome::Written { version })
     }
 
-    fn answered(
+    fn record_response(
         &self,
         op: OpId,
-        answer: Answer,
+        answer: Response,
         outcome: impl FnOnce(u64, u64) -> Outcome,
     ) -> Io<Option<Content>> {
         match answer {
-            Answer::Accepted { version, value } => {
+            Response::Accepted { version, value } => {
                 self.recorder.ok(op, outcome(version, value));
                 Ok(Some(Content { version }))
             }
-            Answer::Stale { .. } => {
+            Response::Stale { .. } => {
                 self.recorder.fail(op, STALE);
                 Ok(None)
             }

@@ -8,14 +8,14 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use leasehold_core::{Coordinator, Error, ErrorKind, Guard, Held, LossReason, Mode, ReleaseError};
-use leasehold_history::{CANCELLED, Call, OpId, Outcome, Recorder, What};
+use leasehold_history::{CANCELLED, Call, EventKind, OpId, Outcome, Recorder};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::Io;
 use super::plan::WorkerPlan;
 use super::watched::Sessions;
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 use crate::resource::ResourceClient;
 
 /// What acquires: for ever (`None`), at once (no time) or for that time.
@@ -46,7 +46,7 @@ pub(super) use acquiring;
 
 /// How to ask.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Ask {
+pub(super) enum AcquireStyle {
     Forever,
     Try,
     For(Duration),
@@ -56,7 +56,7 @@ pub(super) enum Ask {
 
 /// Where something is held, and how.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct LockTarget {
     pub(super) path: String,
     pub(super) mode: Mode,
     /// Whether a resource is behind it.
@@ -65,7 +65,7 @@ pub(super) struct Place {
 
 /// One task of a worker process.
 pub(super) struct Actor {
-    pub(super) dice: Dice,
+    pub(super) rng: SeededRng,
     pub(super) plan: Arc<WorkerPlan>,
     pub(super) recorder: Recorder,
     pub(super) coordinator: Coordinator,
@@ -79,21 +79,22 @@ impl Actor {
     /// Asks, and writes down what came of it. After an error it rests.
     pub(super) async fn acquire<G>(
         &mut self,
-        place: &Place,
-        ask: Ask,
+        target: &LockTarget,
+        style: AcquireStyle,
         acquire: Acquire<'_, G>,
     ) -> Option<(OpId, G)>
     where
         G: Deref<Target = Held>,
     {
-        let (lock, mode, only_if_free) = (place.path.clone(), place.mode, matches!(ask, Ask::Try));
+        let (lock, mode, only_if_free) =
+            (target.path.clone(), target.mode, matches!(style, AcquireStyle::Try));
         let op = self.recorder.invoke(Call::Acquire { lock, mode, only_if_free });
         let asked = async {
-            match ask {
-                Ask::Forever => Some(acquire(None).await),
-                Ask::Try => Some(acquire(Some(Duration::ZERO)).await),
-                Ask::For(time) => Some(acquire(Some(time)).await),
-                Ask::Dropped(after) => timeout(after, acquire(None)).await.ok(),
+            match style {
+                AcquireStyle::Forever => Some(acquire(None).await),
+                AcquireStyle::Try => Some(acquire(Some(Duration::ZERO)).await),
+                AcquireStyle::For(time) => Some(acquire(Some(time)).await),
+                AcquireStyle::Dropped(after) => timeout(after, acquire(None)).await.ok(),
             }
         };
         let asked = tokio::select! {
@@ -102,7 +103,7 @@ impl Actor {
         };
         match asked {
             Some(Ok(Some(guard))) => {
-                self.granted(op, place, &guard);
+                self.granted(op, target, &guard);
                 Some((op, guard))
             }
             Some(Ok(None)) if only_if_free => {
@@ -125,30 +126,30 @@ impl Actor {
             kind @ ErrorKind::Indeterminate => self.recorder.info(op, format!("{kind:?}")),
             kind => self.recorder.fail(op, format!("{kind:?}")),
         }
-        let rest = self.dice.millis(50..=300);
+        let rest = self.rng.millis(50..=300);
         sleep(rest).await;
     }
 
-    fn granted(&self, op: OpId, place: &Place, held: &Held) {
+    fn granted(&self, op: OpId, target: &LockTarget, held: &Held) {
         let token = held.fencing_token();
-        let session = self.sessions.of(&place.path, token.order());
+        let session = self.sessions.session_of(&target.path, token.order());
         self.recorder.ok(op, Outcome::Granted { token, session });
         let (recorder, lost) = (self.recorder.clone(), held.lost());
         tokio::spawn(async move {
             let reason = lost.await;
             if reason != LossReason::Released {
-                recorder.record(What::Lost { hold: op, reason: format!("{reason:?}") });
+                recorder.record(EventKind::Lost { hold: op, reason: format!("{reason:?}") });
             }
         });
     }
 
     /// Works under a guard, and lets go.
-    pub(super) async fn hold<G>(&mut self, (op, guard): (OpId, G), place: &Place) -> Io<()>
+    pub(super) async fn hold<G>(&mut self, (op, guard): (OpId, G), target: &LockTarget) -> Io<()>
     where
         G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
     {
         let held = Held::clone(&guard);
-        self.work(&held, place).await?;
+        self.work(&held, target).await?;
         self.end((op, guard)).await;
         Ok(())
     }
@@ -157,7 +158,7 @@ impl Actor {
     where
         G: Guard<ReleaseError = ReleaseError>,
     {
-        let dropped = self.dice.percent(20);
+        let dropped = self.rng.percent(20);
         let release = self.recorder.invoke(Call::Release { hold: op });
         if dropped {
             drop(guard);

@@ -22,9 +22,9 @@ use std::time::Duration;
 
 use leasehold_core::{Clock, Coordinator, HolderInfo, LockBackend, Namespace};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_history::{Recorder, What};
+use leasehold_history::{EventKind, Recorder};
 use leasehold_redis::{RedisBackend, RedisConfig};
-use leasehold_testkit::altered::Altered;
+use leasehold_testkit::altered::HookedBackend;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -33,11 +33,11 @@ use tokio::time::sleep;
 pub use plan::{Recipe, WorkerPlan};
 pub(crate) use watched::CLOSED;
 
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 use crate::resource::ResourceClient;
 use crate::service::ServiceKind;
 use holder::Actor;
-use watched::{Sessions, Watched};
+use watched::{SessionRecorder, Sessions};
 
 /// How long it may take to let go of everything once nothing is disturbed any more.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(20);
@@ -58,7 +58,7 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
         let (coordinator, watched) = connect(&plan, session, &recorder)?;
         for task in 0..plan.tasks {
             let actor = Actor {
-                dice: Dice::of(plan.seed, &format!("{} {session} {task}", plan.process)),
+                rng: SeededRng::for_actor(plan.seed, &format!("{} {session} {task}", plan.process)),
                 plan: Arc::clone(&plan),
                 recorder: recorder.clone(),
                 coordinator: coordinator.clone(),
@@ -71,7 +71,7 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
         }
         coordinators.push(coordinator);
     }
-    tokio::spawn(say_alive(rounds));
+    tokio::spawn(print_heartbeats(rounds));
     let mut commands = leasehold_testkit::process::commands();
     // Without any more commands the process ends.
     let command = commands.recv().await.unwrap_or_default();
@@ -109,9 +109,9 @@ fn connect(
         ServiceKind::Redis => Arc::new(RedisBackend::new(RedisConfig::new(plan.endpoints[0].clone()))?),
     };
     let sessions = Arc::<Sessions>::default();
-    let watched = Watched { recorder: recorder.clone(), sessions: Arc::clone(&sessions) };
+    let watched = SessionRecorder { recorder: recorder.clone(), sessions: Arc::clone(&sessions) };
     let holder = HolderInfo { host: "chaos".into(), pid: std::process::id(), purpose: plan.process.clone() };
-    let coordinator = Coordinator::builder(Altered::new(inner, watched))
+    let coordinator = Coordinator::builder(HookedBackend::new(inner, watched))
         .namespace(Namespace::parse(&plan.namespace)?)
         .ttl(Duration::from_millis(plan.ttl_ms))
         .request_timeout(Duration::from_millis(plan.request_timeout_ms))
@@ -121,7 +121,7 @@ fn connect(
     Ok((coordinator, sessions))
 }
 
-async fn say_alive(rounds: Arc<AtomicU64>) {
+async fn print_heartbeats(rounds: Arc<AtomicU64>) {
     loop {
         println!("alive {}", rounds.load(Ordering::Relaxed));
         sleep(Duration::from_secs(1)).await;
@@ -132,7 +132,7 @@ async fn say_alive(rounds: Arc<AtomicU64>) {
 fn record_panics(recorder: Recorder) {
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        recorder.record(What::Panicked { message: panic.to_string() });
+        recorder.record(EventKind::Panicked { message: panic.to_string() });
         tell(panic);
     }));
 }

@@ -7,7 +7,7 @@ use leasehold_history::{Call, Outcome};
 use tokio::time::sleep;
 
 use super::Io;
-use super::holder::{Actor, Ask, Place, acquiring};
+use super::holder::{AcquireStyle, Actor, LockTarget, acquiring};
 use super::plan::Recipe;
 
 /// The permits of a semaphore.
@@ -19,19 +19,19 @@ impl Actor {
         while !*self.stopping.borrow() {
             self.round().await?;
             if self.plan.leaks {
-                self.leave_something_behind().await;
+                self.leak_on_purpose().await;
             }
             self.rounds.fetch_add(1, Ordering::Relaxed);
-            let pause = self.dice.millis(0..=self.plan.longest_pause_ms);
+            let pause = self.rng.millis(0..=self.plan.longest_pause_ms);
             sleep(pause).await;
         }
         Ok(())
     }
 
     /// As a library that leaks would: a key that no session's end removes, and memory.
-    async fn leave_something_behind(&mut self) {
+    async fn leak_on_purpose(&mut self) {
         const MEMORY: usize = 64 << 10;
-        let register = self.coordinator.register(format!("left-{}", self.dice.number()));
+        let register = self.coordinator.register(format!("left-{}", self.rng.number()));
         let written = register.write("left").await;
         let memory = vec![1_u8; MEMORY];
         tokio::spawn(async move {
@@ -41,44 +41,46 @@ impl Actor {
     }
 
     async fn round(&mut self) -> Io<()> {
-        let recipe = self.plan.recipes[self.dice.below(self.plan.recipes.len())];
-        let name = format!("{}-{}", recipe.name(), self.dice.below(self.plan.names));
-        let ask = self.ask();
+        let recipe = self.plan.recipes[self.rng.below(self.plan.recipes.len())];
+        let name = format!("{}-{}", recipe.name(), self.rng.below(self.plan.names));
+        let style = self.random_acquire_style();
         match recipe {
             Recipe::Mutex => {
-                let (lock, place) =
-                    (self.coordinator.mutex(&name), self.place(Kind::Lock, &name, Mode::Exclusive));
+                let (lock, target) =
+                    (self.coordinator.mutex(&name), self.lock_target(Kind::Lock, &name, Mode::Exclusive));
                 let acquire = acquiring!(lock.lock(), try_lock, try_lock_for);
-                if let Some(held) = self.acquire(&place, ask, acquire).await {
-                    self.hold(held, &place).await?;
+                if let Some(held) = self.acquire(&target, style, acquire).await {
+                    self.hold(held, &target).await?;
                 }
             }
-            Recipe::RwLock if self.dice.percent(60) => {
-                let (lock, place) =
-                    (self.coordinator.rw_lock(&name), self.place(Kind::RwLock, &name, Mode::Shared));
+            Recipe::RwLock if self.rng.percent(60) => {
+                let (lock, target) =
+                    (self.coordinator.rw_lock(&name), self.lock_target(Kind::RwLock, &name, Mode::Shared));
                 let acquire = acquiring!(lock.read(), try_read, try_read_for);
-                if let Some(held) = self.acquire(&place, ask, acquire).await {
-                    self.hold(held, &place).await?;
+                if let Some(held) = self.acquire(&target, style, acquire).await {
+                    self.hold(held, &target).await?;
                 }
             }
-            Recipe::RwLock => self.write_round(&name, ask).await?,
+            Recipe::RwLock => self.write_round(&name, style).await?,
             Recipe::Semaphore => {
                 let (lock, count) =
-                    (self.coordinator.semaphore(&name, LIMIT), 1 + u32::from(self.dice.percent(30)));
+                    (self.coordinator.semaphore(&name, LIMIT), 1 + u32::from(self.rng.percent(30)));
                 let mode = Mode::Permits { count, limit: LIMIT, granted: false };
                 // Holders overlap by design: their tokens fence nothing.
-                let place = Place { guards: false, ..self.place(Kind::Semaphore, &name, mode) };
+                let target = LockTarget { guards: false, ..self.lock_target(Kind::Semaphore, &name, mode) };
                 let acquire = acquiring!(lock.acquire_many(count), try_acquire_many, try_acquire_many_for);
-                if let Some(held) = self.acquire(&place, ask, acquire).await {
-                    self.hold(held, &place).await?;
+                if let Some(held) = self.acquire(&target, style, acquire).await {
+                    self.hold(held, &target).await?;
                 }
             }
             Recipe::Election => {
-                let (lock, place) =
-                    (self.coordinator.election(&name), self.place(Kind::Election, &name, Mode::Exclusive));
+                let (lock, target) = (
+                    self.coordinator.election(&name),
+                    self.lock_target(Kind::Election, &name, Mode::Exclusive),
+                );
                 let acquire = acquiring!(lock.campaign("candidate"), try_campaign, try_campaign_for);
-                if let Some(held) = self.acquire(&place, ask, acquire).await {
-                    self.hold(held, &place).await?;
+                if let Some(held) = self.acquire(&target, style, acquire).await {
+                    self.hold(held, &target).await?;
                 }
             }
         }
@@ -86,25 +88,25 @@ impl Actor {
     }
 
     /// A writer, which may go on as a reader.
-    async fn write_round(&mut self, name: &str, ask: Ask) -> Io<()> {
-        let (lock, mut place) =
-            (self.coordinator.rw_lock(name), self.place(Kind::RwLock, name, Mode::Exclusive));
+    async fn write_round(&mut self, name: &str, style: AcquireStyle) -> Io<()> {
+        let (lock, mut target) =
+            (self.coordinator.rw_lock(name), self.lock_target(Kind::RwLock, name, Mode::Exclusive));
         let acquire = acquiring!(lock.write(), try_write, try_write_for);
-        let Some((op, guard)) = self.acquire::<RwLockWriteGuard>(&place, ask, acquire).await else {
+        let Some((op, guard)) = self.acquire::<RwLockWriteGuard>(&target, style, acquire).await else {
             return Ok(());
         };
-        if self.dice.percent(60) {
-            return self.hold((op, guard), &place).await;
+        if self.rng.percent(60) {
+            return self.hold((op, guard), &target).await;
         }
         let held = guard.held();
-        self.work(&held, &place).await?;
+        self.work(&held, &target).await?;
         let change = self.recorder.invoke(Call::Downgrade { hold: op });
         // From when it is asked for, others may read.
-        place.mode = Mode::Shared;
+        target.mode = Mode::Shared;
         match guard.downgrade().await {
             Ok(guard) => {
                 self.recorder.ok(change, Outcome::Done);
-                self.hold((op, guard), &place).await
+                self.hold((op, guard), &target).await
             }
             Err(error) => {
                 // Readers may have been let in before it was lost.
@@ -114,17 +116,17 @@ impl Actor {
         }
     }
 
-    fn ask(&mut self) -> Ask {
-        match self.dice.below(10) {
-            0 | 1 => Ask::Try,
-            2 | 3 => Ask::For(self.dice.millis(10..=3000)),
-            4 => Ask::Dropped(self.dice.millis(0..=400)),
-            _ => Ask::Forever,
+    fn random_acquire_style(&mut self) -> AcquireStyle {
+        match self.rng.below(10) {
+            0 | 1 => AcquireStyle::Try,
+            2 | 3 => AcquireStyle::For(self.rng.millis(10..=3000)),
+            4 => AcquireStyle::Dropped(self.rng.millis(0..=400)),
+            _ => AcquireStyle::Forever,
         }
     }
 
-    fn place(&self, kind: Kind, name: &str, mode: Mode) -> Place {
-        Place { path: path(&self.plan.namespace, kind, name), mode, guards: true }
+    fn lock_target(&self, kind: Kind, name: &str, mode: Mode) -> LockTarget {
+        LockTarget { path: path(&self.plan.namespace, kind, name), mode, guards: true }
     }
 }
 

@@ -12,21 +12,21 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use leasehold_core::sync::Mutex;
 use leasehold_core::{
-    AttemptId, BackendError, Certainty, Enqueued, Entry, Interest, KeyPath, Look, NewEntry, Publish,
-    Published, Queue, Session, Withdrawn,
+    AttemptId, BackendError, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry, Queue, Session,
+    UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
 };
-use leasehold_history::{Recorder, What};
-use leasehold_testkit::altered::Alteration;
+use leasehold_history::{EventKind, Recorder};
+use leasehold_testkit::altered::BackendHooks;
 
 /// What is said of a session that its owner has closed.
 pub(crate) const CLOSED: &str = "Closed";
 
 /// The sessions that one coordinator has had, and what is in them.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions(Mutex<Known>);
+pub(crate) struct Sessions(Mutex<EntrySessions>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct EntrySessions {
     newest: Option<String>,
     /// By queue and order: the newest, and those before.
     entries: HashMap<(String, u64), String>,
@@ -38,7 +38,7 @@ const REMEMBERED: usize = 5000;
 
 impl Sessions {
     /// The session that holds the entry of this order.
-    pub(crate) fn of(&self, lock: &str, order: u64) -> Option<String> {
+    pub(crate) fn session_of(&self, lock: &str, order: u64) -> Option<String> {
         let known = self.0.lock();
         let entry = (lock.to_owned(), order);
         known.entries.get(&entry).or(known.earlier.get(&entry)).or(known.newest.as_ref()).cloned()
@@ -47,23 +47,23 @@ impl Sessions {
 
 /// Writes down what the sessions of a backend believe.
 #[derive(Clone)]
-pub(crate) struct Watched {
+pub(crate) struct SessionRecorder {
     pub(crate) recorder: Recorder,
     pub(crate) sessions: Arc<Sessions>,
 }
 
 #[async_trait]
-impl Alteration for Watched {
-    async fn opened(&self, session: &Arc<dyn Session>) -> Result<(), BackendError> {
+impl BackendHooks for SessionRecorder {
+    async fn on_session_opened(&self, session: &Arc<dyn Session>) -> Result<(), BackendError> {
         let id = session.id();
         println!("session {id}");
         self.sessions.0.lock().newest = Some(id.clone());
-        tokio::spawn(self.recorder.clone().follow(id, Arc::clone(session.liveness())));
+        tokio::spawn(self.recorder.clone().record_session(id, Arc::clone(session.liveness())));
         Ok(())
     }
 
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
-        Arc::new(WatchedQueue {
+        Arc::new(RecordingQueue {
             inner: session.queue(path),
             lock: path.to_string(),
             session: session.id(),
@@ -71,21 +71,21 @@ impl Alteration for Watched {
         })
     }
 
-    fn closing(&self, session: &Arc<dyn Session>) {
+    fn on_session_close(&self, session: &Arc<dyn Session>) {
         // From now on the owner does not rely on the session. Entries that the service removes after this were closed, not expired.
-        self.recorder.record(What::SessionLost { session: session.id(), reason: CLOSED.into() });
+        self.recorder.record(EventKind::SessionLost { session: session.id(), reason: CLOSED.into() });
     }
 }
 
-struct WatchedQueue {
+struct RecordingQueue {
     inner: Arc<dyn Queue>,
     lock: String,
     session: String,
     sessions: Arc<Sessions>,
 }
 
-impl WatchedQueue {
-    fn is_here(&self, order: u64) {
+impl RecordingQueue {
+    fn record_entry_session(&self, order: u64) {
         let mut known = self.sessions.0.lock();
         if known.entries.len() >= REMEMBERED {
             known.earlier = std::mem::take(&mut known.entries);
@@ -95,29 +95,33 @@ impl WatchedQueue {
 }
 
 #[async_trait]
-impl Queue for WatchedQueue {
-    async fn enqueue(&self, entry: NewEntry) -> Result<Enqueued, BackendError> {
+impl Queue for RecordingQueue {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         let enqueued = self.inner.enqueue(entry).await?;
-        if let Enqueued::Placed { order, .. } = &enqueued {
-            self.is_here(*order);
+        if let EnqueueOutcome::Placed { order, .. } = &enqueued {
+            self.record_entry_session(*order);
         }
         Ok(enqueued)
     }
 
-    async fn contenders(&self, look: Look<'_>) -> Result<(), BackendError> {
+    async fn contenders(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
         self.inner.contenders(look).await
     }
 
-    async fn changed(&self, interest: Interest) -> Result<(), BackendError> {
+    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
         self.inner.changed(interest).await
     }
 
-    async fn withdraw(&self, attempt: AttemptId, certainty: Certainty) -> Result<Withdrawn, BackendError> {
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
         self.inner.withdraw(attempt, certainty).await
     }
 
-    async fn publish(&self, change: Publish) -> Result<Published, BackendError> {
-        self.inner.publish(change).await
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        self.inner.update_entry(change).await
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {

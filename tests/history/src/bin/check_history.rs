@@ -51,13 +51,13 @@ fn run(mut arguments: impl Iterator<Item = OsString>) -> Result<bool, String> {
         };
         checker = match option.as_str() {
             "--grace-ms" => checker.grace(Duration::from_millis(number()?)),
-            "--tap-lag-ms" => checker.tap_lag(Duration::from_millis(number()?)),
+            "--tap-lag-ms" => checker.event_log_lag(Duration::from_millis(number()?)),
             "--progress-ms" => checker.progress_within(Duration::from_millis(number()?)),
             "--expect-stale-rejections" => {
                 let at_least = usize::try_from(number()?).map_err(|error| error.to_string())?;
                 checker.expect_stale_rejections(at_least)
             }
-            "--without-exclusive-belief" => checker.without_exclusive_belief(),
+            "--without-exclusive-belief" => checker.without_mutual_exclusion(),
             "--without-order" => checker.without_order(),
             "--timeline" => {
                 picture = Some(value()?.into());

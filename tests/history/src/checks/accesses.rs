@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use leasehold_core::FencingToken;
 
 use crate::call::{Call, Outcome, STALE};
-use crate::event::What;
-use crate::operations::{Fate, History};
+use crate::event::EventKind;
+use crate::operations::{Completion, History};
 
 /// One access that was not certainly left undone.
 #[derive(Debug)]
@@ -17,11 +17,11 @@ pub(super) struct Access<'a> {
     pub(super) begin: usize,
     /// The end of one that was accepted.
     pub(super) accepted: Option<usize>,
-    pub(super) did: Did,
+    pub(super) kind: AccessKind,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Did {
+pub(super) enum AccessKind {
     Read { version: u64, value: u64 },
     Write { based_on: u64, value: u64, version: Option<u64> },
 }
@@ -29,9 +29,9 @@ pub(super) enum Did {
 impl Access<'_> {
     /// The version that it saw or made.
     pub(super) fn version(&self) -> Option<u64> {
-        match self.did {
-            Did::Read { version, .. } => Some(version),
-            Did::Write { version, .. } => version,
+        match self.kind {
+            AccessKind::Read { version, .. } => Some(version),
+            AccessKind::Write { version, .. } => version,
         }
     }
 }
@@ -47,7 +47,7 @@ pub(super) struct Rejection {
 
 /// All that is known of one resource.
 #[derive(Debug, Default)]
-pub(super) struct Resource<'a> {
+pub(super) struct ResourceHistory<'a> {
     /// In the order of their beginnings.
     pub(super) accesses: Vec<Access<'a>>,
     pub(super) rejections: Vec<Rejection>,
@@ -57,8 +57,8 @@ pub(super) struct Resource<'a> {
     pub(super) verdicts: Vec<(usize, u64, u64)>,
 }
 
-pub(super) fn resources(history: &History) -> BTreeMap<&str, Resource<'_>> {
-    let mut resources: BTreeMap<&str, Resource<'_>> = BTreeMap::new();
+pub(super) fn resources(history: &History) -> BTreeMap<&str, ResourceHistory<'_>> {
+    let mut resources: BTreeMap<&str, ResourceHistory<'_>> = BTreeMap::new();
     for operation in history.operations() {
         let (resource, token, shared) = match &operation.call {
             Call::Read { resource, token, shared } => (resource, *token, *shared),
@@ -67,17 +67,17 @@ pub(super) fn resources(history: &History) -> BTreeMap<&str, Resource<'_>> {
         };
         let known = resources.entry(resource).or_default();
         known.tokens.push((operation.begin, token, shared));
-        let did = match (&operation.call, &operation.fate) {
-            (Call::Read { .. }, Fate::Done(Outcome::Value { version, value })) => {
-                Did::Read { version: *version, value: *value }
+        let did = match (&operation.call, &operation.completion) {
+            (Call::Read { .. }, Completion::Done(Outcome::Value { version, value })) => {
+                AccessKind::Read { version: *version, value: *value }
             }
-            (Call::Write { based_on, value, .. }, Fate::Done(Outcome::Written { version })) => {
-                Did::Write { based_on: *based_on, value: *value, version: Some(*version) }
+            (Call::Write { based_on, value, .. }, Completion::Done(Outcome::Written { version })) => {
+                AccessKind::Write { based_on: *based_on, value: *value, version: Some(*version) }
             }
-            (Call::Write { based_on, value, .. }, Fate::Unknown(_)) => {
-                Did::Write { based_on: *based_on, value: *value, version: None }
+            (Call::Write { based_on, value, .. }, Completion::Unknown(_)) => {
+                AccessKind::Write { based_on: *based_on, value: *value, version: None }
             }
-            (_, Fate::Failed(error)) => {
+            (_, Completion::Failed(error)) => {
                 if let (STALE, Some(end)) = (error.as_str(), operation.end) {
                     let rejection = Rejection { token, shared, begin: operation.begin, end };
                     known.rejections.push(rejection);
@@ -87,13 +87,19 @@ pub(super) fn resources(history: &History) -> BTreeMap<&str, Resource<'_>> {
             // A read whose answer was lost shows nothing.
             _ => continue,
         };
-        let accepted = matches!(operation.fate, Fate::Done(_)).then_some(operation.end).flatten();
-        let access =
-            Access { process: &operation.process, token, shared, begin: operation.begin, accepted, did };
+        let accepted = matches!(operation.completion, Completion::Done(_)).then_some(operation.end).flatten();
+        let access = Access {
+            process: &operation.process,
+            token,
+            shared,
+            begin: operation.begin,
+            accepted,
+            kind: did,
+        };
         known.accesses.push(access);
     }
     for (index, event) in history.events().iter().enumerate() {
-        if let What::Verdict { resource, version, value } = &event.what {
+        if let EventKind::Verdict { resource, version, value } = &event.kind {
             resources.entry(resource).or_default().verdicts.push((index, *version, *value));
         }
     }

@@ -10,62 +10,66 @@ use std::collections::BTreeMap;
 
 use leasehold_core::Mode;
 
-use super::{Case, exclude_each_other};
-use crate::event::Removal;
+use super::{CheckInput, exclude_each_other};
+use crate::event::RemovalCause;
 use crate::holds::Hold;
 use crate::operations::{Moment, Span};
-use crate::violation::{Kind, Violation};
+use crate::violation::{Violation, ViolationKind};
 
-pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
+pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let mut locks: BTreeMap<&str, Vec<(Span, &Hold)>> = BTreeMap::new();
-    for hold in case.holds {
+    for hold in input.holds {
         locks
             .entry(&hold.lock)
             .or_default()
-            .extend(believed(case, hold).into_iter().map(|span| (span, hold)));
+            .extend(held_spans(input, hold).into_iter().map(|span| (span, hold)));
     }
     let mut violations = Vec::new();
     for (name, mut spans) in locks {
         spans.sort_unstable_by_key(|(span, _)| span.from);
-        let mut believers: Vec<(Span, &Hold)> = Vec::new();
+        let mut holders: Vec<(Span, &Hold)> = Vec::new();
         for (span, hold) in spans {
-            believers.retain(|(earlier, _)| earlier.to > span.from);
-            believers.push((span, hold));
-            violations.extend(conflict(case, name, span.from, &believers));
+            holders.retain(|(earlier, _)| earlier.to > span.from);
+            holders.push((span, hold));
+            violations.extend(conflict(input, name, span.from, &holders));
         }
     }
     violations
 }
 
 /// Whether the last of the believers should not be beside the others at this moment.
-fn conflict(case: &Case<'_>, name: &str, moment: Moment, believers: &[(Span, &Hold)]) -> Option<Violation> {
-    let modes: Vec<Mode> = believers.iter().map(|(_, hold)| hold.mode_at(moment)).collect();
+fn conflict(
+    input: &CheckInput<'_>,
+    name: &str,
+    moment: Moment,
+    holders: &[(Span, &Hold)],
+) -> Option<Violation> {
+    let modes: Vec<Mode> = holders.iter().map(|(_, hold)| hold.mode_at(moment)).collect();
     if !exclude_each_other(&modes) {
         return None;
     }
-    let who: Vec<_> =
-        believers.iter().map(|(_, hold)| format!("{} ({})", hold.process, hold.token)).collect();
+    let who: Vec<_> = holders.iter().map(|(_, hold)| format!("{} ({})", hold.process, hold.token)).collect();
     let why = format!("{} believe at the same time that they hold {name:?}", who.join(" and "));
-    let events = believers.iter().flat_map(|(_, hold)| [Some(hold.granted), hold.told]).flatten();
-    Some(Violation::new(case.history, Kind::TwoBelievers, why, events))
+    let events = holders.iter().flat_map(|(_, hold)| [Some(hold.granted), hold.ended]).flatten();
+    Some(Violation::new(input.history, ViolationKind::TwoHolders, why, events))
 }
 
 /// When the holder may be held to its belief.
-fn believed(case: &Case<'_>, hold: &Hold) -> Vec<Span> {
-    let history = case.history;
+fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
+    let history = input.history;
     let never = Moment { at: u64::MAX, index: usize::MAX };
     let end = hold.end(history).unwrap_or(never);
     let pauses = history
         .pauses(&hold.process)
         .iter()
-        .map(|pause| Span { from: pause.from, to: pause.to.later(case.checker.grace) });
-    let forced = case.queues.get(hold.lock.as_str()).and_then(|queue| {
+        .map(|pause| Span { from: pause.from, to: pause.to.later(input.checker.grace) });
+    let forced = input.queues.get(hold.lock.as_str()).and_then(|queue| {
         let (removed, why) = queue.of_order(hold.token.order())?.removed?;
         let removed = history.moment(removed);
         // The client may know it before the tap does.
-        (why == Removal::Forced).then(|| Span {
-            from: Moment::at(removed.at.saturating_sub(case.checker.tap_lag)),
-            to: removed.later(case.checker.grace),
+        (why == RemovalCause::Forced).then(|| Span {
+            from: Moment::at(removed.at.saturating_sub(input.checker.event_log_lag)),
+            to: removed.later(input.checker.grace),
         })
     });
     let mut excused: Vec<_> = pauses.chain(forced).collect();

@@ -1,10 +1,10 @@
 //! E1: errors are documented ones, and nothing panics.
 
-use super::Case;
+use super::CheckInput;
 use crate::call::{CANCELLED, Call, STALE};
-use crate::event::What;
-use crate::operations::Fate;
-use crate::violation::{Kind, Violation};
+use crate::event::EventKind;
+use crate::operations::Completion;
+use crate::violation::{Violation, ViolationKind};
 
 /// What the service may answer to anything.
 const GENERAL: &[&str] =
@@ -32,26 +32,26 @@ fn uncertainties(call: &Call) -> &'static [&'static str] {
     }
 }
 
-pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
+pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for operation in case.history.operations() {
-        let (call, error, documented) = match &operation.fate {
-            Fate::Failed(error) => (&operation.call, error, failures(&operation.call)),
-            Fate::Unknown(Some(error)) => (&operation.call, error, uncertainties(&operation.call)),
+    for operation in input.history.operations() {
+        let (call, error, documented) = match &operation.completion {
+            Completion::Failed(error) => (&operation.call, error, failures(&operation.call)),
+            Completion::Unknown(Some(error)) => (&operation.call, error, uncertainties(&operation.call)),
             _ => continue,
         };
-        let also = case.checker.documented.iter().any(|(name, also)| *name == call.name() && also == error);
+        let also = input.checker.documented.iter().any(|(name, also)| *name == call.name() && also == error);
         if also || documented.iter().chain(GENERAL).any(|documented| documented == error) {
             continue;
         }
         let why = format!("{error} is not documented for {} to end with", call.name());
         let events = [Some(operation.begin), operation.end].into_iter().flatten();
-        violations.push(Violation::new(case.history, Kind::UndocumentedError, why, events));
+        violations.push(Violation::new(input.history, ViolationKind::UndocumentedError, why, events));
     }
-    for (index, event) in case.history.events().iter().enumerate() {
-        if let What::Panicked { message } = &event.what {
+    for (index, event) in input.history.events().iter().enumerate() {
+        if let EventKind::Panicked { message } = &event.kind {
             let why = format!("{} panicked: {message}", event.process);
-            violations.push(Violation::new(case.history, Kind::Panicked, why, [index]));
+            violations.push(Violation::new(input.history, ViolationKind::Panicked, why, [index]));
         }
     }
     violations

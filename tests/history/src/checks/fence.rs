@@ -7,51 +7,51 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::Case;
-use super::accesses::{Access, Did, Resource, resources};
-use super::marks::Marks;
+use super::CheckInput;
+use super::accesses::{Access, AccessKind, ResourceHistory, resources};
+use super::marks::HighestTokens;
 use super::versions::writes_by_version;
-use crate::violation::{Kind, Violation};
+use crate::violation::{Violation, ViolationKind};
 
-pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
+pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for (name, resource) in resources(case.history) {
+    for (name, resource) in resources(input.history) {
         let mut reported = HashSet::new();
         // What is wrong with the versions is the business of another check.
-        let (writes, _) = writes_by_version(case.history, name, &resource);
+        let (writes, _) = writes_by_version(input.history, name, &resource);
         for (access, earlier) in by_time(&resource).into_iter().chain(by_version(&resource, &writes)) {
             if reported.insert(access.begin) {
                 let why = format!("{name:?} accepted {} after a token that shuts it out", access.token);
                 let events = [Some(earlier), Some(access.begin), access.accepted];
                 let events = events.into_iter().flatten();
-                violations.push(Violation::new(case.history, Kind::TokenRegressed, why, events));
+                violations.push(Violation::new(input.history, ViolationKind::TokenRegressed, why, events));
             }
         }
-        violations.extend(needless_rejections(case, name, &resource));
+        violations.extend(needless_rejections(input, name, &resource));
     }
     violations
 }
 
 /// Accesses that began after the end of one that shuts them out.
-fn by_time<'a>(resource: &'a Resource<'a>) -> Vec<(&'a Access<'a>, usize)> {
+fn by_time<'a>(resource: &'a ResourceHistory<'a>) -> Vec<(&'a Access<'a>, usize)> {
     let mut over: Vec<(usize, &Access<'_>)> =
         resource.accesses.iter().filter_map(|access| Some((access.accepted?, access))).collect();
     over.sort_unstable_by_key(|(accepted, _)| *accepted);
     let mut over = over.into_iter().peekable();
-    let mut marks = Marks::default();
+    let mut marks = HighestTokens::default();
     let mut found = Vec::new();
     for access in resource.accesses.iter().filter(|access| access.accepted.is_some()) {
         while let Some((accepted, earlier)) = over.next_if(|(accepted, _)| *accepted < access.begin) {
             marks.raise(earlier.token, earlier.shared, accepted);
         }
-        found.extend(marks.shut_out(access.token, access.shared).map(|earlier| (access, earlier)));
+        found.extend(marks.fenced_by(access.token, access.shared).map(|earlier| (access, earlier)));
     }
     found
 }
 
 /// Accesses whose version comes after that of one that shuts them out. The write that made a version comes first, then those who read it.
 fn by_version<'a>(
-    resource: &'a Resource<'a>,
+    resource: &'a ResourceHistory<'a>,
     writes: &BTreeMap<u64, &'a Access<'a>>,
 ) -> Vec<(&'a Access<'a>, usize)> {
     let mut versions: BTreeMap<u64, (Option<&Access<'_>>, Vec<&Access<'_>>)> = BTreeMap::new();
@@ -59,18 +59,18 @@ fn by_version<'a>(
         versions.entry(*version).or_default().0 = Some(access);
     }
     for access in &resource.accesses {
-        if let Did::Read { version, .. } = access.did {
+        if let AccessKind::Read { version, .. } = access.kind {
             versions.entry(version).or_default().1.push(access);
         }
     }
-    let mut marks = Marks::default();
+    let mut marks = HighestTokens::default();
     let mut found = Vec::new();
     for (write, reads) in versions.values() {
         // Reads of one version are in no order to each other but that of time.
         for group in [write.as_slice(), reads] {
             let before = marks;
             for access in group {
-                found.extend(before.shut_out(access.token, access.shared).map(|earlier| (*access, earlier)));
+                found.extend(before.fenced_by(access.token, access.shared).map(|earlier| (*access, earlier)));
                 marks.raise(access.token, access.shared, access.accepted.unwrap_or(access.begin));
             }
         }
@@ -79,22 +79,22 @@ fn by_version<'a>(
 }
 
 /// Rejections before anybody had come with a token that shuts them out.
-fn needless_rejections(case: &Case<'_>, name: &str, resource: &Resource<'_>) -> Vec<Violation> {
+fn needless_rejections(input: &CheckInput<'_>, name: &str, resource: &ResourceHistory<'_>) -> Vec<Violation> {
     // Whoever comes may raise a mark, also if its answer was lost.
     let mut tokens = resource.tokens.iter().peekable();
     let mut rejections: Vec<_> = resource.rejections.iter().collect();
     rejections.sort_unstable_by_key(|rejection| rejection.end);
-    let mut marks = Marks::default();
+    let mut marks = HighestTokens::default();
     let mut violations = Vec::new();
     for rejection in rejections {
         while let Some((begin, token, shared)) = tokens.next_if(|(begin, ..)| *begin < rejection.end) {
             marks.raise(*token, *shared, *begin);
         }
-        if marks.shut_out(rejection.token, rejection.shared).is_none() {
+        if marks.fenced_by(rejection.token, rejection.shared).is_none() {
             let why =
                 format!("{name:?} rejected {}, and nobody had come with a higher token", rejection.token);
             let events = [rejection.begin, rejection.end];
-            violations.push(Violation::new(case.history, Kind::NeedlessRejection, why, events));
+            violations.push(Violation::new(input.history, ViolationKind::NeedlessRejection, why, events));
         }
     }
     violations

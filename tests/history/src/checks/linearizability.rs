@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::Case;
+use super::CheckInput;
 use crate::call::{Call, Outcome};
-use crate::operations::Fate;
-use crate::violation::{Kind, Violation};
+use crate::operations::Completion;
+use crate::violation::{Violation, ViolationKind};
 use crate::wgl::{Linearizability, Model, Pending, linearizable};
 
 /// Beyond so many configurations at a time a history is given up as undecided.
-const MOST_CONFIGURATIONS: usize = 200_000;
+const MAX_CONFIGURATIONS: usize = 200_000;
 
 /// A register whose versions only grow and are chosen by the service.
 struct Register;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct State {
+struct RegisterState {
     value: Option<String>,
     version: Version,
 }
@@ -60,17 +60,17 @@ impl Version {
 }
 
 impl Model for Register {
-    type State = State;
+    type State = RegisterState;
     type Operation = Operation;
 
-    fn initial(&self) -> State {
-        State { value: None, version: Version::Is(0) }
+    fn initial(&self) -> RegisterState {
+        RegisterState { value: None, version: Version::Is(0) }
     }
 
-    fn step(&self, state: &State, operation: &Operation) -> Option<State> {
+    fn step(&self, state: &RegisterState, operation: &Operation) -> Option<RegisterState> {
         match operation {
             Operation::Read { version, value } => (state.version.may_be(*version) && state.value == *value)
-                .then(|| State { value: value.clone(), version: Version::Is(*version) }),
+                .then(|| RegisterState { value: value.clone(), version: Version::Is(*version) }),
             Operation::Write { value, if_version, version } => {
                 if if_version.is_some_and(|expected| !state.version.may_be(expected)) {
                     return None;
@@ -81,7 +81,7 @@ impl Model for Register {
                     Some(version) => Version::Is(*version),
                     None => Version::Above(before),
                 };
-                Some(State { value: value.clone(), version })
+                Some(RegisterState { value: value.clone(), version })
             }
             // Of a version that nobody was told of, another one was expected, or it happens to be the same number.
             Operation::Refused { if_version } => {
@@ -91,7 +91,7 @@ impl Model for Register {
     }
 
     /// A version that was left never comes back.
-    fn is_dead(&self, state: &State, operation: &Operation) -> bool {
+    fn is_dead(&self, state: &RegisterState, operation: &Operation) -> bool {
         match (operation, state.version) {
             (Operation::Write { if_version: Some(expected), .. }, Version::Is(version)) => {
                 *expected < version
@@ -104,55 +104,57 @@ impl Model for Register {
     }
 }
 
-pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
+pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let mut read: HashSet<(&str, &str)> = HashSet::new();
-    for operation in case.history.operations() {
-        if let (Call::RegisterRead { register }, Fate::Done(Outcome::Register { value: Some(value), .. })) =
-            (&operation.call, &operation.fate)
+    for operation in input.history.operations() {
+        if let (
+            Call::RegisterRead { register },
+            Completion::Done(Outcome::Register { value: Some(value), .. }),
+        ) = (&operation.call, &operation.completion)
         {
             read.insert((register, value));
         }
     }
     let mut registers: BTreeMap<&str, Vec<Pending<Operation>>> = BTreeMap::new();
-    for operation in case.history.operations() {
-        let (register, what) = match (&operation.call, &operation.fate) {
-            (Call::RegisterRead { register }, Fate::Done(Outcome::Register { version, value })) => {
+    for operation in input.history.operations() {
+        let (register, what) = match (&operation.call, &operation.completion) {
+            (Call::RegisterRead { register }, Completion::Done(Outcome::Register { version, value })) => {
                 (register, Operation::Read { version: *version, value: value.clone() })
             }
             (
                 Call::RegisterWrite { register, value, if_version },
-                Fate::Done(Outcome::Written { version }),
+                Completion::Done(Outcome::Written { version }),
             ) => {
                 let (value, if_version) = (value.clone(), *if_version);
                 (register, Operation::Write { value: Some(value), if_version, version: Some(*version) })
             }
-            (Call::RegisterWrite { register, value, if_version }, Fate::Unknown(_)) => {
+            (Call::RegisterWrite { register, value, if_version }, Completion::Unknown(_)) => {
                 let value = read.contains(&(register.as_str(), value.as_str())).then(|| value.clone());
                 (register, Operation::Write { value, if_version: *if_version, version: None })
             }
             (
                 Call::RegisterWrite { register, if_version: Some(if_version), .. },
-                Fate::Done(Outcome::VersionDiffers),
+                Completion::Done(Outcome::VersionDiffers),
             ) => (register, Operation::Refused { if_version: *if_version }),
             _ => continue,
         };
-        let end = if matches!(operation.fate, Fate::Unknown(_)) { None } else { operation.end };
+        let end = if matches!(operation.completion, Completion::Unknown(_)) { None } else { operation.end };
         registers.entry(register).or_default().push(Pending { operation: what, begin: operation.begin, end });
     }
     let mut violations = Vec::new();
     for (name, operations) in registers {
-        let (kind, place, why) = match linearizable(&Register, &operations, MOST_CONFIGURATIONS) {
+        let (kind, place, why) = match linearizable(&Register, &operations, MAX_CONFIGURATIONS) {
             Linearizability::Holds => continue,
             Linearizability::Broken { operation } => {
-                (Kind::NotLinearizable, operation, "up to here an order explains it, and no further")
+                (ViolationKind::NotLinearizable, operation, "up to here an order explains it, and no further")
             }
             Linearizability::Undecided { operation } => {
-                (Kind::Undecided, operation, "too many orders are possible here")
+                (ViolationKind::Undecided, operation, "too many orders are possible here")
             }
         };
         let Pending { begin, end, .. } = operations[place];
         let why = format!("the register {name:?}: {why}");
-        violations.push(Violation::new(case.history, kind, why, end.into_iter().chain([begin])));
+        violations.push(Violation::new(input.history, kind, why, end.into_iter().chain([begin])));
     }
     violations
 }

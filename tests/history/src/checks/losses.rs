@@ -6,47 +6,50 @@
 //! entry. From each on the holder has a grace to be told; a process that was paused meanwhile has it after it woke. A forced removal cannot be heard
 //! of while something is disturbed, and then the deadline decides. Linear in the holds and the renewals, times the pauses of a process.
 
-use super::Case;
-use crate::event::Removal;
-use crate::holds::{Hold, Sight, sights};
+use super::CheckInput;
+use crate::event::RemovalCause;
+use crate::holds::{Hold, SessionEvents, session_events};
 use crate::operations::{Moment, Span};
-use crate::violation::{Kind, Violation};
+use crate::violation::{Violation, ViolationKind};
 
-pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
-    let disturbances = case.history.disturbances();
-    let sights = sights(case.history);
+pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
+    let disturbances = input.history.disturbances();
+    let events_by_session = session_events(input.history);
     let mut violations: Vec<_> =
-        case.holds.iter().filter_map(|hold| not_signalled(case, hold, &disturbances)).collect();
-    for hold in case.holds {
-        let sight = hold.session.as_deref().and_then(|session| sights.get(&(hold.process.as_str(), session)));
-        violations.extend(sight.and_then(|sight| born_stale(case, hold, sight)));
+        input.holds.iter().filter_map(|hold| not_signalled(input, hold, &disturbances)).collect();
+    for hold in input.holds {
+        let observed = hold
+            .session
+            .as_deref()
+            .and_then(|session| events_by_session.get(&(hold.process.as_str(), session)));
+        violations.extend(observed.and_then(|observed| born_stale(input, hold, observed)));
     }
-    for ((process, session), sight) in &sights {
-        violations.extend(revived(case, process, session, sight));
+    for ((process, session), observed) in &events_by_session {
+        violations.extend(revived(input, process, session, observed));
     }
     violations
 }
 
-fn not_signalled(case: &Case<'_>, hold: &Hold, disturbances: &[Span]) -> Option<Violation> {
-    let history = case.history;
-    let removed = case.queues.get(hold.lock.as_str()).and_then(|queue| {
+fn not_signalled(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> Option<Violation> {
+    let history = input.history;
+    let removed = input.queues.get(hold.lock.as_str()).and_then(|queue| {
         let (index, why) = queue.of_order(hold.token.order())?.removed?;
         match why {
-            Removal::Expired => Some((index, "its session had expired")),
-            Removal::Forced => {
+            RemovalCause::Expired => Some((index, "its session had expired")),
+            RemovalCause::Forced => {
                 let from = history.moment(index);
-                let span = Span { from, to: from.later(case.checker.grace.max(1)) };
+                let span = Span { from, to: from.later(input.checker.grace.max(1)) };
                 let disturbed = disturbances.iter().any(|disturbance| disturbance.overlaps(span));
                 (!disturbed).then_some((index, "its entry had been removed"))
             }
-            Removal::Withdrawn | Removal::Unknown => None,
+            RemovalCause::Withdrawn | RemovalCause::Unknown => None,
         }
     });
     let removed = removed.map(|(index, why)| (history.moment(index).at, Some(index), why));
     let deadline = hold.deadline.map(|deadline| (deadline, None, "its deadline had passed"));
     for (since, event, why) in [deadline, removed].into_iter().flatten() {
-        let due = due(case, hold, since);
-        let told = hold.told.map_or(history.last_at(), |told| history.moment(told).at);
+        let due = signal_deadline(input, hold, since);
+        let told = hold.ended.map_or(history.last_at(), |told| history.moment(told).at);
         if told > due && since >= history.moment(hold.granted).at {
             let why = format!(
                 "{} was not told in time that it does not hold {:?} any more: {why} {} ns before",
@@ -54,18 +57,18 @@ fn not_signalled(case: &Case<'_>, hold: &Hold, disturbances: &[Span]) -> Option<
                 hold.lock,
                 told - since
             );
-            let events = [Some(hold.granted), event, hold.told].into_iter().flatten();
-            return Some(Violation::new(history, Kind::LossNotSignalled, why, events));
+            let events = [Some(hold.granted), event, hold.ended].into_iter().flatten();
+            return Some(Violation::new(history, ViolationKind::LossNotSignalled, why, events));
         }
     }
     None
 }
 
 /// Until when the process must have been told of something that happened at `since`.
-fn due(case: &Case<'_>, hold: &Hold, since: u64) -> u64 {
-    let grace = case.checker.grace;
+fn signal_deadline(input: &CheckInput<'_>, hold: &Hold, since: u64) -> u64 {
+    let grace = input.checker.grace;
     let mut due = since.saturating_add(grace);
-    for pause in case.history.pauses(&hold.process) {
+    for pause in input.history.pauses(&hold.process) {
         if pause.to.at >= since && pause.from.at <= due {
             due = due.max(pause.to.at.saturating_add(grace));
         }
@@ -73,31 +76,41 @@ fn due(case: &Case<'_>, hold: &Hold, since: u64) -> u64 {
     due
 }
 
-fn born_stale(case: &Case<'_>, hold: &Hold, sight: &Sight) -> Option<Violation> {
-    let (history, grace) = (case.history, case.checker.grace);
+fn born_stale(input: &CheckInput<'_>, hold: &Hold, observed: &SessionEvents) -> Option<Violation> {
+    let (history, grace) = (input.history, input.checker.grace);
     let granted = history.moment(hold.granted);
     let known =
-        sight.live.iter().take_while(|(index, _)| *index < hold.granted).map(|(_, until)| *until).max();
+        observed.live.iter().take_while(|(index, _)| *index < hold.granted).map(|(_, until)| *until).max();
     let passed = known.map(|until| (Moment::at(until), None, "the deadline of its session had passed"));
-    let lost = sight.lost.map(|index| (history.moment(index), Some(index), "its session was lost"));
+    let lost = observed.lost.map(|index| (history.moment(index), Some(index), "its session was lost"));
     let (_, event, why) = [passed, lost].into_iter().flatten().find(|(over, ..)| {
         over.later(grace) < granted && !history.paused_between(&hold.process, *over, granted)
     })?;
     let why = format!("{} was granted {:?} though {why}", hold.process, hold.lock);
-    Some(Violation::new(history, Kind::BornStale, why, event.into_iter().chain([hold.granted])))
+    Some(Violation::new(history, ViolationKind::BornStale, why, event.into_iter().chain([hold.granted])))
 }
 
-fn revived(case: &Case<'_>, process: &str, session: &str, sight: &Sight) -> Option<Violation> {
-    let (history, grace) = (case.history, case.checker.grace);
-    let mut until = sight.live.first()?.1;
-    for (index, next) in &sight.live[1..] {
+fn revived(
+    input: &CheckInput<'_>,
+    process: &str,
+    session: &str,
+    observed: &SessionEvents,
+) -> Option<Violation> {
+    let (history, grace) = (input.history, input.checker.grace);
+    let mut until = observed.live.first()?.1;
+    for (index, next) in &observed.live[1..] {
         let now = history.moment(*index);
         let over = Moment::at(until);
         let late = over.later(grace) < now && !history.paused_between(process, over, now);
-        let lost = sight.lost.filter(|lost| lost < index);
+        let lost = observed.lost.filter(|lost| lost < index);
         if late || lost.is_some() {
             let why = format!("the session {session} of {process} was over and is said to live");
-            return Some(Violation::new(history, Kind::Revived, why, lost.into_iter().chain([*index])));
+            return Some(Violation::new(
+                history,
+                ViolationKind::Revived,
+                why,
+                lost.into_iter().chain([*index]),
+            ));
         }
         until = until.max(*next);
     }

@@ -21,13 +21,13 @@ use leasehold_core::Mode;
 use super::checker::Checker;
 use super::holds::Hold;
 use super::operations::History;
-use super::tap::Queue;
+use super::tap::QueueHistory;
 
 /// What the checks look at.
-pub(super) struct Case<'a> {
+pub(super) struct CheckInput<'a> {
     pub(super) history: &'a History,
     pub(super) holds: &'a [Hold],
-    pub(super) queues: &'a HashMap<&'a str, Queue>,
+    pub(super) queues: &'a HashMap<&'a str, QueueHistory>,
     pub(super) checker: &'a Checker,
 }
 

@@ -5,15 +5,15 @@
 //! Between the disturbances lie calm spans, which a new disturbance ends. An operation that was pending in one of them for longer than the bound
 //! is stuck. The bound covers what the last fault leaves behind: the TTL of who died, and the tenures of who is ahead.
 
-use super::Case;
+use super::CheckInput;
 use crate::operations::{Moment, Span};
-use crate::violation::{Kind, Violation};
+use crate::violation::{Violation, ViolationKind};
 
-pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
-    let Some(bound) = case.checker.progress else { return Vec::new() };
-    let history = case.history;
+pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
+    let Some(bound) = input.checker.progress else { return Vec::new() };
+    let history = input.history;
     let end = Moment { at: history.last_at(), index: usize::MAX };
-    let calm = calm(&history.disturbances(), end);
+    let calm = fault_free_spans(&history.disturbances(), end);
     let mut violations = Vec::new();
     for operation in history.operations() {
         let from = history.moment(operation.begin);
@@ -33,14 +33,14 @@ pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
                 operation.call.name()
             );
             let events = [Some(operation.begin), operation.end].into_iter().flatten();
-            violations.push(Violation::new(history, Kind::Stuck, why, events));
+            violations.push(Violation::new(history, ViolationKind::Stuck, why, events));
         }
     }
     violations
 }
 
 /// What lies between the disturbances, which come in the order of their beginnings.
-fn calm(disturbances: &[Span], end: Moment) -> Vec<Span> {
+fn fault_free_spans(disturbances: &[Span], end: Moment) -> Vec<Span> {
     let mut calm = Vec::new();
     let mut from = Moment::at(0);
     for disturbance in disturbances {

@@ -9,9 +9,9 @@
 
 use std::collections::HashMap;
 
-use super::Case;
+use super::CheckInput;
 use super::accesses::resources;
-use crate::violation::{Kind, Violation};
+use crate::violation::{Violation, ViolationKind};
 
 struct Section<'a> {
     process: &'a str,
@@ -20,9 +20,9 @@ struct Section<'a> {
     to: usize,
 }
 
-pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
+pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for (name, resource) in resources(case.history) {
+    for (name, resource) in resources(input.history) {
         let mut sections: HashMap<_, Section<'_>> = HashMap::new();
         for access in &resource.accesses {
             let Some(accepted) = access.accepted else { continue };
@@ -50,7 +50,7 @@ pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
                     earlier.process, section.process, tenure.1
                 );
                 let events = [earlier.from, section.from, earlier.to, section.to];
-                violations.push(Violation::new(case.history, Kind::SectionsOverlap, why, events));
+                violations.push(Violation::new(input.history, ViolationKind::SectionsOverlap, why, events));
             }
             going_on.push((tenure, section));
         }

@@ -9,19 +9,19 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::Case;
-use super::accesses::{Access, Did, Resource, resources};
+use super::CheckInput;
+use super::accesses::{Access, AccessKind, ResourceHistory, resources};
 use crate::operations::History;
-use crate::violation::{Kind, Violation};
+use crate::violation::{Violation, ViolationKind};
 
-pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
+pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for (name, resource) in resources(case.history) {
-        violations.extend(went_back(case, name, &resource));
-        let (writes, unexplained) = writes_by_version(case.history, name, &resource);
+    for (name, resource) in resources(input.history) {
+        violations.extend(version_regressions(input, name, &resource));
+        let (writes, unexplained) = writes_by_version(input.history, name, &resource);
         violations.extend(unexplained);
-        violations.extend(lost_updates(case, name, &writes));
-        violations.extend(values(case, name, &resource, &writes));
+        violations.extend(lost_updates(input, name, &writes));
+        violations.extend(values(input, name, &resource, &writes));
     }
     violations
 }
@@ -30,24 +30,25 @@ pub(crate) fn check(case: &Case<'_>) -> Vec<Violation> {
 pub(super) fn writes_by_version<'a>(
     history: &History,
     name: &str,
-    resource: &'a Resource<'a>,
+    resource: &'a ResourceHistory<'a>,
 ) -> (BTreeMap<u64, &'a Access<'a>>, Vec<Violation>) {
     let mut violations = Vec::new();
     let mut writes: BTreeMap<u64, &Access<'_>> = BTreeMap::new();
     for access in &resource.accesses {
-        let (Did::Write { version: Some(version), .. }, Some(accepted)) = (access.did, access.accepted)
+        let (AccessKind::Write { version: Some(version), .. }, Some(accepted)) =
+            (access.kind, access.accepted)
         else {
             continue;
         };
         if let Some(other) = writes.insert(version, access) {
             let why = format!("two writes of {name:?} made version {version}");
             let events = [other.begin, other.accepted.unwrap_or(other.begin), access.begin, accepted];
-            violations.push(Violation::new(history, Kind::WentBack, why, events));
+            violations.push(Violation::new(history, ViolationKind::WentBack, why, events));
         }
     }
-    let mut unanswered = Unanswered::of(resource);
+    let mut unanswered = IndeterminateWrites::of(resource);
     let mut before = 0;
-    for (version, (by, value)) in seen(resource) {
+    for (version, (by, value)) in observed_versions(resource) {
         for missing in before + 1..=version {
             if writes.contains_key(&missing) {
                 continue;
@@ -67,7 +68,7 @@ pub(super) fn writes_by_version<'a>(
 }
 
 /// The versions that somebody saw: the first event that shows it, and the value, where that was seen too.
-fn seen(resource: &Resource<'_>) -> BTreeMap<u64, (usize, Option<u64>)> {
+fn observed_versions(resource: &ResourceHistory<'_>) -> BTreeMap<u64, (usize, Option<u64>)> {
     let mut seen: BTreeMap<u64, (usize, Option<u64>)> = BTreeMap::new();
     let mut see = |version, event: usize, value: Option<u64>| {
         let (first, known) = seen.entry(version).or_insert((event, value));
@@ -75,9 +76,9 @@ fn seen(resource: &Resource<'_>) -> BTreeMap<u64, (usize, Option<u64>)> {
         *known = known.or(value);
     };
     for access in &resource.accesses {
-        match (access.did, access.accepted) {
-            (Did::Read { version, value }, Some(accepted)) => see(version, accepted, Some(value)),
-            (Did::Write { based_on, version: Some(version), .. }, Some(accepted)) => {
+        match (access.kind, access.accepted) {
+            (AccessKind::Read { version, value }, Some(accepted)) => see(version, accepted, Some(value)),
+            (AccessKind::Write { based_on, version: Some(version), .. }, Some(accepted)) => {
                 see(based_on, access.begin, None);
                 see(version, accepted, None);
             }
@@ -91,13 +92,13 @@ fn seen(resource: &Resource<'_>) -> BTreeMap<u64, (usize, Option<u64>)> {
 }
 
 /// The writes whose answers were lost, by what they were based on.
-struct Unanswered<'a>(HashMap<u64, Vec<&'a Access<'a>>>);
+struct IndeterminateWrites<'a>(HashMap<u64, Vec<&'a Access<'a>>>);
 
-impl<'a> Unanswered<'a> {
-    fn of(resource: &'a Resource<'a>) -> Self {
+impl<'a> IndeterminateWrites<'a> {
+    fn of(resource: &'a ResourceHistory<'a>) -> Self {
         let mut writes: HashMap<u64, Vec<&Access<'_>>> = HashMap::new();
         for access in &resource.accesses {
-            if let Did::Write { based_on, version: None, .. } = access.did {
+            if let AccessKind::Write { based_on, version: None, .. } = access.kind {
                 writes.entry(based_on).or_default().push(access);
             }
         }
@@ -107,11 +108,11 @@ impl<'a> Unanswered<'a> {
     /// The one that made `version`, which was seen at `by`: one that was based on the version before, or else, to be
     /// reported, on an older one. It is not there a second time.
     fn take(&mut self, version: u64, by: usize, value: Option<u64>) -> Option<&'a Access<'a>> {
-        let possible = |access: &&'a Access<'a>| match access.did {
-            Did::Write { value: written, .. } => {
+        let possible = |access: &&'a Access<'a>| match access.kind {
+            AccessKind::Write { value: written, .. } => {
                 access.begin < by && value.is_none_or(|value| value == written)
             }
-            Did::Read { .. } => false,
+            AccessKind::Read { .. } => false,
         };
         let older = |(based_on, writes): (&u64, &Vec<_>)| {
             (*based_on < version && writes.iter().any(possible)).then_some(*based_on)
@@ -134,40 +135,47 @@ fn unexplained(
 ) -> Violation {
     let again = value.and_then(|value| {
         let mut earlier = writes.range(..version).rev().map(|(_, access)| access);
-        earlier.find(|access| matches!(access.did, Did::Write { value: written, .. } if written == value))
+        earlier.find(
+            |access| matches!(access.kind, AccessKind::Write { value: written, .. } if written == value),
+        )
     });
     match again {
         Some(access) => {
             let why =
                 format!("version {version} of {name:?} was made by a write that had been applied before");
             let events = [access.begin, access.accepted.unwrap_or(access.begin), by];
-            Violation::new(history, Kind::AppliedTwice, why, events)
+            Violation::new(history, ViolationKind::AppliedTwice, why, events)
         }
         None => {
             let why = format!("nobody made version {version} of {name:?}");
-            Violation::new(history, Kind::Unexplained, why, [by])
+            Violation::new(history, ViolationKind::Unexplained, why, [by])
         }
     }
 }
 
 /// Each write is based on the version that it replaced.
-fn lost_updates(case: &Case<'_>, name: &str, writes: &BTreeMap<u64, &Access<'_>>) -> Vec<Violation> {
+fn lost_updates(input: &CheckInput<'_>, name: &str, writes: &BTreeMap<u64, &Access<'_>>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (version, access) in writes {
-        let Did::Write { based_on, .. } = access.did else { continue };
+        let AccessKind::Write { based_on, .. } = access.kind else { continue };
         if based_on >= version - 1 {
             continue;
         }
         let why = format!("a write of {name:?} made version {version} and was based on {based_on}");
         let replaced = writes.get(&(version - 1)).map(|replaced| replaced.accepted.unwrap_or(replaced.begin));
         let events = [Some(access.begin), access.accepted, replaced];
-        violations.push(Violation::new(case.history, Kind::LostUpdate, why, events.into_iter().flatten()));
+        violations.push(Violation::new(
+            input.history,
+            ViolationKind::LostUpdate,
+            why,
+            events.into_iter().flatten(),
+        ));
     }
     violations
 }
 
 /// Nobody sees less than was seen before, nor what is written only afterwards.
-fn went_back(case: &Case<'_>, name: &str, resource: &Resource<'_>) -> Vec<Violation> {
+fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHistory<'_>) -> Vec<Violation> {
     // Per access: what was the highest version that an access had shown which was over when this one began?
     let mut over: Vec<(usize, u64)> =
         resource.accesses.iter().filter_map(|access| Some((access.accepted?, access.version()?))).collect();
@@ -191,7 +199,7 @@ fn went_back(case: &Case<'_>, name: &str, resource: &Resource<'_>) -> Vec<Violat
         {
             let why =
                 format!("{name:?} was at version {highest}, and an access found it at {version} afterwards");
-            violations.push(Violation::new(case.history, Kind::WentBack, why, [index, begin, end]));
+            violations.push(Violation::new(input.history, ViolationKind::WentBack, why, [index, begin, end]));
         }
     }
     violations
@@ -199,19 +207,19 @@ fn went_back(case: &Case<'_>, name: &str, resource: &Resource<'_>) -> Vec<Violat
 
 /// Values are those that were written, and are not seen before.
 fn values(
-    case: &Case<'_>,
+    input: &CheckInput<'_>,
     name: &str,
-    resource: &Resource<'_>,
+    resource: &ResourceHistory<'_>,
     writes: &BTreeMap<u64, &Access<'_>>,
 ) -> Vec<Violation> {
-    let reads = resource.accesses.iter().filter_map(|access| match access.did {
-        Did::Read { version, value } => Some((access.accepted?, version, value)),
-        Did::Write { .. } => None,
+    let reads = resource.accesses.iter().filter_map(|access| match access.kind {
+        AccessKind::Read { version, value } => Some((access.accepted?, version, value)),
+        AccessKind::Write { .. } => None,
     });
     let mut violations = Vec::new();
     for (index, version, value) in reads.chain(resource.verdicts.iter().copied()) {
         let Some(access) = writes.get(&version) else { continue };
-        let Did::Write { value: written, .. } = access.did else { continue };
+        let AccessKind::Write { value: written, .. } = access.kind else { continue };
         let why = if value != written {
             format!("version {version} of {name:?} was seen with {value}, and written with {written}")
         } else if index < access.begin {
@@ -220,7 +228,12 @@ fn values(
             continue;
         };
         let events = [Some(index), Some(access.begin), access.accepted];
-        violations.push(Violation::new(case.history, Kind::Unexplained, why, events.into_iter().flatten()));
+        violations.push(Violation::new(
+            input.history,
+            ViolationKind::Unexplained,
+            why,
+            events.into_iter().flatten(),
+        ));
     }
     violations
 }

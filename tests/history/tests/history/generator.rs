@@ -3,40 +3,40 @@
 use fastrand::Rng;
 use leasehold_core::Mode;
 use leasehold_core::fencing::Fence;
-use leasehold_history::{Call, Event, History, Outcome, Removal, What};
+use leasehold_history::{Call, Event, EventKind, History, Outcome, RemovalCause};
 
-use crate::script::{Asked, Hold, P, S, Script, X, checker};
+use crate::script::{Hold, P, PendingOp, S, Script, X, checker};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const TTL_MS: u64 = 1_000;
 
 /// What the workers do with the lock.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Use {
+pub(crate) enum Workload {
     Mutex,
     ReadersAndWriters,
     Permits,
 }
 
-enum Stage {
+enum WorkerState {
     Idle,
-    Waiting { asked: Asked, order: u64, mode: Mode },
+    Waiting { asked: PendingOp, order: u64, mode: Mode },
     Holding { hold: Hold, order: u64, seen: Option<u64> },
     Paused { hold: Hold },
 }
 
 struct Worker {
     name: &'static str,
-    stage: Stage,
+    stage: WorkerState,
     session: u64,
     until: u64,
-    register: Option<(Asked, Call, Option<Outcome>)>,
+    register: Option<(PendingOp, Call, Option<Outcome>)>,
 }
 
-struct World {
+struct Generator {
     script: Script,
     rng: Rng,
-    usage: Use,
+    usage: Workload,
     workers: Vec<Worker>,
     /// Order and mode of the entries.
     queue: Vec<(u64, Mode)>,
@@ -49,9 +49,9 @@ struct World {
 }
 
 /// A history of about so many events.
-pub(crate) fn generate(seed: u64, usage: Use, events: usize) -> Vec<Event> {
-    let worker = |name| Worker { name, stage: Stage::Idle, session: 0, until: 0, register: None };
-    let mut world = World {
+pub(crate) fn generate(seed: u64, usage: Workload, events: usize) -> Vec<Event> {
+    let worker = |name| Worker { name, stage: WorkerState::Idle, session: 0, until: 0, register: None };
+    let mut generator = Generator {
         script: Script::default(),
         rng: Rng::with_seed(seed),
         usage,
@@ -63,24 +63,24 @@ pub(crate) fn generate(seed: u64, usage: Use, events: usize) -> Vec<Event> {
         values: Vec::new(),
         register: (0, String::new()),
     };
-    while world.script.events.len() < events {
-        let worker = world.rng.usize(0..NAMES.len());
-        world.renew();
-        world.step(worker);
+    while generator.script.events.len() < events {
+        let worker = generator.rng.usize(0..NAMES.len());
+        generator.renew();
+        generator.step(worker);
     }
-    world.drain();
-    world.script.events
+    generator.drain();
+    generator.script.events
 }
 
-impl World {
+impl Generator {
     fn renew(&mut self) {
         let (now, until) = (self.script.later(0), self.script.later(TTL_MS));
         for worker in &mut self.workers {
-            let renews = worker.session > 0 && !matches!(worker.stage, Stage::Paused { .. });
+            let renews = worker.session > 0 && !matches!(worker.stage, WorkerState::Paused { .. });
             if renews && worker.until < now + (TTL_MS / 2) * 1_000_000 {
                 worker.until = until;
                 let session = worker.session.to_string();
-                self.script.note(worker.name, What::SessionLive { session, until });
+                self.script.record(worker.name, EventKind::SessionLive { session, until });
             }
         }
     }
@@ -90,10 +90,10 @@ impl World {
             return self.register_step(worker);
         }
         match self.workers[worker].stage {
-            Stage::Idle => self.ask(worker),
-            Stage::Waiting { asked, order, mode } => self.wait(worker, asked, order, mode),
-            Stage::Holding { hold, order, seen } => self.hold(worker, hold, order, seen),
-            Stage::Paused { hold } => self.wake(worker, hold),
+            WorkerState::Idle => self.request_lock(worker),
+            WorkerState::Waiting { asked, order, mode } => self.wait(worker, asked, order, mode),
+            WorkerState::Holding { hold, order, seen } => self.hold(worker, hold, order, seen),
+            WorkerState::Paused { hold } => self.wake(worker, hold),
         }
     }
 
@@ -105,17 +105,17 @@ impl World {
         }
     }
 
-    fn ask(&mut self, worker: usize) {
+    fn request_lock(&mut self, worker: usize) {
         let name = self.workers[worker].name;
         let mode = match self.usage {
-            Use::Mutex => X,
-            Use::ReadersAndWriters => *self.rng.choice([X, S, S].iter()).unwrap(),
-            Use::Permits => P,
+            Workload::Mutex => X,
+            Workload::ReadersAndWriters => *self.rng.choice([X, S, S].iter()).unwrap(),
+            Workload::Permits => P,
         };
         if self.workers[worker].session == 0 {
             self.last_session += 1;
             let (session, until) = (self.last_session, self.script.later(TTL_MS));
-            self.script.note(name, What::SessionLive { session: session.to_string(), until });
+            self.script.record(name, EventKind::SessionLive { session: session.to_string(), until });
             (self.workers[worker].session, self.workers[worker].until) = (session, until);
         }
         let only_if_free = self.rng.u8(0..4) == 0;
@@ -128,45 +128,45 @@ impl World {
         let order = self.last_order;
         self.script.entry(order, mode);
         self.queue.push((order, mode));
-        self.workers[worker].stage = Stage::Waiting { asked, order, mode };
+        self.workers[worker].stage = WorkerState::Waiting { asked, order, mode };
     }
 
-    fn leave(&mut self, order: u64, why: Removal) {
+    fn leave(&mut self, order: u64, why: RemovalCause) {
         self.queue.retain(|(other, _)| *other != order);
-        self.script.gone(order, why);
+        self.script.entry_removed(order, why);
     }
 
-    fn wait(&mut self, worker: usize, asked: Asked, order: u64, mode: Mode) {
+    fn wait(&mut self, worker: usize, asked: PendingOp, order: u64, mode: Mode) {
         let place = self.queue.iter().position(|(other, _)| *other == order).unwrap();
         if self.fits_behind(mode, place) {
             let session = self.workers[worker].session.to_string();
             let hold = self.script.grant_in(asked, order, Some(&session));
             let hold = Hold { shared: mode != X, ..hold };
-            self.workers[worker].stage = Stage::Holding { hold, order, seen: None };
+            self.workers[worker].stage = WorkerState::Holding { hold, order, seen: None };
         } else if self.rng.u8(0..10) == 0 {
             self.script.info(asked, "Cancelled");
-            self.leave(order, Removal::Withdrawn);
-            self.workers[worker].stage = Stage::Idle;
+            self.leave(order, RemovalCause::Withdrawn);
+            self.workers[worker].stage = WorkerState::Idle;
         }
     }
 
     fn hold(&mut self, worker: usize, hold: Hold, order: u64, seen: Option<u64>) {
-        let fenced = self.usage != Use::Permits;
+        let fenced = self.usage != Workload::Permits;
         match self.rng.u8(0..10) {
             0 | 1 => {
                 let release = self.script.invoke(hold.process, Call::Release { hold: hold.op });
-                self.leave(order, Removal::Withdrawn);
+                self.leave(order, RemovalCause::Withdrawn);
                 self.script.ok(release, Outcome::Done);
-                self.workers[worker].stage = Stage::Idle;
+                self.workers[worker].stage = WorkerState::Idle;
             }
             2 => {
                 self.script.pause(hold.process);
-                self.workers[worker].stage = Stage::Paused { hold };
+                self.workers[worker].stage = WorkerState::Paused { hold };
                 for _ in 0..4 {
                     self.script.wait(TTL_MS / 4 + 5);
                     self.renew();
                 }
-                self.leave(order, Removal::Expired);
+                self.leave(order, RemovalCause::Expired);
             }
             3 => {
                 let id = self.script.later(0);
@@ -181,12 +181,12 @@ impl World {
                 checked.expect("the holder is the newest");
                 let version = self.values.len() as u64;
                 self.script.read(hold, version, self.values.last().copied().unwrap_or(0));
-                self.workers[worker].stage = Stage::Holding { hold, order, seen: Some(version) };
+                self.workers[worker].stage = WorkerState::Holding { hold, order, seen: Some(version) };
             }
             7..=9 if fenced && !hold.shared => {
                 let Some(seen) = seen else { return };
                 let value = 10 * (seen + 1) + self.rng.u64(0..2);
-                let write = self.script.ask_write(hold, seen, value);
+                let write = self.script.invoke_write(hold, seen, value);
                 let (applied, answered) = *self
                     .rng
                     .choice([(true, true), (true, true), (true, false), (false, false)].iter())
@@ -202,7 +202,7 @@ impl World {
                     self.script.info(write, "Indeterminate");
                 }
                 let seen = answered.then_some(version);
-                self.workers[worker].stage = Stage::Holding { hold, order, seen };
+                self.workers[worker].stage = WorkerState::Holding { hold, order, seen };
             }
             _ => {}
         }
@@ -223,12 +223,12 @@ impl World {
         }
         self.script.lost(hold);
         self.workers[worker].session = 0;
-        self.workers[worker].stage = Stage::Idle;
+        self.workers[worker].stage = WorkerState::Idle;
     }
 
     fn register_step(&mut self, worker: usize) {
         let name = self.workers[worker].name;
-        if matches!(self.workers[worker].stage, Stage::Paused { .. }) {
+        if matches!(self.workers[worker].stage, WorkerState::Paused { .. }) {
             return;
         }
         match self.workers[worker].register.take() {
@@ -279,21 +279,21 @@ impl World {
 
     fn drain(&mut self) {
         for worker in 0..self.workers.len() {
-            while !matches!(self.workers[worker].stage, Stage::Idle) {
+            while !matches!(self.workers[worker].stage, WorkerState::Idle) {
                 match self.workers[worker].stage {
-                    Stage::Waiting { asked, order, .. } => {
+                    WorkerState::Waiting { asked, order, .. } => {
                         self.script.info(asked, "Cancelled");
-                        self.leave(order, Removal::Withdrawn);
-                        self.workers[worker].stage = Stage::Idle;
+                        self.leave(order, RemovalCause::Withdrawn);
+                        self.workers[worker].stage = WorkerState::Idle;
                     }
-                    Stage::Holding { hold, order, .. } => {
+                    WorkerState::Holding { hold, order, .. } => {
                         let release = self.script.invoke(hold.process, Call::Release { hold: hold.op });
-                        self.leave(order, Removal::Withdrawn);
+                        self.leave(order, RemovalCause::Withdrawn);
                         self.script.ok(release, Outcome::Done);
-                        self.workers[worker].stage = Stage::Idle;
+                        self.workers[worker].stage = WorkerState::Idle;
                     }
-                    Stage::Paused { hold } => self.wake(worker, hold),
-                    Stage::Idle => {}
+                    WorkerState::Paused { hold } => self.wake(worker, hold),
+                    WorkerState::Idle => {}
                 }
             }
             while self.workers[worker].register.is_some() {
@@ -306,9 +306,9 @@ impl World {
 }
 
 #[test]
-fn what_is_generated_is_sound_and_eventful() {
+fn generated_histories_are_valid_and_varied() {
     let mut stale = 0;
-    for usage in [Use::Mutex, Use::ReadersAndWriters, Use::Permits] {
+    for usage in [Workload::Mutex, Workload::ReadersAndWriters, Workload::Permits] {
         for seed in 0..40 {
             let report = checker().check(&History::new(generate(seed, usage, 1_000)));
             assert!(report.is_sound(), "{usage:?} with seed {seed}\n{report}");

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use leasehold_core::Clock;
 use leasehold_history::{
-    Call, Checker, History, Kind, Outcome, ReadError, Recorder, parse_lines, read_files,
+    Call, Checker, History, Outcome, ReadError, Recorder, ViolationKind, parse_lines, read_files,
 };
 
-use crate::generator::{Use, generate};
+use crate::generator::{Workload, generate};
 use crate::script::{X, token};
 
 /// What a lost update looks like on disk.
@@ -21,8 +21,8 @@ const LOST_UPDATE: &str = r#"
 "#;
 
 #[test]
-fn what_is_written_reads_back() {
-    for usage in [Use::Mutex, Use::ReadersAndWriters, Use::Permits] {
+fn events_round_trip_through_json_lines() {
+    for usage in [Workload::Mutex, Workload::ReadersAndWriters, Workload::Permits] {
         let events = generate(5, usage, 500);
         let text: String = events.iter().map(|event| event.to_line()).collect();
         assert_eq!(parse_lines("text", &text).unwrap(), events);
@@ -31,7 +31,7 @@ fn what_is_written_reads_back() {
 
 #[test]
 fn a_line_that_was_torn_by_a_kill_is_left_out_and_others_are_reported() {
-    let whole = generate(5, Use::Mutex, 20);
+    let whole = generate(5, Workload::Mutex, 20);
     let mut text: String = whole.iter().map(|event| event.to_line()).collect();
     text.truncate(text.len() - 9);
     assert_eq!(parse_lines("text", &text).unwrap(), whole[..whole.len() - 1]);
@@ -63,10 +63,10 @@ fn files_of_several_processes_are_one_history() {
 }
 
 #[test]
-fn the_program_judges_by_its_exit_status() {
+fn exit_status_reports_the_verdict() {
     let dir = tempfile::tempdir().unwrap();
     let (sound, broken) = (dir.path().join("sound.jsonl"), dir.path().join("broken.jsonl"));
-    let lines: String = generate(5, Use::Mutex, 200).iter().map(|event| event.to_line()).collect();
+    let lines: String = generate(5, Workload::Mutex, 200).iter().map(|event| event.to_line()).collect();
     fs::write(&sound, lines).unwrap();
     fs::write(&broken, LOST_UPDATE).unwrap();
     let picture = dir.path().join("picture.svg");
@@ -91,5 +91,5 @@ fn the_program_judges_by_its_exit_status() {
     }
     let events = parse_lines("text", LOST_UPDATE).unwrap();
     let report = Checker::new().check(&History::new(events));
-    assert_eq!(report.violations[0].kind, Kind::LostUpdate);
+    assert_eq!(report.violations[0].kind, ViolationKind::LostUpdate);
 }

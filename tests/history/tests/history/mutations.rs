@@ -3,156 +3,162 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use leasehold_history::{Call, Event, History, Kind, Outcome, STALE, What};
+use leasehold_history::{Call, Event, EventKind, History, Outcome, STALE, ViolationKind};
 
-use crate::generator::{Use, generate};
+use crate::generator::{Workload, generate};
 use crate::script::{X, checker, token};
 
 /// Breaks a history, if it has a place for it.
-type Break = fn(&mut Vec<Event>, &mut Rng) -> Option<()>;
+type Mutation = fn(&mut Vec<Event>, &mut Rng) -> Option<()>;
 
-const BREAKS: &[(&str, Kind, Break)] = &[
-    ("an access with an older token", Kind::TokenRegressed, |events, rng| {
+const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
+    ("an access with an older token", ViolationKind::TokenRegressed, |events, rng| {
         let ok = pick(events, rng, |events, index| {
             accepted(events, index)
                 && events[..index].iter().any(|e| wrote(e, 1))
                 && begins(events, index).is_some()
         })?;
         let begin = begins(events, ok)?;
-        match &mut events[begin].what {
-            What::Invoke { call: Call::Read { token: old, .. } | Call::Write { token: old, .. }, .. } => {
+        match &mut events[begin].kind {
+            EventKind::Invoke {
+                call: Call::Read { token: old, .. } | Call::Write { token: old, .. },
+                ..
+            } => {
                 *old = token(0);
             }
             _ => return None,
         }
         Some(())
     }),
-    ("a stale access passes", Kind::TokenRegressed, |events, rng| {
+    ("a stale access passes", ViolationKind::TokenRegressed, |events, rng| {
         let fail = pick(
             events,
             rng,
-            |events, index| matches!(&events[index].what, What::Fail { error, .. } if error == STALE),
+            |events, index| matches!(&events[index].kind, EventKind::Fail { error, .. } if error == STALE),
         )?;
         let (version, value) = newest(&events[..fail]);
-        let What::Fail { op, .. } = events[fail].what else { return None };
-        events[fail].what = What::Ok { op, outcome: Outcome::Value { version, value } };
+        let EventKind::Fail { op, .. } = events[fail].kind else { return None };
+        events[fail].kind = EventKind::Ok { op, outcome: Outcome::Value { version, value } };
         Some(())
     }),
-    ("a write based on an older version", Kind::LostUpdate, |events, rng| {
+    ("a write based on an older version", ViolationKind::LostUpdate, |events, rng| {
         let ok = pick(events, rng, |events, index| {
-            matches!(events[index].what, What::Ok { outcome: Outcome::Written { version: 2.. }, .. })
+            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Written { version: 2.. }, .. })
                 && begins(events, index).is_some_and(|begin| is_write(&events[begin]))
         })?;
         let begin = begins(events, ok)?;
-        let What::Invoke { call: Call::Write { based_on, .. }, .. } = &mut events[begin].what else {
+        let EventKind::Invoke { call: Call::Write { based_on, .. }, .. } = &mut events[begin].kind else {
             return None;
         };
         *based_on -= 1;
         Some(())
     }),
-    ("a write that did not happen was answered", Kind::WentBack, |events, rng| {
+    ("a write that did not happen was answered", ViolationKind::WentBack, |events, rng| {
         let ok = pick(events, rng, |events, index| {
-            matches!(events[index].what, What::Ok { outcome: Outcome::Value { version: 2.., .. }, .. })
-                && events[..index]
-                    .iter()
-                    .any(|e| matches!(e.what, What::Ok { outcome: Outcome::Value { version: 2.., .. }, .. }))
+            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Value { version: 2.., .. }, .. })
+                && events[..index].iter().any(|e| {
+                    matches!(e.kind, EventKind::Ok { outcome: Outcome::Value { version: 2.., .. }, .. })
+                })
         })?;
-        let What::Ok { outcome: Outcome::Value { version, .. }, .. } = &mut events[ok].what else {
+        let EventKind::Ok { outcome: Outcome::Value { version, .. }, .. } = &mut events[ok].kind else {
             return None;
         };
         *version = 0;
         Some(())
     }),
-    ("nobody has written it", Kind::Unexplained, |events, rng| {
+    ("nobody has written it", ViolationKind::Unexplained, |events, rng| {
         if unanswered_write(events) {
             return None;
         }
         let ok = pick(events, rng, |events, index| {
-            matches!(events[index].what, What::Ok { outcome: Outcome::Written { .. }, .. })
+            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Written { .. }, .. })
                 && begins(events, index).is_some_and(|begin| is_write(&events[begin]))
         })?;
-        let What::Ok { op, .. } = events[ok].what else { return None };
-        events[ok].what = What::Fail { op, error: "Unavailable".into() };
+        let EventKind::Ok { op, .. } = events[ok].kind else { return None };
+        events[ok].kind = EventKind::Fail { op, error: "Unavailable".into() };
         Some(())
     }),
-    ("another value", Kind::Unexplained, |events, rng| {
+    ("another value", ViolationKind::Unexplained, |events, rng| {
         let ok = pick(events, rng, |events, index| {
-            matches!(events[index].what, What::Ok { outcome: Outcome::Value { version: 1.., .. }, .. })
+            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Value { version: 1.., .. }, .. })
         })?;
-        let What::Ok { outcome: Outcome::Value { value, .. }, .. } = &mut events[ok].what else {
+        let EventKind::Ok { outcome: Outcome::Value { value, .. }, .. } = &mut events[ok].kind else {
             return None;
         };
         *value = 7_777_777;
         Some(())
     }),
-    ("a write is applied twice", Kind::AppliedTwice, |events, rng| {
+    ("a write is applied twice", ViolationKind::AppliedTwice, |events, rng| {
         if unanswered_write(events) {
             return None;
         }
         let ok = pick(events, rng, |events, index| {
-            matches!(events[index].what, What::Ok { outcome: Outcome::Written { .. }, .. })
+            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Written { .. }, .. })
                 && begins(events, index).is_some_and(|begin| is_write(&events[begin]))
                 // Somebody looks before the next write.
                 && events[index..].iter().find(|e| is_write(e) || shows(e).is_some()).is_some_and(|e| shows(e).is_some())
         })?;
-        let What::Ok { outcome: Outcome::Written { version: made }, .. } = events[ok].what else {
+        let EventKind::Ok { outcome: Outcome::Written { version: made }, .. } = events[ok].kind else {
             return None;
         };
         let writes: BTreeSet<_> =
             events.iter().filter(|event| is_write(event)).filter_map(operation).collect();
         for event in &mut events[ok + 1..] {
             let writes_resource = operation(event).is_some_and(|operation| writes.contains(&operation));
-            match &mut event.what {
-                What::Ok { outcome: Outcome::Value { version, .. }, .. } | What::Verdict { version, .. }
+            match &mut event.kind {
+                EventKind::Ok { outcome: Outcome::Value { version, .. }, .. }
+                | EventKind::Verdict { version, .. }
                     if *version >= made =>
                 {
                     *version += 1;
                 }
-                What::Invoke { call: Call::Write { based_on, .. }, .. } if *based_on >= made => {
+                EventKind::Invoke { call: Call::Write { based_on, .. }, .. } if *based_on >= made => {
                     *based_on += 1
                 }
                 // Those of the register have numbers of their own.
-                What::Ok { outcome: Outcome::Written { version }, .. } if writes_resource => *version += 1,
+                EventKind::Ok { outcome: Outcome::Written { version }, .. } if writes_resource => {
+                    *version += 1
+                }
                 _ => {}
             }
         }
         Some(())
     }),
-    ("the newest is rejected", Kind::NeedlessRejection, |events, rng| {
+    ("the newest is rejected", ViolationKind::NeedlessRejection, |events, rng| {
         let ok = pick(events, rng, |events, index| {
-            matches!(events[index].what, What::Ok { outcome: Outcome::Value { .. }, .. })
+            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Value { .. }, .. })
         })?;
-        let What::Ok { op, .. } = events[ok].what else { return None };
-        events[ok].what = What::Fail { op, error: STALE.into() };
+        let EventKind::Ok { op, .. } = events[ok].kind else { return None };
+        events[ok].kind = EventKind::Fail { op, error: STALE.into() };
         Some(())
     }),
-    ("a token twice", Kind::TokenReused, |events, rng| {
+    ("a token twice", ViolationKind::TokenReused, |events, rng| {
         let (one, other) = two_grants(events, rng)?;
         let token = granted(&events[one])?;
         *granted_mut(&mut events[other])? = token;
         Some(())
     }),
-    ("tokens fall", Kind::TokenNotRising, |events, rng| {
+    ("tokens fall", ViolationKind::TokenNotRising, |events, rng| {
         let (one, other) = two_grants(events, rng)?;
         let (first, second) = (granted(&events[one])?, granted(&events[other])?);
         *granted_mut(&mut events[one])? = second;
         *granted_mut(&mut events[other])? = first;
         Some(())
     }),
-    ("who was granted never had an entry", Kind::GrantedWithoutEntry, |events, rng| {
+    ("who was granted never had an entry", ViolationKind::GrantedWithoutEntry, |events, rng| {
         let ok = pick(events, rng, |events, index| granted(&events[index]).is_some())?;
         let gone = granted(&events[ok])?.order().to_string();
-        events.retain(|event| match &event.what {
-            What::EntryCreated { entry, .. } | What::EntryRemoved { entry, .. } => *entry != gone,
+        events.retain(|event| match &event.kind {
+            EventKind::EntryCreated { entry, .. } | EventKind::EntryRemoved { entry, .. } => *entry != gone,
             _ => true,
         });
         Some(())
     }),
-    ("the next is granted before the release", Kind::TwoBelievers, |events, rng| {
+    ("the next is granted before the release", ViolationKind::TwoHolders, |events, rng| {
         let (_, other) = two_grants(events, rng)?;
-        let release = (0..other)
-            .rev()
-            .find(|index| matches!(events[*index].what, What::Invoke { call: Call::Release { .. }, .. }))?;
+        let release = (0..other).rev().find(|index| {
+            matches!(events[*index].kind, EventKind::Invoke { call: Call::Release { .. }, .. })
+        })?;
         // Only if it was asked for before, and follows that release.
         let begin = begins(events, other)?;
         if !is_exclusive(&events[begin]) {
@@ -170,26 +176,27 @@ const BREAKS: &[(&str, Kind, Break)] = &[
         move_before(events, other, release);
         Some(())
     }),
-    ("the next is granted before who is ahead is gone", Kind::Overtaken, |events, rng| {
+    ("the next is granted before who is ahead is gone", ViolationKind::Overtaken, |events, rng| {
         let (_, other) = two_grants(events, rng)?;
         let begin = begins(events, other)?;
         let order = granted(&events[other])?.order();
-        let gone =
-            (begin..other).rev().find(|index| matches!(events[*index].what, What::EntryRemoved { .. }))?;
+        let gone = (begin..other)
+            .rev()
+            .find(|index| matches!(events[*index].kind, EventKind::EntryRemoved { .. }))?;
         let made = (begin..other).find(|index| {
-            matches!(&events[*index].what, What::EntryCreated { order: created, .. } if *created == order)
+            matches!(&events[*index].kind, EventKind::EntryCreated { order: created, .. } if *created == order)
         })?;
         if !is_exclusive(&events[begin]) || made > gone {
             return None;
         }
-        let What::EntryRemoved { entry, .. } = &events[gone].what else { return None };
+        let EventKind::EntryRemoved { entry, .. } = &events[gone].kind else { return None };
         if entry.parse::<u64>().ok()? > order {
             return None;
         }
         move_before(events, other, gone);
         Some(())
     }),
-    ("a try that waited", Kind::TryOvertook, |events, rng| {
+    ("a try that waited", ViolationKind::TryOvertook, |events, rng| {
         let ok = pick(events, rng, |events, index| {
             let (Some(token), Some(begin)) = (granted(&events[index]), begins(events, index)) else {
                 return false;
@@ -198,12 +205,12 @@ const BREAKS: &[(&str, Kind, Break)] = &[
                 return false;
             }
             let made = (begin..index).find(
-                |at| matches!(events[*at].what, What::EntryCreated { order, .. } if order == token.order()),
+                |at| matches!(events[*at].kind, EventKind::EntryCreated { order, .. } if order == token.order()),
             );
             // Somebody ahead went away meanwhile, and had held.
             made.is_some_and(|made| {
-                (made..index).any(|at| match &events[at].what {
-                    What::EntryRemoved { entry, .. } => {
+                (made..index).any(|at| match &events[at].kind {
+                    EventKind::EntryRemoved { entry, .. } => {
                         let order: u64 = entry.parse().unwrap();
                         order < token.order()
                             && events[..made].iter().filter_map(granted).any(|t| t.order() == order)
@@ -213,114 +220,117 @@ const BREAKS: &[(&str, Kind, Break)] = &[
             })
         })?;
         let begin = begins(events, ok)?;
-        let What::Invoke { call: Call::Acquire { only_if_free, .. }, .. } = &mut events[begin].what else {
+        let EventKind::Invoke { call: Call::Acquire { only_if_free, .. }, .. } = &mut events[begin].kind
+        else {
             return None;
         };
         *only_if_free = true;
         Some(())
     }),
-    ("a loss is not told", Kind::LossNotSignalled, |events, rng| {
+    ("a loss is not told", ViolationKind::LossNotSignalled, |events, rng| {
         let lost = pick(events, rng, |events, index| {
             // Who is paused again has more time to be told.
-            let again = |event: &Event| matches!(&event.what, What::Paused { whom } if *whom == events[index].process);
-            matches!(events[index].what, What::Lost { .. })
+            let again = |event: &Event| matches!(&event.kind, EventKind::Paused { whom } if *whom == events[index].process);
+            matches!(events[index].kind, EventKind::Lost { .. })
                 && index + 60 < events.len()
                 && !events[index..].iter().any(again)
         })?;
         events.remove(lost);
         Some(())
     }),
-    ("a session comes back", Kind::Revived, |events, rng| {
-        let lost = pick(events, rng, |events, index| matches!(events[index].what, What::Lost { .. }))?;
+    ("a session comes back", ViolationKind::Revived, |events, rng| {
+        let lost = pick(events, rng, |events, index| matches!(events[index].kind, EventKind::Lost { .. }))?;
         let process = events[lost].process.clone();
-        let session = events[..lost].iter().rev().find_map(|event| match &event.what {
-            What::SessionLive { session, .. } if event.process == process => Some(session.clone()),
+        let session = events[..lost].iter().rev().find_map(|event| match &event.kind {
+            EventKind::SessionLive { session, .. } if event.process == process => Some(session.clone()),
             _ => None,
         })?;
         let at = events[lost].at;
-        let over = What::SessionLost { session: session.clone(), reason: "SessionEnded".into() };
-        let live = What::SessionLive { session, until: at + 1_000_000_000 };
-        events.insert(lost + 1, Event { at, process: process.clone(), what: over });
-        events.insert(lost + 2, Event { at, process, what: live });
+        let over = EventKind::SessionLost { session: session.clone(), reason: "SessionEnded".into() };
+        let live = EventKind::SessionLive { session, until: at + 1_000_000_000 };
+        events.insert(lost + 1, Event { at, process: process.clone(), kind: over });
+        events.insert(lost + 2, Event { at, process, kind: live });
         Some(())
     }),
-    ("a grant of a lost session", Kind::BornStale, |events, rng| {
+    ("a grant of a lost session", ViolationKind::BornStale, |events, rng| {
         let ok = pick(events, rng, |events, index| {
             begins(events, index).is_some_and(|begin| {
                 granted(&events[index]).is_some() && events[index].at - events[begin].at > 100_000_000
             })
         })?;
         let begin = begins(events, ok)?;
-        let What::Ok { outcome: Outcome::Granted { session: Some(session), .. }, .. } = &events[ok].what
+        let EventKind::Ok { outcome: Outcome::Granted { session: Some(session), .. }, .. } = &events[ok].kind
         else {
             return None;
         };
-        let lost = What::SessionLost { session: session.clone(), reason: "SessionEnded".into() };
+        let lost = EventKind::SessionLost { session: session.clone(), reason: "SessionEnded".into() };
         let (at, process) = (events[begin].at, events[begin].process.clone());
-        events.insert(begin + 1, Event { at, process, what: lost });
+        events.insert(begin + 1, Event { at, process, kind: lost });
         Some(())
     }),
-    ("an entry stays", Kind::LeftBehind, |events, rng| {
+    ("an entry stays", ViolationKind::LeftBehind, |events, rng| {
         let gone =
-            pick(events, rng, |events, index| matches!(events[index].what, What::EntryRemoved { .. }))?;
+            pick(events, rng, |events, index| matches!(events[index].kind, EventKind::EntryRemoved { .. }))?;
         events.remove(gone);
         Some(())
     }),
-    ("something is left", Kind::LeftBehind, |events, _| {
-        let quiescent = events.iter_mut().find(|event| matches!(event.what, What::Quiescent { .. }))?;
-        quiescent.what = What::Quiescent { left: vec!["a lease".into()] };
+    ("something is left", ViolationKind::LeftBehind, |events, _| {
+        let quiescent = events.iter_mut().find(|event| matches!(event.kind, EventKind::Quiescent { .. }))?;
+        quiescent.kind = EventKind::Quiescent { left: vec!["a lease".into()] };
         Some(())
     }),
-    ("somebody waits for long", Kind::Stuck, |events, rng| {
+    ("somebody waits for long", ViolationKind::Stuck, |events, rng| {
         let begin = pick(events, rng, |events, index| {
-            matches!(events[index].what, What::Invoke { .. })
+            matches!(events[index].kind, EventKind::Invoke { .. })
                 && events[index + 1].process == events[index].process
-                && calm(&events[..=index])
+                && no_process_is_paused(&events[..=index])
         })?;
         for event in &mut events[begin + 1..] {
             event.at += 6_000_000_000;
-            if let What::SessionLive { until, .. } = &mut event.what {
+            if let EventKind::SessionLive { until, .. } = &mut event.kind {
                 *until += 6_000_000_000;
             }
         }
         Some(())
     }),
-    ("an error that makes no sense", Kind::UndocumentedError, |events, rng| {
-        let info = pick(events, rng, |events, index| matches!(events[index].what, What::Info { .. }))?;
-        let What::Info { error, .. } = &mut events[info].what else { return None };
+    ("an error that makes no sense", ViolationKind::UndocumentedError, |events, rng| {
+        let info = pick(events, rng, |events, index| matches!(events[index].kind, EventKind::Info { .. }))?;
+        let EventKind::Info { error, .. } = &mut events[info].kind else { return None };
         *error = "Corrupt".into();
         Some(())
     }),
-    ("a panic", Kind::Panicked, |events, rng| {
+    ("a panic", ViolationKind::Panicked, |events, rng| {
         let index = rng.usize(0..events.len());
         let Event { at, process, .. } = events[index].clone();
-        events.insert(index, Event { at, process, what: What::Panicked { message: "!".into() } });
+        events.insert(index, Event { at, process, kind: EventKind::Panicked { message: "!".into() } });
         Some(())
     }),
-    ("a register's old value", Kind::NotLinearizable, |events, rng| {
+    ("a register's old value", ViolationKind::NotLinearizable, |events, rng| {
         let ok = pick(events, rng, |events, index| {
-            matches!(events[index].what, What::Ok { outcome: Outcome::Register { version: 9.., .. }, .. })
-                && events.len() > index
+            matches!(
+                events[index].kind,
+                EventKind::Ok { outcome: Outcome::Register { version: 9.., .. }, .. }
+            ) && events.len() > index
         })?;
-        let What::Ok { outcome: Outcome::Register { version, value }, .. } = &mut events[ok].what else {
+        let EventKind::Ok { outcome: Outcome::Register { version, value }, .. } = &mut events[ok].kind else {
             return None;
         };
         (*version, *value) = (0, None);
         Some(())
     }),
-    ("a register's version falls", Kind::NotLinearizable, |events, rng| {
+    ("a register's version falls", ViolationKind::NotLinearizable, |events, rng| {
         let ok = pick(events, rng, |events, index| {
-            matches!(events[index].what, What::Ok { outcome: Outcome::Written { version: 9.. }, .. })
+            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Written { version: 9.. }, .. })
                 && begins(events, index).is_some_and(|begin| !is_write(&events[begin]))
         })?;
-        let What::Ok { outcome: Outcome::Written { version }, .. } = &mut events[ok].what else {
+        let EventKind::Ok { outcome: Outcome::Written { version }, .. } = &mut events[ok].kind else {
             return None;
         };
         *version = 1;
         Some(())
     }),
-    ("an operation ends twice", Kind::Malformed, |events, rng| {
-        let end = pick(events, rng, |events, index| matches!(events[index].what, What::Ok { .. }))?;
+    ("an operation ends twice", ViolationKind::Malformed, |events, rng| {
+        let end = pick(events, rng, |events, index| matches!(events[index].kind, EventKind::Ok { .. }))?;
         events.insert(end, events[end].clone());
         Some(())
     }),
@@ -334,57 +344,59 @@ fn pick(events: &[Event], rng: &mut Rng, fits: impl Fn(&[Event], usize) -> bool)
 
 /// The beginning of the operation that ends there.
 fn begins(events: &[Event], end: usize) -> Option<usize> {
-    let (What::Ok { op, .. } | What::Fail { op, .. } | What::Info { op, .. }) = &events[end].what else {
+    let (EventKind::Ok { op, .. } | EventKind::Fail { op, .. } | EventKind::Info { op, .. }) =
+        &events[end].kind
+    else {
         return None;
     };
     events[..end].iter().position(|event| {
         event.process == events[end].process
-            && matches!(&event.what, What::Invoke { op: begun, .. } if begun == op)
+            && matches!(&event.kind, EventKind::Invoke { op: begun, .. } if begun == op)
     })
 }
 
 fn is_write(event: &Event) -> bool {
-    matches!(event.what, What::Invoke { call: Call::Write { .. }, .. })
+    matches!(event.kind, EventKind::Invoke { call: Call::Write { .. }, .. })
 }
 
 /// Whether there is a write of the resource whose answer was lost, which would explain, badly, what nobody else did.
 fn unanswered_write(events: &[Event]) -> bool {
     (0..events.len()).any(|index| {
-        matches!(events[index].what, What::Info { .. })
+        matches!(events[index].kind, EventKind::Info { .. })
             && begins(events, index).is_some_and(|begin| is_write(&events[begin]))
     })
 }
 
 /// Process and number of an operation that begins or is done there.
 fn operation(event: &Event) -> Option<(String, u64)> {
-    match event.what {
-        What::Invoke { op, .. } | What::Ok { op, .. } => Some((event.process.clone(), op)),
+    match event.kind {
+        EventKind::Invoke { op, .. } | EventKind::Ok { op, .. } => Some((event.process.clone(), op)),
         _ => None,
     }
 }
 
 /// One that needs room which nobody but the last of the others makes.
 fn is_exclusive(event: &Event) -> bool {
-    matches!(event.what, What::Invoke { call: Call::Acquire { mode: X, .. }, .. })
+    matches!(event.kind, EventKind::Invoke { call: Call::Acquire { mode: X, .. }, .. })
 }
 
 fn is_pause(event: &Event) -> bool {
-    matches!(event.what, What::Paused { .. } | What::Resumed { .. })
+    matches!(event.kind, EventKind::Paused { .. } | EventKind::Resumed { .. })
 }
 
 fn shows(event: &Event) -> Option<(u64, u64)> {
-    match event.what {
-        What::Ok { outcome: Outcome::Value { version, value }, .. }
-        | What::Verdict { version, value, .. } => Some((version, value)),
+    match event.kind {
+        EventKind::Ok { outcome: Outcome::Value { version, value }, .. }
+        | EventKind::Verdict { version, value, .. } => Some((version, value)),
         _ => None,
     }
 }
 
 /// Whether it was accepted by the resource, and showed or made at least the first version.
 fn accepted(events: &[Event], end: usize) -> bool {
-    match events[end].what {
-        What::Ok { outcome: Outcome::Value { version, .. }, .. } => version > 0,
-        What::Ok { outcome: Outcome::Written { version }, .. } => {
+    match events[end].kind {
+        EventKind::Ok { outcome: Outcome::Value { version, .. }, .. } => version > 0,
+        EventKind::Ok { outcome: Outcome::Written { version }, .. } => {
             version > 1 && begins(events, end).is_some_and(|begin| is_write(&events[begin]))
         }
         _ => false,
@@ -400,15 +412,15 @@ fn newest(events: &[Event]) -> (u64, u64) {
 }
 
 fn granted(event: &Event) -> Option<leasehold_core::FencingToken> {
-    match event.what {
-        What::Ok { outcome: Outcome::Granted { token, .. }, .. } => Some(token),
+    match event.kind {
+        EventKind::Ok { outcome: Outcome::Granted { token, .. }, .. } => Some(token),
         _ => None,
     }
 }
 
 fn granted_mut(event: &mut Event) -> Option<&mut leasehold_core::FencingToken> {
-    match &mut event.what {
-        What::Ok { outcome: Outcome::Granted { token, .. }, .. } => Some(token),
+    match &mut event.kind {
+        EventKind::Ok { outcome: Outcome::Granted { token, .. }, .. } => Some(token),
         _ => None,
     }
 }
@@ -422,9 +434,10 @@ fn two_grants(events: &[Event], rng: &mut Rng) -> Option<(usize, usize)> {
 }
 
 /// Whether nobody is paused.
-fn calm(events: &[Event]) -> bool {
-    let count = |wanted: fn(&What) -> bool| events.iter().filter(|event| wanted(&event.what)).count();
-    count(|what| matches!(what, What::Paused { .. })) == count(|what| matches!(what, What::Resumed { .. }))
+fn no_process_is_paused(events: &[Event]) -> bool {
+    let count = |wanted: fn(&EventKind) -> bool| events.iter().filter(|event| wanted(&event.kind)).count();
+    count(|what| matches!(what, EventKind::Paused { .. }))
+        == count(|what| matches!(what, EventKind::Resumed { .. }))
 }
 
 fn move_before(events: &mut Vec<Event>, from: usize, to: usize) {
@@ -434,10 +447,10 @@ fn move_before(events: &mut Vec<Event>, from: usize, to: usize) {
 }
 
 #[test]
-fn every_break_is_found() {
-    for (name, kind, apply) in BREAKS {
+fn every_mutation_is_detected() {
+    for (name, kind, apply) in MUTATIONS {
         let mut broken = 0;
-        for usage in [Use::Mutex, Use::ReadersAndWriters, Use::Permits] {
+        for usage in [Workload::Mutex, Workload::ReadersAndWriters, Workload::Permits] {
             for seed in 0..30 {
                 let mut events = generate(seed, usage, 400);
                 if apply(&mut events, &mut Rng::with_seed(seed)).is_none() {

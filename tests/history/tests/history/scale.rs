@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use leasehold_history::History;
 
-use crate::generator::{Use, generate};
+use crate::generator::{Workload, generate};
 use crate::script::checker;
 
 #[test]
 fn a_hundred_thousand_events_take_seconds() {
-    for usage in [Use::Mutex, Use::ReadersAndWriters, Use::Permits] {
+    for usage in [Workload::Mutex, Workload::ReadersAndWriters, Workload::Permits] {
         let events = generate(1, usage, 100_000);
         let start = Instant::now();
         let report = checker().check(&History::new(events));

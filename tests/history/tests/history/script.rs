@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_core::{FencingToken, Mode};
-use leasehold_history::{Call, Checker, Event, History, Kind, OpId, Outcome, Removal, What};
+use leasehold_history::{
+    Call, Checker, Event, EventKind, History, OpId, Outcome, RemovalCause, ViolationKind,
+};
 
 pub(crate) const X: Mode = Mode::Exclusive;
 pub(crate) const S: Mode = Mode::Shared;
@@ -26,7 +28,7 @@ pub(crate) fn token(order: u64) -> FencingToken {
 
 /// An operation that was asked for.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked {
+pub(crate) struct PendingOp {
     pub(crate) process: &'static str,
     pub(crate) op: OpId,
 }
@@ -59,53 +61,53 @@ impl Script {
         self.now + ms * MS
     }
 
-    pub(crate) fn note(&mut self, process: &str, what: What) -> &mut Self {
+    pub(crate) fn record(&mut self, process: &str, what: EventKind) -> &mut Self {
         self.now += MS;
-        self.events.push(Event { at: self.now, process: process.into(), what });
+        self.events.push(Event { at: self.now, process: process.into(), kind: what });
         self
     }
 
-    pub(crate) fn invoke(&mut self, process: &'static str, call: Call) -> Asked {
+    pub(crate) fn invoke(&mut self, process: &'static str, call: Call) -> PendingOp {
         self.last += 1;
         let op = self.last;
-        self.note(process, What::Invoke { op, call });
-        Asked { process, op }
+        self.record(process, EventKind::Invoke { op, call });
+        PendingOp { process, op }
     }
 
-    pub(crate) fn ok(&mut self, asked: Asked, outcome: Outcome) -> &mut Self {
-        self.note(asked.process, What::Ok { op: asked.op, outcome })
+    pub(crate) fn ok(&mut self, asked: PendingOp, outcome: Outcome) -> &mut Self {
+        self.record(asked.process, EventKind::Ok { op: asked.op, outcome })
     }
 
-    pub(crate) fn fail(&mut self, asked: Asked, error: &str) -> &mut Self {
-        self.note(asked.process, What::Fail { op: asked.op, error: error.into() })
+    pub(crate) fn fail(&mut self, asked: PendingOp, error: &str) -> &mut Self {
+        self.record(asked.process, EventKind::Fail { op: asked.op, error: error.into() })
     }
 
-    pub(crate) fn info(&mut self, asked: Asked, error: &str) -> &mut Self {
-        self.note(asked.process, What::Info { op: asked.op, error: error.into() })
+    pub(crate) fn info(&mut self, asked: PendingOp, error: &str) -> &mut Self {
+        self.record(asked.process, EventKind::Info { op: asked.op, error: error.into() })
     }
 
     // Locks.
 
-    pub(crate) fn ask(&mut self, process: &'static str, mode: Mode) -> Asked {
+    pub(crate) fn invoke_acquire(&mut self, process: &'static str, mode: Mode) -> PendingOp {
         self.invoke(process, Call::Acquire { lock: "L".into(), mode, only_if_free: false })
     }
 
-    pub(crate) fn ask_try(&mut self, process: &'static str) -> Asked {
+    pub(crate) fn invoke_try(&mut self, process: &'static str) -> PendingOp {
         self.invoke(process, Call::Acquire { lock: "L".into(), mode: X, only_if_free: true })
     }
 
-    pub(crate) fn grant(&mut self, asked: Asked, order: u64) -> Hold {
+    pub(crate) fn grant(&mut self, asked: PendingOp, order: u64) -> Hold {
         self.grant_in(asked, order, None)
     }
 
-    pub(crate) fn grant_in(&mut self, asked: Asked, order: u64, session: Option<&str>) -> Hold {
+    pub(crate) fn grant_in(&mut self, asked: PendingOp, order: u64, session: Option<&str>) -> Hold {
         let session = session.map(str::to_owned);
         self.ok(asked, Outcome::Granted { token: token(order), session });
         Hold { process: asked.process, op: asked.op, token: token(order), shared: false }
     }
 
     /// A later turn of a cohort, under an entry that it has already.
-    pub(crate) fn grant_turn(&mut self, asked: Asked, order: u64, turn: u32) -> Hold {
+    pub(crate) fn grant_turn(&mut self, asked: PendingOp, order: u64, turn: u32) -> Hold {
         let token = FencingToken::new(0, order, turn);
         self.ok(asked, Outcome::Granted { token, session: None });
         Hold { process: asked.process, op: asked.op, token, shared: false }
@@ -116,24 +118,24 @@ impl Script {
     }
 
     pub(crate) fn lock_as(&mut self, process: &'static str, mode: Mode, order: u64) -> Hold {
-        let asked = self.ask(process, mode);
+        let asked = self.invoke_acquire(process, mode);
         Hold { shared: mode == S, ..self.grant(asked, order) }
     }
 
     /// Locks in a session whose deadline is so many milliseconds from now.
     pub(crate) fn lock_until(&mut self, process: &'static str, order: u64, ms: u64) -> Hold {
         self.live(process, ms);
-        let asked = self.ask(process, X);
+        let asked = self.invoke_acquire(process, X);
         self.grant_in(asked, order, Some("s"))
     }
 
     pub(crate) fn live(&mut self, process: &str, ms: u64) -> &mut Self {
         let until = self.later(ms);
-        self.note(process, What::SessionLive { session: "s".into(), until })
+        self.record(process, EventKind::SessionLive { session: "s".into(), until })
     }
 
     pub(crate) fn session_lost(&mut self, process: &str) -> &mut Self {
-        self.note(process, What::SessionLost { session: "s".into(), reason: "SessionEnded".into() })
+        self.record(process, EventKind::SessionLost { session: "s".into(), reason: "SessionEnded".into() })
     }
 
     pub(crate) fn release(&mut self, hold: Hold) -> &mut Self {
@@ -142,115 +144,120 @@ impl Script {
     }
 
     pub(crate) fn lost(&mut self, hold: Hold) -> &mut Self {
-        self.note(hold.process, What::Lost { hold: hold.op, reason: "DeadlinePassed".into() })
+        self.record(hold.process, EventKind::Lost { hold: hold.op, reason: "DeadlinePassed".into() })
     }
 
     // The resource.
 
-    pub(crate) fn ask_read(&mut self, hold: Hold) -> Asked {
+    pub(crate) fn invoke_read(&mut self, hold: Hold) -> PendingOp {
         let (token, shared) = (hold.token, hold.shared);
         self.invoke(hold.process, Call::Read { resource: "R".into(), token, shared })
     }
 
     pub(crate) fn read(&mut self, hold: Hold, version: u64, value: u64) -> &mut Self {
-        let asked = self.ask_read(hold);
+        let asked = self.invoke_read(hold);
         self.ok(asked, Outcome::Value { version, value })
     }
 
-    pub(crate) fn ask_write(&mut self, hold: Hold, based_on: u64, value: u64) -> Asked {
+    pub(crate) fn invoke_write(&mut self, hold: Hold, based_on: u64, value: u64) -> PendingOp {
         let resource = "R".into();
         self.invoke(hold.process, Call::Write { resource, token: hold.token, based_on, value })
     }
 
     /// A write that makes `version`, with ten times its number as value.
     pub(crate) fn write(&mut self, hold: Hold, based_on: u64, version: u64) -> &mut Self {
-        let asked = self.ask_write(hold, based_on, 10 * version);
+        let asked = self.invoke_write(hold, based_on, 10 * version);
         self.ok(asked, Outcome::Written { version })
     }
 
     /// A write whose answer is lost.
     pub(crate) fn write_lost(&mut self, hold: Hold, based_on: u64, value: u64) -> &mut Self {
-        let asked = self.ask_write(hold, based_on, value);
+        let asked = self.invoke_write(hold, based_on, value);
         self.info(asked, "Indeterminate")
     }
 
     pub(crate) fn stale_read(&mut self, hold: Hold) -> &mut Self {
-        let asked = self.ask_read(hold);
+        let asked = self.invoke_read(hold);
         self.fail(asked, "Stale")
     }
 
     pub(crate) fn verdict(&mut self, version: u64, value: u64) -> &mut Self {
-        self.note("judge", What::Verdict { resource: "R".into(), version, value })
+        self.record("judge", EventKind::Verdict { resource: "R".into(), version, value })
     }
 
     // The tap.
 
     pub(crate) fn entry(&mut self, order: u64, mode: Mode) -> &mut Self {
         let (lock, entry) = ("L".into(), order.to_string());
-        self.note("tap", What::EntryCreated { lock, entry, order, position: order, mode })
+        self.record("tap", EventKind::EntryCreated { lock, entry, order, position: order, mode })
     }
 
-    pub(crate) fn gone(&mut self, order: u64, why: Removal) -> &mut Self {
-        self.note("tap", What::EntryRemoved { lock: "L".into(), entry: order.to_string(), why })
+    pub(crate) fn entry_removed(&mut self, order: u64, why: RemovalCause) -> &mut Self {
+        self.record("tap", EventKind::EntryRemoved { lock: "L".into(), entry: order.to_string(), why })
     }
 
     // Disturbances.
 
     pub(crate) fn pause(&mut self, whom: &str) -> &mut Self {
-        self.note("harness", What::Paused { whom: whom.into() })
+        self.record("harness", EventKind::Paused { whom: whom.into() })
     }
 
     pub(crate) fn resume(&mut self, whom: &str) -> &mut Self {
-        self.note("harness", What::Resumed { whom: whom.into() })
+        self.record("harness", EventKind::Resumed { whom: whom.into() })
     }
 
     pub(crate) fn kill(&mut self, whom: &str) -> &mut Self {
-        self.note("harness", What::Killed { whom: whom.into() })
+        self.record("harness", EventKind::Killed { whom: whom.into() })
     }
 
     pub(crate) fn fault(&mut self, id: u64) -> &mut Self {
         let (kind, target) = ("partition".into(), "a".into());
-        self.note("harness", What::Fault { id, kind, target, lasting: true })
+        self.record("harness", EventKind::Fault { id, kind, target, lasting: true })
     }
 
     pub(crate) fn heal(&mut self, id: u64) -> &mut Self {
-        self.note("harness", What::Healed { id })
+        self.record("harness", EventKind::Healed { id })
     }
 
     pub(crate) fn quiescent(&mut self, left: &[&str]) -> &mut Self {
         let left = left.iter().map(|left| left.to_string()).collect();
-        self.note("judge", What::Quiescent { left })
+        self.record("judge", EventKind::Quiescent { left })
     }
 
     // The register.
 
-    pub(crate) fn ask_register_write(
+    pub(crate) fn invoke_register_write(
         &mut self,
         process: &'static str,
         value: &str,
         if_version: Option<u64>,
-    ) -> Asked {
+    ) -> PendingOp {
         let (register, value) = ("V".into(), value.into());
         self.invoke(process, Call::RegisterWrite { register, value, if_version })
     }
 
     pub(crate) fn register_write(&mut self, process: &'static str, value: &str, version: u64) -> &mut Self {
-        let asked = self.ask_register_write(process, value, None);
+        let asked = self.invoke_register_write(process, value, None);
         self.ok(asked, Outcome::Written { version })
     }
 
-    pub(crate) fn ask_register_read(&mut self, process: &'static str) -> Asked {
+    pub(crate) fn invoke_register_read(&mut self, process: &'static str) -> PendingOp {
         self.invoke(process, Call::RegisterRead { register: "V".into() })
     }
 
-    pub(crate) fn answer_register(&mut self, asked: Asked, version: u64, value: &str) -> &mut Self {
+    pub(crate) fn complete_register_read(
+        &mut self,
+        asked: PendingOp,
+        version: u64,
+        value: &str,
+    ) -> &mut Self {
         let value = (version > 0).then(|| value.to_owned());
         self.ok(asked, Outcome::Register { version, value })
     }
 
     pub(crate) fn register_read(&mut self, process: &'static str, version: u64, value: &str) -> &mut Self {
-        let asked = self.ask_register_read(process);
-        self.answer_register(asked, version, value)
+        let asked = self.invoke_register_read(process);
+        self.complete_register_read(asked, version, value)
     }
 }
 
@@ -260,7 +267,7 @@ pub(crate) fn checker() -> Checker {
 }
 
 /// What a checker finds, each kind once.
-pub(crate) fn kinds(checker: &Checker, events: Vec<Event>) -> BTreeSet<Kind> {
+pub(crate) fn kinds(checker: &Checker, events: Vec<Event>) -> BTreeSet<ViolationKind> {
     let report = checker.check(&History::new(events));
     report.violations.iter().map(|violation| violation.kind).collect()
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::Mode;
-use leasehold_history::{Call, Checker, History, Outcome, Removal, What};
+use leasehold_history::{Call, Checker, EventKind, History, Outcome, RemovalCause};
 
 use crate::script::{P, S, Script, X, checker};
 
@@ -19,7 +19,7 @@ fn assert_accepted(cases: &[Case]) {
 }
 
 #[test]
-fn lost_answers() {
+fn lost_replies() {
     assert_accepted(&[
         ("an unanswered write that took effect", |s| {
             let a = s.lock("a", 1);
@@ -45,31 +45,32 @@ fn lost_answers() {
         }),
         ("a write that never ended because its process was killed", |s| {
             let a = s.lock("a", 1);
-            s.ask_write(a, 0, 5);
+            s.invoke_write(a, 0, 5);
             s.kill("a");
             let b = s.lock("b", 2);
             s.read(b, 1, 5).write(b, 1, 2).wait(60_000).quiescent(&[]);
         }),
         ("an unanswered register write that took effect late", |s| {
             s.register_write("a", "one", 1);
-            let two = s.ask_register_write("a", "two", None);
+            let two = s.invoke_register_write("a", "two", None);
             s.info(two, "Indeterminate").register_read("b", 1, "one").register_read("b", 7, "two");
         }),
         ("an unanswered register write that was overwritten unseen", |s| {
-            let one = s.ask_register_write("a", "one", None);
+            let one = s.invoke_register_write("a", "one", None);
             s.info(one, "Indeterminate").register_write("b", "two", 9).register_read("a", 9, "two");
         }),
         ("a compare-and-set that lost against an unanswered write", |s| {
             s.register_write("a", "one", 1);
-            let two = s.ask_register_write("a", "two", Some(1));
+            let two = s.invoke_register_write("a", "two", Some(1));
             s.info(two, "Indeterminate");
-            let three = s.ask_register_write("b", "three", Some(1));
+            let three = s.invoke_register_write("b", "three", Some(1));
             s.ok(three, Outcome::VersionDiffers).register_read("b", 2, "two");
         }),
         ("register operations that overlap", |s| {
-            let (one, two) = (s.ask_register_write("a", "one", None), s.ask_register_write("b", "two", None));
-            let (early, late) = (s.ask_register_read("c"), s.ask_register_read("d"));
-            s.answer_register(early, 4, "two").answer_register(late, 0, "");
+            let (one, two) =
+                (s.invoke_register_write("a", "one", None), s.invoke_register_write("b", "two", None));
+            let (early, late) = (s.invoke_register_read("c"), s.invoke_register_read("d"));
+            s.complete_register_read(early, 4, "two").complete_register_read(late, 0, "");
             s.ok(one, Outcome::Written { version: 5 }).ok(two, Outcome::Written { version: 4 });
             s.register_read("c", 5, "one");
         }),
@@ -87,15 +88,15 @@ fn overlaps_that_are_explained() {
         }),
         ("who is paused on its way hears of its grant after the next one's", |s| {
             s.entry(1, X);
-            let b = s.ask("b", X);
-            s.pause("b").gone(1, Removal::Expired).entry(2, X).wait(1_000);
+            let b = s.invoke_acquire("b", X);
+            s.pause("b").entry_removed(1, RemovalCause::Expired).entry(2, X).wait(1_000);
             let a = s.lock("a", 2);
             s.grant(b, 1);
             s.resume("b").release(a);
         }),
         ("whose entry was removed by force hears of its grant after the next one's", |s| {
-            let b = s.ask("b", X);
-            s.entry(1, X).entry(2, X).gone(1, Removal::Forced);
+            let b = s.invoke_acquire("b", X);
+            s.entry(1, X).entry(2, X).entry_removed(1, RemovalCause::Forced);
             let a = s.lock("a", 2);
             s.release(a);
             let b = s.grant(b, 1);
@@ -104,9 +105,9 @@ fn overlaps_that_are_explained() {
         ("a cohort passes its turn on before it hears that its entry was removed by force", |s| {
             s.entry(1, X).entry(2, X);
             let first = s.lock("a", 1);
-            s.gone(1, Removal::Forced);
+            s.entry_removed(1, RemovalCause::Forced);
             let b = s.lock("b", 2);
-            let next = s.ask("a", X);
+            let next = s.invoke_acquire("a", X);
             s.release(first);
             let next = s.grant_turn(next, 1, 1);
             s.lost(next).release(b);
@@ -126,7 +127,7 @@ fn overlaps_that_are_explained() {
         ("an administrator removed the entry, and the next is granted at once", |s| {
             s.entry(1, X);
             let a = s.lock("a", 1);
-            s.entry(2, X).gone(1, Removal::Forced);
+            s.entry(2, X).entry_removed(1, RemovalCause::Forced);
             let b = s.lock("b", 2);
             s.lost(a).release(b);
         }),
@@ -152,7 +153,7 @@ fn overlaps_that_are_explained() {
         ("readers in any order", |s| {
             let (one, two) = (s.lock_as("a", S, 1), s.lock_as("b", S, 2));
             s.read(two, 0, 0).read(one, 0, 0);
-            let (three, four) = (s.ask("c", S), s.ask("d", S));
+            let (three, four) = (s.invoke_acquire("c", S), s.invoke_acquire("d", S));
             s.grant(four, 4);
             s.grant(three, 3);
         }),
@@ -175,13 +176,13 @@ fn overlaps_that_are_explained() {
 fn queues() {
     assert_accepted(&[
         ("first come, first served, and one gave up", |s| {
-            let (a, b, c) = (s.ask("a", X), s.ask("b", X), s.ask("c", X));
+            let (a, b, c) = (s.invoke_acquire("a", X), s.invoke_acquire("b", X), s.invoke_acquire("c", X));
             s.entry(1, X).entry(2, X).entry(3, X);
             let a = s.grant(a, 1);
-            s.info(b, "Cancelled").gone(2, Removal::Withdrawn);
-            s.release(a).gone(1, Removal::Withdrawn);
+            s.info(b, "Cancelled").entry_removed(2, RemovalCause::Withdrawn);
+            s.release(a).entry_removed(1, RemovalCause::Withdrawn);
             let c = s.grant(c, 3);
-            s.release(c).gone(3, Removal::Withdrawn).quiescent(&[]);
+            s.release(c).entry_removed(3, RemovalCause::Withdrawn).quiescent(&[]);
         }),
         ("a small request that still fits", |s| {
             let two = Mode::Permits { count: 2, limit: 3, granted: false };
@@ -190,17 +191,17 @@ fn queues() {
             s.lock_as("b", P, 2);
         }),
         ("tries that found nobody and somebody", |s| {
-            let a = s.ask_try("a");
+            let a = s.invoke_try("a");
             s.entry(1, X);
             let a = s.grant(a, 1);
-            let b = s.ask_try("b");
-            s.ok(b, Outcome::Busy).release(a).gone(1, Removal::Withdrawn).quiescent(&[]);
+            let b = s.invoke_try("b");
+            s.ok(b, Outcome::Busy).release(a).entry_removed(1, RemovalCause::Withdrawn).quiescent(&[]);
         }),
         ("a downgrade lets the readers behind it in", |s| {
             s.entry(1, X).entry(2, S);
             let w = s.lock("w", 1);
             let downgrade = s.invoke("w", Call::Downgrade { hold: w.op });
-            s.note("tap", What::EntryChanged { lock: "L".into(), entry: "1".into(), mode: S });
+            s.record("tap", EventKind::EntryChanged { lock: "L".into(), entry: "1".into(), mode: S });
             s.lock_as("r", S, 2);
             s.ok(downgrade, Outcome::Done);
         }),
@@ -208,12 +209,12 @@ fn queues() {
             s.entry(1, X).entry(2, S);
             let w = s.lock("w", 1);
             let downgrade = s.invoke("w", Call::Downgrade { hold: w.op });
-            s.note("tap", What::EntryChanged { lock: "L".into(), entry: "1".into(), mode: S });
+            s.record("tap", EventKind::EntryChanged { lock: "L".into(), entry: "1".into(), mode: S });
             let r = s.lock_as("r", S, 2);
             s.read(r, 0, 0).info(downgrade, "Lost").lost(w);
         }),
         ("local turns share an entry", |s| {
-            let (a, b) = (s.ask("a", X), s.ask_try("a"));
+            let (a, b) = (s.invoke_acquire("a", X), s.invoke_try("a"));
             s.entry(1, X);
             let a = s.grant(a, 1);
             s.release(a);
@@ -223,14 +224,14 @@ fn queues() {
         ("a queue whose directory was deleted counts from the beginning again", |s| {
             let created = |order, position| {
                 let (lock, entry) = ("L".into(), format!("{order}"));
-                What::EntryCreated { lock, entry, order, position, mode: X }
+                EventKind::EntryCreated { lock, entry, order, position, mode: X }
             };
-            s.note("tap", created(1, 8));
+            s.record("tap", created(1, 8));
             let a = s.lock("a", 1);
-            s.release(a).gone(1, Removal::Withdrawn);
-            s.note("tap", created(2, 0));
+            s.release(a).entry_removed(1, RemovalCause::Withdrawn);
+            s.record("tap", created(2, 0));
             let b = s.lock("b", 2);
-            s.release(b).gone(2, Removal::Withdrawn).quiescent(&[]);
+            s.release(b).entry_removed(2, RemovalCause::Withdrawn).quiescent(&[]);
         }),
     ]);
 }
@@ -239,12 +240,12 @@ fn queues() {
 fn waiting_that_is_explained() {
     assert_accepted(&[
         ("a fault goes on", |s| {
-            let asked = s.ask("a", X);
+            let asked = s.invoke_acquire("a", X);
             s.wait(2_000).fault(1).wait(60_000).heal(1).wait(2_000);
             s.grant(asked, 1);
         }),
         ("one fault after the other", |s| {
-            let asked = s.ask("a", X);
+            let asked = s.invoke_acquire("a", X);
             for fault in 1..20 {
                 s.wait(4_000).fault(fault).heal(fault);
             }
@@ -252,7 +253,7 @@ fn waiting_that_is_explained() {
         }),
         ("somebody is paused", |s| {
             let a = s.lock("a", 1);
-            let b = s.ask("b", X);
+            let b = s.invoke_acquire("b", X);
             s.pause("a").wait(20_000).resume("a").release(a);
             s.grant(b, 2);
         }),
@@ -260,9 +261,9 @@ fn waiting_that_is_explained() {
 }
 
 #[test]
-fn what_a_service_does_not_promise_is_not_asked_of_it() {
+fn disabled_checks_report_no_violations() {
     let mut script = Script::default();
-    let (a, b) = (script.ask("a", X), script.ask("b", X));
+    let (a, b) = (script.invoke_acquire("a", X), script.invoke_acquire("b", X));
     script.entry(1, X).entry(2, X);
     script.grant(b, 2);
     script.grant(a, 1);
@@ -271,45 +272,45 @@ fn what_a_service_does_not_promise_is_not_asked_of_it() {
         let report = checker.check(&history);
         report.violations.iter().map(|violation| violation.kind).collect::<Vec<_>>()
     };
-    use leasehold_history::Kind::{Overtaken, TokenNotRising, TwoBelievers};
-    assert_eq!(kinds(Checker::new().without_exclusive_belief().without_order()), [TokenNotRising]);
+    use leasehold_history::ViolationKind::{Overtaken, TokenNotRising, TwoHolders};
+    assert_eq!(kinds(Checker::new().without_mutual_exclusion().without_order()), [TokenNotRising]);
     let mut strict = kinds(Checker::new());
     strict.sort_unstable();
-    assert_eq!(strict, [TwoBelievers, TokenNotRising, Overtaken]);
+    assert_eq!(strict, [TwoHolders, TokenNotRising, Overtaken]);
 }
 
 /// As after a jump of the clock that a service counts expiries by.
 #[test]
-fn who_expired_on_the_way_may_hear_of_its_grant_after_the_next_one() {
-    use leasehold_history::Kind::TokenNotRising;
+fn grant_of_expired_entry_may_return_after_the_next_grant() {
+    use leasehold_history::ViolationKind::TokenNotRising;
     let mut script = Script::default();
-    let b = script.ask("b", X);
-    script.entry(1, X).gone(1, Removal::Expired).entry(2, X);
+    let b = script.invoke_acquire("b", X);
+    script.entry(1, X).entry_removed(1, RemovalCause::Expired).entry(2, X);
     let a = script.lock("a", 2);
-    script.release(a).gone(2, Removal::Withdrawn);
+    script.release(a).entry_removed(2, RemovalCause::Withdrawn);
     let b = script.grant(b, 1);
     script.lost(b);
     let history = History::new(script.events);
     let rises = |checker: Checker| {
         !checker.check(&history).violations.iter().any(|violation| violation.kind == TokenNotRising)
     };
-    assert!(rises(Checker::new().without_exclusive_belief()));
+    assert!(rises(Checker::new().without_mutual_exclusion()));
     assert!(!rises(Checker::new()));
 }
 
 /// The next one is granted at the removal, and the tap reads of it at its own pace.
 #[test]
 fn a_forced_removal_may_be_seen_after_the_grants_around_it() {
-    use leasehold_history::Kind::TokenNotRising;
+    use leasehold_history::ViolationKind::TokenNotRising;
     let mut script = Script::default();
-    let b = script.ask("b", X);
+    let b = script.invoke_acquire("b", X);
     script.entry(1, X).entry(2, X);
     let a = script.lock("a", 2);
     let b = script.grant(b, 1);
-    script.wait(20).gone(1, Removal::Forced).lost(b).release(a);
+    script.wait(20).entry_removed(1, RemovalCause::Forced).lost(b).release(a);
     let history = History::new(script.events);
     let rises = |tap_lag| {
-        let checker = Checker::new().tap_lag(Duration::from_millis(tap_lag));
+        let checker = Checker::new().event_log_lag(Duration::from_millis(tap_lag));
         !checker.check(&history).violations.iter().any(|violation| violation.kind == TokenNotRising)
     };
     assert!(rises(100));
@@ -317,16 +318,16 @@ fn a_forced_removal_may_be_seen_after_the_grants_around_it() {
 }
 
 #[test]
-fn a_try_may_look_after_its_entry_was_created() {
-    use leasehold_history::Kind::{Overtaken, TryOvertook};
+fn try_may_read_the_queue_after_creating_its_entry() {
+    use leasehold_history::ViolationKind::{Overtaken, TryOvertook};
     let tries = |leaves_in_time: bool| {
         let mut script = Script::default();
         script.entry(1, X);
         let a = script.lock("a", 1);
-        let b = script.ask_try("b");
+        let b = script.invoke_try("b");
         script.entry(2, X);
         if leaves_in_time {
-            script.release(a).gone(1, Removal::Withdrawn);
+            script.release(a).entry_removed(1, RemovalCause::Withdrawn);
         }
         script.grant(b, 2);
         History::new(script.events)
@@ -335,24 +336,25 @@ fn a_try_may_look_after_its_entry_was_created() {
         let violations = checker.check(history).violations.into_iter().map(|violation| violation.kind);
         violations.filter(|kind| matches!(kind, Overtaken | TryOvertook)).collect::<Vec<_>>()
     };
-    let later = || Checker::new().tries_look_after_creating();
+    let later = || Checker::new().without_atomic_tries();
     assert_eq!(order(Checker::new(), &tries(true)), [TryOvertook]);
     assert_eq!(order(later(), &tries(true)), []);
     assert_eq!(order(later(), &tries(false)), [Overtaken], "somebody is still ahead");
 }
 
 #[test]
-fn a_try_passes_an_entry_whose_expiry_the_tap_sees_late() {
-    use leasehold_history::Kind::TryOvertook;
+fn try_passes_an_entry_whose_expiry_is_logged_late() {
+    use leasehold_history::ViolationKind::TryOvertook;
     let overtakes = |why| {
         let mut script = Script::default();
         let lost = script.entry(1, X).lock("a", 1);
-        let b = script.ask_try("b");
-        script.entry(2, X).wait(5).gone(1, why).lost(lost);
+        let b = script.invoke_try("b");
+        script.entry(2, X).wait(5).entry_removed(1, why).lost(lost);
         script.grant(b, 2);
-        let checked = Checker::new().tap_lag(Duration::from_millis(10)).check(&History::new(script.events));
+        let checked =
+            Checker::new().event_log_lag(Duration::from_millis(10)).check(&History::new(script.events));
         checked.violations.iter().any(|violation| violation.kind == TryOvertook)
     };
-    assert!(!overtakes(Removal::Expired));
-    assert!(overtakes(Removal::Withdrawn), "it was there when the try was made");
+    assert!(!overtakes(RemovalCause::Expired));
+    assert!(overtakes(RemovalCause::Withdrawn), "it was there when the try was made");
 }

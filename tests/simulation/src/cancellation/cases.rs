@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use leasehold_core::{Cohort, CohortMutex, Coordinator, Error, Held, MultiLock, Recipe, Updated};
 
-use super::{Case, Doing, Obstacle, Scene};
+use super::{Case, Fixture, Obstacle, OperationFuture};
 
 /// How long a bounded wait waits: longer than any obstacle is there.
-const PATIENCE: Duration = Duration::from_millis(300);
+const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The permits of the semaphore.
 const LIMIT: u32 = 3;
@@ -15,7 +15,7 @@ const LIMIT: u32 = 3;
 /// An operation: a future of the node, whose outcome is dropped.
 macro_rules! operate {
     (|$node:ident| $operation:expr) => {
-        |scene: Scene| -> Doing<()> {
+        |scene: Fixture| -> OperationFuture<()> {
             Box::pin(async move {
                 let $node = &scene.node;
                 let _outcome = $operation;
@@ -27,7 +27,7 @@ macro_rules! operate {
 /// What the other one holds.
 macro_rules! obstacle {
     (|$other:ident| $operation:expr) => {
-        Some(|scene: Scene| -> Doing<Obstacle> {
+        Some(|scene: Fixture| -> OperationFuture<Obstacle> {
             Box::pin(async move {
                 let $other = &scene.other;
                 Box::new($operation.expect("nothing is in the way")) as Obstacle
@@ -39,7 +39,7 @@ macro_rules! obstacle {
 /// Whether the other one gets it.
 macro_rules! next {
     (|$other:ident| $operation:expr) => {
-        |scene: Scene| -> Doing<bool> {
+        |scene: Fixture| -> OperationFuture<bool> {
             Box::pin(async move {
                 let $other = &scene.other;
                 $operation
@@ -53,7 +53,7 @@ fn multi(node: &Coordinator) -> MultiLock {
 }
 
 fn cohort(node: &Coordinator) -> CohortMutex {
-    node.mutex("m0").cohort(Cohort::new().linger(PATIENCE))
+    node.mutex("m0").cohort(Cohort::new().linger(ACQUIRE_TIMEOUT))
 }
 
 async fn work(_held: Held) {
@@ -93,7 +93,7 @@ fn mutexes() -> Vec<Case> {
     vec![
         case("lock", operate!(|node| node.mutex("m0").lock().await)),
         case("try_lock", operate!(|node| node.mutex("m0").try_lock().await)),
-        case("try_lock_for", operate!(|node| node.mutex("m0").try_lock_for(PATIENCE).await)),
+        case("try_lock_for", operate!(|node| node.mutex("m0").try_lock_for(ACQUIRE_TIMEOUT).await)),
         case("with", operate!(|node| node.mutex("m0").with(work).await)),
         case(
             "release",
@@ -104,7 +104,7 @@ fn mutexes() -> Vec<Case> {
         ),
         case(
             "release of a minimum hold",
-            operate!(|node| match node.mutex("m0").min_hold(PATIENCE).lock().await {
+            operate!(|node| match node.mutex("m0").min_hold(ACQUIRE_TIMEOUT).lock().await {
                 Ok(guard) => guard.release().await.is_ok(),
                 Err(_) => false,
             }),
@@ -131,7 +131,7 @@ fn cohorts() -> Vec<Case> {
     vec![
         case("lock", operate!(|node| cohort(node).lock().await)),
         case("try_lock", operate!(|node| cohort(node).try_lock().await)),
-        case("try_lock_for", operate!(|node| cohort(node).try_lock_for(PATIENCE).await)),
+        case("try_lock_for", operate!(|node| cohort(node).try_lock_for(ACQUIRE_TIMEOUT).await)),
         case("with", operate!(|node| cohort(node).with(work).await)),
         case(
             "release after another turn",
@@ -158,11 +158,11 @@ fn rw_locks() -> Vec<Case> {
     vec![
         case("read", operate!(|node| node.rw_lock("rw").read().await)),
         case("try_read", operate!(|node| node.rw_lock("rw").try_read().await)),
-        case("try_read_for", operate!(|node| node.rw_lock("rw").try_read_for(PATIENCE).await)),
+        case("try_read_for", operate!(|node| node.rw_lock("rw").try_read_for(ACQUIRE_TIMEOUT).await)),
         case("with_read", operate!(|node| node.rw_lock("rw").with_read(work).await)),
         case("write", operate!(|node| node.rw_lock("rw").write().await)),
         case("try_write", operate!(|node| node.rw_lock("rw").try_write().await)),
-        case("try_write_for", operate!(|node| node.rw_lock("rw").try_write_for(PATIENCE).await)),
+        case("try_write_for", operate!(|node| node.rw_lock("rw").try_write_for(ACQUIRE_TIMEOUT).await)),
         case("with_write", operate!(|node| node.rw_lock("rw").with_write(work).await)),
         case(
             "downgrade",
@@ -194,10 +194,13 @@ fn semaphores() -> Vec<Case> {
         case("acquire_many", operate!(|node| node.semaphore("s", LIMIT).acquire_many(2).await)),
         case("try_acquire", operate!(|node| node.semaphore("s", LIMIT).try_acquire().await)),
         case("try_acquire_many", operate!(|node| node.semaphore("s", LIMIT).try_acquire_many(2).await)),
-        case("try_acquire_for", operate!(|node| node.semaphore("s", LIMIT).try_acquire_for(PATIENCE).await)),
+        case(
+            "try_acquire_for",
+            operate!(|node| node.semaphore("s", LIMIT).try_acquire_for(ACQUIRE_TIMEOUT).await),
+        ),
         case(
             "try_acquire_many_for",
-            operate!(|node| node.semaphore("s", LIMIT).try_acquire_many_for(2, PATIENCE).await),
+            operate!(|node| node.semaphore("s", LIMIT).try_acquire_many_for(2, ACQUIRE_TIMEOUT).await),
         ),
         case("with", operate!(|node| node.semaphore("s", LIMIT).with(work).await)),
         case(
@@ -223,7 +226,7 @@ fn elections() -> Vec<Case> {
         case("try_campaign", operate!(|node| node.election("e").try_campaign("node").await)),
         case(
             "try_campaign_for",
-            operate!(|node| node.election("e").try_campaign_for("node", PATIENCE).await),
+            operate!(|node| node.election("e").try_campaign_for("node", ACQUIRE_TIMEOUT).await),
         ),
         case(
             "proclaim",
@@ -255,7 +258,7 @@ fn multi_locks() -> Vec<Case> {
     vec![
         case("lock", operate!(|node| multi(node).lock().await)),
         case("try_lock", operate!(|node| multi(node).try_lock().await)),
-        case("try_lock_for", operate!(|node| multi(node).try_lock_for(PATIENCE).await)),
+        case("try_lock_for", operate!(|node| multi(node).try_lock_for(ACQUIRE_TIMEOUT).await)),
         case(
             "with",
             operate!(|node| multi(node)
@@ -291,10 +294,10 @@ fn groups() -> Vec<Case> {
                 Err(_) => false,
             }),
         ),
-        case("stay", operate!(|node| node.group("g").stay("node").await)),
+        case("stay", operate!(|node| node.group("g").join_persistent("node").await)),
         case(
             "leave after a stay",
-            operate!(|node| match node.group("g").stay("node").await {
+            operate!(|node| match node.group("g").join_persistent("node").await {
                 Ok(staying) => staying.leave().await.is_ok(),
                 Err(_) => false,
             }),
@@ -323,18 +326,18 @@ fn double_barriers() -> Vec<Case> {
     vec![
         case(
             "enter, alone for a while",
-            operate!(|node| tokio::time::timeout(PATIENCE, node.double_barrier("d", 2).enter())
+            operate!(|node| tokio::time::timeout(ACQUIRE_TIMEOUT, node.double_barrier("d", 2).enter())
                 .await
                 .is_ok()),
         ),
-        case("enter, of one", |scene: Scene| -> Doing<()> {
+        case("enter, of one", |scene: Fixture| -> OperationFuture<()> {
             Box::pin(async move {
                 // Another barrier: the number of parties is the same for all of one.
                 let barrier = scene.node.double_barrier("alone", 1);
                 let _inside = barrier.enter().await;
             })
         }),
-        case("enter and leave", |scene: Scene| -> Doing<()> {
+        case("enter and leave", |scene: Fixture| -> OperationFuture<()> {
             Box::pin(async move {
                 let barrier = scene.node.double_barrier("alone", 1);
                 if let Ok(inside) = barrier.enter().await {
@@ -409,11 +412,16 @@ fn registers() -> Vec<Case> {
             counter,
         ),
         case("latch", "count_down", operate!(|node| node.latch("l", 2).count_down().await), latch),
-        case("latch", "wait_for", operate!(|node| node.latch("l", 2).wait_for(PATIENCE).await), latch),
+        case("latch", "wait_for", operate!(|node| node.latch("l", 2).wait_for(ACQUIRE_TIMEOUT).await), latch),
         case("latch", "reset", operate!(|node| node.latch("l", 2).reset().await), latch),
         case("barrier", "set", operate!(|node| node.barrier("b").set().await), barrier),
         case("barrier", "lift", operate!(|node| node.barrier("b").lift().await), barrier),
-        case("barrier", "wait_for", operate!(|node| node.barrier("b").wait_for(PATIENCE).await), barrier),
+        case(
+            "barrier",
+            "wait_for",
+            operate!(|node| node.barrier("b").wait_for(ACQUIRE_TIMEOUT).await),
+            barrier,
+        ),
         case("once", "run", operate!(|node| node.once("o").run(result).await), once),
         case("once", "try_run", operate!(|node| node.once("o").try_run(result).await), once),
     ]

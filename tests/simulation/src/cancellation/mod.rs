@@ -18,7 +18,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, Entropy};
+use leasehold_core::{Coordinator, RandomSource};
 use leasehold_memory::{Fault, MemoryService, Operation};
 use leasehold_testkit::polls::poll_times;
 use tokio::runtime::Handle;
@@ -27,18 +27,18 @@ use tokio::time::sleep;
 use crate::run::runtime;
 use crate::world::queues;
 
-type Doing<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type OperationFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// One operation of a recipe.
 struct Case {
     recipe: &'static str,
     operation: &'static str,
     /// Makes the operation by `node`, and what belongs to it: a release, where it is the release that is asked about.
-    operate: fn(Scene) -> Doing<()>,
+    operate: fn(Fixture) -> OperationFuture<()>,
     /// What `other` has meanwhile that is in its way, if it waits.
-    obstacle: Option<fn(Scene) -> Doing<Obstacle>>,
+    obstacle: Option<fn(Fixture) -> OperationFuture<Obstacle>>,
     /// Whether the next one, `other`, gets what it asks for.
-    next: fn(Scene) -> Doing<bool>,
+    next: fn(Fixture) -> OperationFuture<bool>,
 }
 
 /// Gone when it is dropped.
@@ -46,7 +46,7 @@ type Obstacle = Box<dyn Any + Send>;
 
 /// Two processes.
 #[derive(Clone)]
-struct Scene {
+struct Fixture {
     service: MemoryService,
     node: Coordinator,
     other: Coordinator,
@@ -54,7 +54,7 @@ struct Scene {
 
 /// What goes wrong with the first calls of an operation.
 #[derive(Debug, Clone, Copy)]
-struct Trouble {
+struct InjectedFault {
     operation: Option<Operation>,
     fault: Fault,
 }
@@ -62,29 +62,29 @@ struct Trouble {
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 const TTL: Duration = Duration::from_secs(20);
 /// Between spurious polls.
-const PACE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the obstacle is there.
-const OBSTRUCTED: Duration = Duration::from_millis(70);
+const OBSTACLE_DURATION: Duration = Duration::from_millis(70);
 /// Longer than everything that goes on in the background.
-const SETTLED: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// How many calls of a kind go wrong.
-const TROUBLED: usize = 2;
+const FAULTY_CALLS: usize = 2;
 /// More polls than any operation takes that ends.
-const MOST_POLLS: usize = 2000;
+const MAX_POLLS: usize = 2000;
 
-const TROUBLES: [Trouble; 9] = {
-    const fn on(operation: Operation, fault: Fault) -> Trouble {
-        Trouble { operation: Some(operation), fault }
+const INJECTED_FAULTS: [InjectedFault; 9] = {
+    const fn on(operation: Operation, fault: Fault) -> InjectedFault {
+        InjectedFault { operation: Some(operation), fault }
     }
     const SOME: Duration = Duration::from_millis(150);
     [
-        Trouble { operation: None, fault: Fault::None },
+        InjectedFault { operation: None, fault: Fault::None },
         on(Operation::Enqueue, Fault::LoseReply),
         on(Operation::Enqueue, Fault::DeliverLate(SOME)),
         on(Operation::Enqueue, Fault::Delay(SOME)),
         on(Operation::Withdraw, Fault::LoseReply),
         on(Operation::Withdraw, Fault::Refuse),
-        on(Operation::Publish, Fault::DelayReply(SOME)),
+        on(Operation::UpdateEntry, Fault::DelayReply(SOME)),
         on(Operation::Write, Fault::LoseReply),
         on(Operation::Contenders, Fault::Stale),
     ]
@@ -92,7 +92,7 @@ const TROUBLES: [Trouble; 9] = {
 
 /// What was enumerated.
 #[derive(Debug, Default)]
-pub struct Enumerated {
+pub struct CancellationReport {
     /// The operations.
     pub operations: usize,
     /// How many futures were dropped at one of their polls.
@@ -105,13 +105,13 @@ pub struct Enumerated {
 ///
 /// # Panics
 /// As [`run`](crate::run).
-pub fn enumerate_cancellations() -> Enumerated {
-    let mut all = Enumerated::default();
+pub fn enumerate_cancellations() -> CancellationReport {
+    let mut all = CancellationReport::default();
     for case in cases::all() {
         all.operations += 1;
         for obstacle in [None, case.obstacle] {
-            for trouble in TROUBLES {
-                enumerate(&case, obstacle, trouble, &mut all);
+            for injected in INJECTED_FAULTS {
+                enumerate(&case, obstacle, injected, &mut all);
             }
             if case.obstacle.is_none() {
                 break;
@@ -123,22 +123,22 @@ pub fn enumerate_cancellations() -> Enumerated {
 
 fn enumerate(
     case: &Case,
-    obstacle: Option<fn(Scene) -> Doing<Obstacle>>,
-    trouble: Trouble,
-    all: &mut Enumerated,
+    obstacle: Option<fn(Fixture) -> OperationFuture<Obstacle>>,
+    injected: InjectedFault,
+    all: &mut CancellationReport,
 ) {
     for polls in 0.. {
-        let (ended, problem) = runtime(polls as u64).block_on(drop_at(case, obstacle, trouble, polls));
+        let (ended, problem) = runtime(polls as u64).block_on(drop_at(case, obstacle, injected, polls));
         if let Some(problem) = problem {
             let setting = if obstacle.is_some() { "held" } else { "free" };
-            all.failures.push(format!("{case}, {setting}, {trouble}, dropped at poll {polls}: {problem}"));
+            all.failures.push(format!("{case}, {setting}, {injected}, dropped at poll {polls}: {problem}"));
         }
         if ended {
             return;
         }
         all.cancellations += 1;
-        if polls == MOST_POLLS {
-            return all.failures.push(format!("{case}, {trouble}: it does not end"));
+        if polls == MAX_POLLS {
+            return all.failures.push(format!("{case}, {injected}: it does not end"));
         }
     }
 }
@@ -146,31 +146,31 @@ fn enumerate(
 /// Whether the operation ended by itself, and what it left.
 async fn drop_at(
     case: &Case,
-    obstacle: Option<fn(Scene) -> Doing<Obstacle>>,
-    trouble: Trouble,
+    obstacle: Option<fn(Fixture) -> OperationFuture<Obstacle>>,
+    injected: InjectedFault,
     polls: usize,
 ) -> (bool, Option<String>) {
-    let scene = Scene::new().await;
+    let fixture = Fixture::new().await;
     if let Some(obstacle) = obstacle {
-        let obstacle = obstacle(scene.clone()).await;
+        let obstacle = obstacle(fixture.clone()).await;
         tokio::spawn(async move {
-            sleep(OBSTRUCTED).await;
+            sleep(OBSTACLE_DURATION).await;
             drop(obstacle);
         });
     }
     let met = AtomicUsize::new(0);
-    scene.service.on_call(move |call| {
+    fixture.service.on_call(move |call| {
         let is_met =
-            trouble.operation == Some(call.operation) && met.fetch_add(1, Ordering::Relaxed) < TROUBLED;
-        if is_met { trouble.fault } else { Fault::None }
+            injected.operation == Some(call.operation) && met.fetch_add(1, Ordering::Relaxed) < FAULTY_CALLS;
+        if is_met { injected.fault } else { Fault::None }
     });
-    let ended = poll_times((case.operate)(scene.clone()), polls, PACE).await.is_some();
-    sleep(SETTLED).await;
-    scene.service.clear_on_call();
-    (ended, scene.problem(case).await)
+    let ended = poll_times((case.operate)(fixture.clone()), polls, POLL_INTERVAL).await.is_some();
+    sleep(SETTLE_TIME).await;
+    fixture.service.clear_on_call();
+    (ended, fixture.problem(case).await)
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         let service = MemoryService::with_tokio_time();
         let node = connect(&service, 1).await;
@@ -186,19 +186,19 @@ impl Scene {
                 return Some(format!("{path}: {left:?} is left"));
             }
         }
-        let next = tokio::time::timeout(SETTLED, (case.next)(self.clone())).await;
+        let next = tokio::time::timeout(SETTLE_TIME, (case.next)(self.clone())).await;
         match next {
             Ok(true) => {}
             Ok(false) => return Some("the next one does not get it".to_owned()),
             Err(_) => return Some("the next one waits".to_owned()),
         }
         for coordinator in [&self.node, &self.other] {
-            if let Err(error) = coordinator.shutdown(SETTLED).await {
+            if let Err(error) = coordinator.shutdown(SETTLE_TIME).await {
                 return Some(error.to_string());
             }
         }
         // What a withdrawn request on its way might still do goes with the session.
-        sleep(SETTLED).await;
+        sleep(SETTLE_TIME).await;
         (!self.service.is_empty()).then(|| format!("left in the end: {:?}", self.service.keys("")))
     }
 }
@@ -208,7 +208,7 @@ async fn connect(service: &MemoryService, seed: u64) -> Coordinator {
         .ttl(TTL)
         .request_timeout(REQUEST_TIMEOUT)
         .runtime(Handle::current())
-        .entropy(Entropy::seeded(seed))
+        .random_source(RandomSource::seeded(seed))
         .connect()
         .await
         .expect("nothing is in the way")
@@ -220,7 +220,7 @@ impl fmt::Display for Case {
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for InjectedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.operation {
             Some(operation) => write!(f, "{operation} {:?}", self.fault),
@@ -230,19 +230,19 @@ impl fmt::Display for Trouble {
 }
 
 /// The check checked: the same of an operation that leaks what it has locked.
-pub fn enumerate_a_leak() -> Enumerated {
+pub fn enumerate_a_leak() -> CancellationReport {
     let leaky = Case {
         recipe: "mutex",
         operation: "lock, and forget",
-        operate: |scene| {
+        operate: |fixture| {
             Box::pin(async move {
-                std::mem::forget(scene.node.mutex("m0").lock().await);
+                std::mem::forget(fixture.node.mutex("m0").lock().await);
             })
         },
         obstacle: None,
         next: |_scene| Box::pin(async { true }),
     };
-    let mut all = Enumerated::default();
-    enumerate(&leaky, None, TROUBLES[0], &mut all);
+    let mut all = CancellationReport::default();
+    enumerate(&leaky, None, INJECTED_FAULTS[0], &mut all);
     all
 }

@@ -7,21 +7,21 @@ use std::sync::Arc;
 use leasehold::{Coordinator, Error};
 use tokio::sync::mpsc;
 
-use crate::refuse;
+use crate::exit_with_error;
 
 /// Says what happens in the name of an ID.
 #[derive(Clone)]
-pub(crate) struct Voice(Arc<str>);
+pub(crate) struct Reporter(Arc<str>);
 
-impl Voice {
-    pub(crate) fn say(&self, outcome: impl Display) {
+impl Reporter {
+    pub(crate) fn report(&self, outcome: impl Display) {
         println!("{} {outcome}", self.0);
     }
 }
 
 /// One ID: its commands, one after the other, and what it says.
 pub(crate) struct Actor {
-    pub(crate) voice: Voice,
+    pub(crate) reporter: Reporter,
     pub(crate) coordinator: Coordinator,
     commands: mpsc::UnboundedReceiver<String>,
     /// The newest of them.
@@ -30,19 +30,19 @@ pub(crate) struct Actor {
 
 impl Actor {
     pub(crate) fn new(id: &str, coordinator: Coordinator, commands: mpsc::UnboundedReceiver<String>) -> Self {
-        Self { voice: Voice(id.into()), coordinator, commands, command: String::new() }
+        Self { reporter: Reporter(id.into()), coordinator, commands, command: String::new() }
     }
 
     pub(crate) async fn run(mut self) {
         while let Some(command) = self.next().await {
             let words: Vec<&str> = command.split_whitespace().collect();
-            if let Err(error) = self.carry_out(&words).await {
-                self.say_error(&error);
+            if let Err(error) = self.execute(&words).await {
+                self.report_error(&error);
             }
         }
     }
 
-    async fn carry_out(&mut self, words: &[&str]) -> Result<(), Error> {
+    async fn execute(&mut self, words: &[&str]) -> Result<(), Error> {
         match words {
             ["mutex", rest @ ..] => self.mutex(rest).await,
             ["rw_lock", rest @ ..] => self.rw_lock(rest).await,
@@ -60,10 +60,10 @@ impl Actor {
             ["admin", rest @ ..] => self.admin(rest).await,
             // It was meant for work that has ended meanwhile.
             ["finish" | "fail"] => {
-                self.say("nothing runs");
+                self.report("nothing runs");
                 Ok(())
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
     }
 
@@ -74,27 +74,27 @@ impl Actor {
         Some(command)
     }
 
-    pub(crate) fn say(&self, outcome: impl Display) {
-        self.voice.say(outcome);
+    pub(crate) fn report(&self, outcome: impl Display) {
+        self.reporter.report(outcome);
     }
 
-    pub(crate) fn say_error(&self, error: &Error) {
+    pub(crate) fn report_error(&self, error: &Error) {
         let reason = error.loss_reason().map_or("-".to_owned(), |reason| format!("{reason:?}"));
-        self.say(format_args!("error {:?} {reason}: {error}", error.kind()));
+        self.report(format_args!("error {:?} {reason}: {error}", error.kind()));
     }
 
     /// Ends the process: the test says what has no meaning here.
-    pub(crate) fn misunderstood(&self) -> ! {
-        refuse(&format!("{} does not understand {:?}", self.voice.0, self.command));
+    pub(crate) fn exit_on_bad_command(&self) -> ! {
+        exit_with_error(&format!("{} does not understand {:?}", self.reporter.0, self.command));
     }
 
     /// An argument of another type than text.
     pub(crate) fn parse<T: FromStr>(&self, word: &str) -> T {
         match word.parse() {
             Ok(parsed) => parsed,
-            Err(_) => refuse(&format!(
+            Err(_) => exit_with_error(&format!(
                 "{} does not understand {:?}: {word:?} is no {}",
-                self.voice.0,
+                self.reporter.0,
                 self.command,
                 std::any::type_name::<T>()
             )),

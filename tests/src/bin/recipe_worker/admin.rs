@@ -2,35 +2,35 @@
 
 use std::time::Duration;
 
-use leasehold::{Error, Recipe, Standing};
+use leasehold::{ContenderState, Error, Recipe};
 
 use crate::actor::Actor;
-use crate::refuse;
+use crate::exit_with_error;
 
 impl Actor {
     pub(crate) async fn admin(&mut self, words: &[&str]) -> Result<(), Error> {
-        let [verb, recipe, name, rest @ ..] = words else { self.misunderstood() };
+        let [verb, recipe, name, rest @ ..] = words else { self.exit_on_bad_command() };
         let (admin, recipe) = (self.coordinator.admin().grace(Duration::ZERO), recipe_of(recipe));
         match (*verb, rest) {
             ("contenders", []) => {
                 let contenders = admin.contenders(recipe, name).await?;
                 let shown = contenders.iter().map(|contender| {
-                    let standing = match contender.standing {
-                        Standing::Holds => "holds",
-                        Standing::Waits => "waits",
+                    let standing = match contender.state {
+                        ContenderState::Holding => "holds",
+                        ContenderState::Waiting => "waits",
                     };
                     let pid = contender.details.as_ref().map_or(0, |details| details.holder.pid);
                     format!(" {standing}:{pid}")
                 });
-                self.say(format_args!("contenders{}", shown.collect::<String>()));
+                self.report(format_args!("contenders{}", shown.collect::<String>()));
             }
             ("ask", [who]) => {
-                self.say(format_args!("asked {}", admin.ask_to_release(recipe, name, who).await?));
+                self.report(format_args!("asked {}", admin.ask_to_release(recipe, name, who).await?));
             }
             ("force_release", [who]) => {
-                self.say(format_args!("released {:?}", admin.force_release(recipe, name, who).await?));
+                self.report(format_args!("released {:?}", admin.force_release(recipe, name, who).await?));
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
         Ok(())
     }
@@ -43,6 +43,6 @@ fn recipe_of(word: &str) -> Recipe {
         "semaphore" => Recipe::Semaphore,
         "election" => Recipe::Election,
         "double_barrier" => Recipe::DoubleBarrier,
-        _ => refuse(&format!("{word:?} is no recipe that has contenders")),
+        _ => exit_with_error(&format!("{word:?} is no recipe that has contenders")),
     }
 }

@@ -3,24 +3,24 @@
 use std::path::PathBuf;
 
 use leasehold::{Error, GroupEvent, OwnedItem};
-use leasehold_tests::Witness;
+use leasehold_tests::FlockChecker;
 
-use crate::actor::{Actor, Voice};
-use crate::holds::Place;
-use crate::locks::seen;
+use crate::actor::{Actor, Reporter};
+use crate::holds::AnyGuard;
+use crate::locks::exit_on_violation;
 
 impl Actor {
     pub(crate) async fn group(&mut self, words: &[&str]) -> Result<(), Error> {
         match words {
             ["join", name, value] => {
                 let membership = self.coordinator.group(name).join((*value).to_owned()).await?;
-                self.hold(Place::Member(membership)).await
+                self.hold(AnyGuard::Member(membership)).await
             }
             ["members", name] => {
                 let members = self.coordinator.group(name).members().await?;
                 let values =
                     members.iter().map(|member| format!(" {}", String::from_utf8_lossy(&member.value)));
-                self.say(format_args!("members{}", values.collect::<String>()));
+                self.report(format_args!("members{}", values.collect::<String>()));
                 Ok(())
             }
             ["events", name] => {
@@ -31,59 +31,60 @@ impl Actor {
                         GroupEvent::Changed(member) => ("changed", member),
                         GroupEvent::Left(member) => ("left", member),
                     };
-                    self.say(format_args!("{what} {}", String::from_utf8_lossy(&member.value)));
+                    self.report(format_args!("{what} {}", String::from_utf8_lossy(&member.value)));
                 }
                 Ok(())
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
     }
 
     pub(crate) async fn partition(&mut self, words: &[&str]) -> Result<(), Error> {
-        let ["run", name, dir, items @ ..] = words else { self.misunderstood() };
+        let ["run", name, dir, items @ ..] = words else { self.exit_on_bad_command() };
         let partition = self.coordinator.group(name).partition(items)?;
-        let (voice, dir) = (self.voice.clone(), PathBuf::from(dir));
+        let (reporter, dir) = (self.reporter.clone(), PathBuf::from(dir));
         let stopped = async {
             match self.next().await.as_deref() {
                 Some("stop") | None => {}
-                Some(_) => self.misunderstood(),
+                Some(_) => self.exit_on_bad_command(),
             }
         };
-        partition.run(stopped, |item| own(voice.clone(), dir.clone(), item)).await?;
-        self.say("over");
+        partition.run(stopped, |item| work_on_item(reporter.clone(), dir.clone(), item)).await?;
+        self.report("over");
         Ok(())
     }
 
     pub(crate) async fn double_barrier(&mut self, words: &[&str]) -> Result<(), Error> {
-        let ["enter", name, parties] = words else { self.misunderstood() };
+        let ["enter", name, parties] = words else { self.exit_on_bad_command() };
         let inside = self.coordinator.double_barrier(name, self.parse(parties)).enter().await?;
-        self.say(format_args!("entered {}", inside.round()));
+        self.report(format_args!("entered {}", inside.round()));
         match self.next().await.as_deref() {
             Some("leave") => inside.leave().await?,
-            Some(_) => self.misunderstood(),
+            Some(_) => self.exit_on_bad_command(),
             None => return Ok(()),
         }
-        self.say("left");
+        self.report("left");
         Ok(())
     }
 }
 
 /// The work on an item, which ends when it is to end.
-async fn own(voice: Voice, dir: PathBuf, item: OwnedItem) {
-    let _witnessed = seen(Witness::new(&dir, item.item()).alone(item.held().fencing_token()));
-    voice.say(format_args!("owns {}", item.item()));
-    let _given = Given { voice, item: item.item().to_owned() };
+async fn work_on_item(reporter: Reporter, dir: PathBuf, item: OwnedItem) {
+    let _witnessed =
+        exit_on_violation(FlockChecker::new(&dir, item.item()).enter_exclusive(item.held().fencing_token()));
+    reporter.report(format_args!("owns {}", item.item()));
+    let _given = ReportOnDrop { reporter, item: item.item().to_owned() };
     item.cancellation_token().cancelled().await;
 }
 
 /// Says that an item is given up, also where the work on it is dropped because it was lost.
-struct Given {
-    voice: Voice,
+struct ReportOnDrop {
+    reporter: Reporter,
     item: String,
 }
 
-impl Drop for Given {
+impl Drop for ReportOnDrop {
     fn drop(&mut self) {
-        self.voice.say(format_args!("gave {}", self.item));
+        self.reporter.report(format_args!("gave {}", self.item));
     }
 }

@@ -10,7 +10,7 @@ use leasehold::{
 use crate::actor::Actor;
 
 /// The guard of any recipe.
-pub(crate) enum Place {
+pub(crate) enum AnyGuard {
     Mutex(MutexGuard),
     Reader(RwLockReadGuard),
     Writer(RwLockWriteGuard),
@@ -19,58 +19,58 @@ pub(crate) enum Place {
     Member(Membership),
 }
 
-impl Place {
+impl AnyGuard {
     fn held(&self) -> Held {
         match self {
-            Place::Mutex(guard) => guard.held(),
-            Place::Reader(guard) => guard.held(),
-            Place::Writer(guard) => guard.held(),
-            Place::Permit(permit) => permit.held(),
-            Place::Leader(leadership) => leadership.held(),
-            Place::Member(membership) => membership.held(),
+            AnyGuard::Mutex(guard) => guard.held(),
+            AnyGuard::Reader(guard) => guard.held(),
+            AnyGuard::Writer(guard) => guard.held(),
+            AnyGuard::Permit(permit) => permit.held(),
+            AnyGuard::Leader(leadership) => leadership.held(),
+            AnyGuard::Member(membership) => membership.held(),
         }
     }
 
     async fn release(self) -> Result<(), ReleaseError> {
         match self {
-            Place::Mutex(guard) => guard.release().await,
-            Place::Reader(guard) => guard.release().await,
-            Place::Writer(guard) => guard.release().await,
-            Place::Permit(permit) => permit.release().await,
-            Place::Leader(leadership) => leadership.resign().await,
-            Place::Member(membership) => membership.release().await,
+            AnyGuard::Mutex(guard) => guard.release().await,
+            AnyGuard::Reader(guard) => guard.release().await,
+            AnyGuard::Writer(guard) => guard.release().await,
+            AnyGuard::Permit(permit) => permit.release().await,
+            AnyGuard::Leader(leadership) => leadership.resign().await,
+            AnyGuard::Member(membership) => membership.release().await,
         }
     }
 }
 
 impl Actor {
     /// What came of an acquisition that does not wait.
-    pub(crate) async fn hold_if(&mut self, place: Option<Place>) -> Result<(), Error> {
-        match place {
-            Some(place) => self.hold(place).await,
+    pub(crate) async fn hold_if(&mut self, guard: Option<AnyGuard>) -> Result<(), Error> {
+        match guard {
+            Some(guard) => self.hold(guard).await,
             None => {
-                self.say("busy");
+                self.report("busy");
                 Ok(())
             }
         }
     }
 
     /// Holds until it is told to release.
-    pub(crate) async fn hold(&mut self, mut place: Place) -> Result<(), Error> {
+    pub(crate) async fn hold(&mut self, mut place: AnyGuard) -> Result<(), Error> {
         let held = place.held();
-        self.say(format_args!("granted {}", held.fencing_token()));
+        self.report(format_args!("granted {}", held.fencing_token()));
         let (mut lost, mut asked) = (pin!(held.lost()), pin!(held.asked_to_release()));
         let (mut is_lost, mut is_asked) = (false, false);
         loop {
             let command = tokio::select! {
                 reason = &mut lost, if !is_lost => {
                     is_lost = true;
-                    self.say(format_args!("lost {reason:?}"));
+                    self.report(format_args!("lost {reason:?}"));
                     continue;
                 }
                 who = &mut asked, if !is_asked => {
                     is_asked = true;
-                    self.say(format_args!("asked {who}"));
+                    self.report(format_args!("asked {who}"));
                     continue;
                 }
                 command = self.next() => command,
@@ -80,18 +80,18 @@ impl Actor {
             place = match (words.as_slice(), place) {
                 (["release"], place) => {
                     place.release().await.map_err(Error::from)?;
-                    self.say("released");
+                    self.report("released");
                     return Ok(());
                 }
-                (["downgrade"], Place::Writer(guard)) => {
+                (["downgrade"], AnyGuard::Writer(guard)) => {
                     let reader = guard.downgrade().await?;
-                    self.say("downgraded");
-                    Place::Reader(reader)
+                    self.report("downgraded");
+                    AnyGuard::Reader(reader)
                 }
                 (words, place) => {
                     match self.act(&held, &place, words).await {
-                        Ok(outcome) => self.say(outcome),
-                        Err(error) => self.say_error(&error),
+                        Ok(outcome) => self.report(outcome),
+                        Err(error) => self.report_error(&error),
                     }
                     place
                 }
@@ -100,22 +100,22 @@ impl Actor {
     }
 
     /// What leaves the hold as it is.
-    async fn act(&self, held: &Held, place: &Place, words: &[&str]) -> Result<String, Error> {
-        match (words, place) {
+    async fn act(&self, held: &Held, guard: &AnyGuard, words: &[&str]) -> Result<String, Error> {
+        match (words, guard) {
             (["write", register, value], _) => {
                 let version =
                     self.coordinator.register(register).write_held(held, (*value).to_owned()).await?;
                 Ok(format!("version {version}"))
             }
-            (["proclaim", value], Place::Leader(leadership)) => {
+            (["proclaim", value], AnyGuard::Leader(leadership)) => {
                 leadership.proclaim((*value).to_owned()).await?;
                 Ok("proclaimed".into())
             }
-            (["set_value", value], Place::Member(membership)) => {
+            (["set_value", value], AnyGuard::Member(membership)) => {
                 membership.set_value((*value).to_owned()).await?;
                 Ok("value set".into())
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
     }
 }

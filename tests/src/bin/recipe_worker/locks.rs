@@ -6,28 +6,28 @@ use std::pin::pin;
 use std::time::Duration;
 
 use leasehold::{Error, MultiLock};
-use leasehold_tests::{Gauge, Witness, Witnessed};
+use leasehold_tests::{FileConcurrencyCounter, FlockChecker, FlockGuard};
 use tokio::time::sleep;
 
 use crate::actor::Actor;
-use crate::holds::Place;
-use crate::refuse;
+use crate::exit_with_error;
+use crate::holds::AnyGuard;
 
 /// How long somebody stays inside who wants to be met there.
-const STAY: Duration = Duration::from_millis(2);
+const HOLD_TIME: Duration = Duration::from_millis(2);
 
 impl Actor {
     pub(crate) async fn mutex(&mut self, words: &[&str]) -> Result<(), Error> {
         match words {
             ["lock", name] => {
                 let guard = self.coordinator.mutex(name).lock().await?;
-                self.hold(Place::Mutex(guard)).await
+                self.hold(AnyGuard::Mutex(guard)).await
             }
             ["try", name] => {
                 let guard = self.coordinator.mutex(name).try_lock().await?;
-                self.hold_if(guard.map(Place::Mutex)).await
+                self.hold_if(guard.map(AnyGuard::Mutex)).await
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
     }
 
@@ -35,66 +35,68 @@ impl Actor {
         match words {
             ["read", name] => {
                 let guard = self.coordinator.rw_lock(name).read().await?;
-                self.hold(Place::Reader(guard)).await
+                self.hold(AnyGuard::Reader(guard)).await
             }
             ["write", name] => {
                 let guard = self.coordinator.rw_lock(name).write().await?;
-                self.hold(Place::Writer(guard)).await
+                self.hold(AnyGuard::Writer(guard)).await
             }
             ["try_read", name] => {
                 let guard = self.coordinator.rw_lock(name).try_read().await?;
-                self.hold_if(guard.map(Place::Reader)).await
+                self.hold_if(guard.map(AnyGuard::Reader)).await
             }
             ["try_write", name] => {
                 let guard = self.coordinator.rw_lock(name).try_write().await?;
-                self.hold_if(guard.map(Place::Writer)).await
+                self.hold_if(guard.map(AnyGuard::Writer)).await
             }
             ["stress", name, dir, times] => {
-                let (lock, witness) =
-                    (self.coordinator.rw_lock(name), Witness::new(Path::new(dir), "rw_lock"));
+                let (lock, checker) =
+                    (self.coordinator.rw_lock(name), FlockChecker::new(Path::new(dir), "rw_lock"));
                 for round in 0..self.parse::<u32>(times) {
                     if round % 3 == 0 {
-                        lock.with_write(|held| stay_inside(vec![witness.alone(held.fencing_token())]))
-                            .await?;
+                        lock.with_write(|held| {
+                            stay_inside(vec![checker.enter_exclusive(held.fencing_token())])
+                        })
+                        .await?;
                     } else {
-                        lock.with_read(|held| stay_inside(vec![witness.beside_others(held.fencing_token())]))
+                        lock.with_read(|held| stay_inside(vec![checker.enter_shared(held.fencing_token())]))
                             .await?;
                     }
                 }
-                self.say("done");
+                self.report("done");
                 Ok(())
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
     }
 
     pub(crate) async fn semaphore(&mut self, words: &[&str]) -> Result<(), Error> {
-        let [verb, name, limit, count, rest @ ..] = words else { self.misunderstood() };
+        let [verb, name, limit, count, rest @ ..] = words else { self.exit_on_bad_command() };
         let (limit, count) = (self.parse(limit), self.parse(count));
         let semaphore = self.coordinator.semaphore(name, limit);
         match (*verb, rest) {
             ("acquire", []) => {
                 let permit = semaphore.acquire_many(count).await?;
-                self.hold(Place::Permit(permit)).await
+                self.hold(AnyGuard::Permit(permit)).await
             }
             ("try", []) => {
                 let permit = semaphore.try_acquire_many(count).await?;
-                self.hold_if(permit.map(Place::Permit)).await
+                self.hold_if(permit.map(AnyGuard::Permit)).await
             }
             ("stress", [file, times]) => {
-                let gauge = Gauge::new(Path::new(file));
+                let gauge = FileConcurrencyCounter::new(Path::new(file));
                 let mut most = 0;
                 for _ in 0..self.parse::<u32>(times) {
                     let permit = semaphore.acquire_many(count).await?;
-                    most = most.max(seen(gauge.enter(count)));
-                    sleep(STAY).await;
-                    seen(gauge.leave(count));
+                    most = most.max(exit_on_violation(gauge.enter(count)));
+                    sleep(HOLD_TIME).await;
+                    exit_on_violation(gauge.leave(count));
                     permit.release().await.map_err(Error::from)?;
                 }
-                self.say(format_args!("done {most}"));
+                self.report(format_args!("done {most}"));
                 Ok(())
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
     }
 
@@ -103,7 +105,7 @@ impl Actor {
             ["lock", names @ ..] => {
                 let guard = self.multi_lock(names).lock().await?;
                 let tokens: Vec<_> = guard.tokens().iter().map(|token| token.to_string()).collect();
-                self.say(format_args!("granted {}", tokens.join(" ")));
+                self.report(format_args!("granted {}", tokens.join(" ")));
                 let held = guard.held();
                 let mut lost = pin!(held.lost());
                 let mut is_lost = false;
@@ -111,7 +113,7 @@ impl Actor {
                     let command = tokio::select! {
                         loss = &mut lost, if !is_lost => {
                             is_lost = true;
-                            self.say(format_args!("lost {} {:?}", loss.name, loss.reason));
+                            self.report(format_args!("lost {} {:?}", loss.name, loss.reason));
                             continue;
                         }
                         command = self.next() => command,
@@ -120,12 +122,12 @@ impl Actor {
                         None => Ok(()),
                         Some("release") => {
                             match guard.release().await {
-                                Ok(()) => self.say("released"),
-                                Err(error) => self.say(format_args!("error Lost -: {error}")),
+                                Ok(()) => self.report("released"),
+                                Err(error) => self.report(format_args!("error Lost -: {error}")),
                             }
                             Ok(())
                         }
-                        Some(_) => self.misunderstood(),
+                        Some(_) => self.exit_on_bad_command(),
                     };
                 }
             }
@@ -134,16 +136,17 @@ impl Actor {
                 for _ in 0..self.parse::<u32>(times) {
                     lock.with(|held| {
                         let inside = held.members().iter().map(|member| {
-                            Witness::new(Path::new(dir), member.name()).alone(member.fencing_token())
+                            FlockChecker::new(Path::new(dir), member.name())
+                                .enter_exclusive(member.fencing_token())
                         });
                         stay_inside(inside.collect())
                     })
                     .await?;
                 }
-                self.say("done");
+                self.report("done");
                 Ok(())
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
     }
 
@@ -154,12 +157,12 @@ impl Actor {
 }
 
 /// Is inside of all of them for a while.
-async fn stay_inside(witnessed: Vec<io::Result<Witnessed>>) {
-    let _inside: Vec<_> = witnessed.into_iter().map(seen).collect();
-    sleep(STAY).await;
+async fn stay_inside(witnessed: Vec<io::Result<FlockGuard>>) {
+    let _inside: Vec<_> = witnessed.into_iter().map(exit_on_violation).collect();
+    sleep(HOLD_TIME).await;
 }
 
 /// What was witnessed, or the end of the process: the lock does not do what it is for.
-pub(crate) fn seen<T>(witnessed: io::Result<T>) -> T {
-    witnessed.unwrap_or_else(|error| refuse(&format!("a lock failed: {error}")))
+pub(crate) fn exit_on_violation<T>(witnessed: io::Result<T>) -> T {
+    witnessed.unwrap_or_else(|error| exit_with_error(&format!("a lock failed: {error}")))
 }

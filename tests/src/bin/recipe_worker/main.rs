@@ -57,17 +57,17 @@ use crate::actor::Actor;
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [url] = arguments.as_slice() else { refuse("usage: leasehold-test-recipe-worker URL") };
+    let [url] = arguments.as_slice() else { exit_with_error("usage: leasehold-test-recipe-worker URL") };
     let coordinator = match leasehold::connect(url).await {
         Ok(coordinator) => coordinator,
-        Err(error) => refuse(&format!("{error:?}")),
+        Err(error) => exit_with_error(&format!("{error:?}")),
     };
     println!("ready");
     let mut lines = lines();
     let mut actors: HashMap<String, mpsc::UnboundedSender<String>> = HashMap::new();
     while let Some(line) = lines.recv().await {
         let Some((id, command)) = line.trim().split_once(' ') else {
-            refuse(&format!("not `ID COMMAND`: {line:?}"));
+            exit_with_error(&format!("not `ID COMMAND`: {line:?}"));
         };
         let commands = actors.entry(id.to_owned()).or_insert_with(|| {
             let (commands, receiver) = mpsc::unbounded_channel();
@@ -82,7 +82,7 @@ async fn main() {
 }
 
 /// Ends the process, with the reason on its standard error.
-fn refuse(why: &str) -> ! {
+fn exit_with_error(why: &str) -> ! {
     eprintln!("recipe worker: {why}");
     exit(2);
 }

@@ -14,24 +14,24 @@ impl Actor {
                 let once = self.coordinator.once(name).occurrence(occurrence);
                 let outcome = once
                     .run(|held| {
-                        self.say(format_args!("running {}", held.fencing_token()));
+                        self.report(format_args!("running {}", held.fencing_token()));
                         self.work(result)
                     })
                     .await?;
                 match outcome {
-                    Ok(completion) => self.say_completion(&completion),
-                    Err(Failed) => self.say("failed"),
+                    Ok(completion) => self.report_completion(&completion),
+                    Err(Failed) => self.report("failed"),
                 }
                 Ok(())
             }
             ["completion", name, occurrence] => {
                 match self.coordinator.once(name).occurrence(occurrence).completion().await? {
-                    Some(completion) => self.say_completion(&completion),
-                    None => self.say("open"),
+                    Some(completion) => self.report_completion(&completion),
+                    None => self.report("open"),
                 }
                 Ok(())
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
     }
 
@@ -40,14 +40,14 @@ impl Actor {
         match self.next().await.as_deref() {
             Some("finish") => Ok(result.to_owned()),
             Some("fail") => Err(Failed),
-            Some(_) => self.misunderstood(),
+            Some(_) => self.exit_on_bad_command(),
             None => Err(Failed),
         }
     }
 
-    fn say_completion(&self, completion: &Completion) {
+    fn report_completion(&self, completion: &Completion) {
         let result = String::from_utf8_lossy(completion.result());
         let by = if completion.ran_here() { "here" } else { "elsewhere" };
-        self.say(format_args!("done {result} {by}"));
+        self.report(format_args!("done {result} {by}"));
     }
 }

@@ -1,24 +1,24 @@
 //! Registers, counters, barriers and latches.
 
-use leasehold::{Error, Versioned};
+use leasehold::{Error, VersionedValue};
 
 use crate::actor::Actor;
 
 impl Actor {
     pub(crate) async fn register(&mut self, words: &[&str]) -> Result<(), Error> {
-        let [verb, name, rest @ ..] = words else { self.misunderstood() };
+        let [verb, name, rest @ ..] = words else { self.exit_on_bad_command() };
         let register = self.coordinator.register(name);
         match (*verb, rest) {
-            ("read", []) => self.say_value(register.read().await?),
-            ("changed", [version]) => self.say_value(register.changed(self.parse(version)).await?),
+            ("read", []) => self.report_value(register.read().await?),
+            ("changed", [version]) => self.report_value(register.changed(self.parse(version)).await?),
             ("write", [value]) => {
                 let version = register.write((*value).to_owned()).await?;
-                self.say(format_args!("version {version}"));
+                self.report(format_args!("version {version}"));
             }
             ("compare_and_set", [version, value]) => {
                 match register.compare_and_set(self.parse(version), (*value).to_owned()).await? {
-                    Some(version) => self.say(format_args!("version {version}")),
-                    None => self.say("other version"),
+                    Some(version) => self.report(format_args!("version {version}")),
+                    None => self.report("other version"),
                 }
             }
             ("append", [word, times]) => {
@@ -31,20 +31,20 @@ impl Actor {
                         })
                         .await?;
                 }
-                self.say("done");
+                self.report("done");
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
         Ok(())
     }
 
-    fn say_value(&self, read: Option<Versioned>) {
+    fn report_value(&self, read: Option<VersionedValue>) {
         match read {
             Some(read) => {
                 let value = String::from_utf8_lossy(&read.value);
-                self.say(format_args!("value {value} {}", read.version));
+                self.report(format_args!("value {value} {}", read.version));
             }
-            None => self.say("nothing"),
+            None => self.report("nothing"),
         }
     }
 
@@ -58,45 +58,45 @@ impl Actor {
                     answers.push(counter.add(amount).await?);
                 }
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
         let answers: Vec<_> = answers.iter().map(i64::to_string).collect();
-        self.say(format_args!("counted {}", answers.join(" ")));
+        self.report(format_args!("counted {}", answers.join(" ")));
         Ok(())
     }
 
     pub(crate) async fn barrier(&mut self, words: &[&str]) -> Result<(), Error> {
-        let [verb, name] = words else { self.misunderstood() };
+        let [verb, name] = words else { self.exit_on_bad_command() };
         let barrier = self.coordinator.barrier(name);
         match *verb {
             "set" => {
                 barrier.set().await?;
-                self.say("set");
+                self.report("set");
             }
             "lift" => {
                 barrier.lift().await?;
-                self.say("lifted");
+                self.report("lifted");
             }
-            "is_set" => self.say(barrier.is_set().await?),
+            "is_set" => self.report(barrier.is_set().await?),
             "wait" => {
                 barrier.wait().await?;
-                self.say("passed");
+                self.report("passed");
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
         Ok(())
     }
 
     pub(crate) async fn latch(&mut self, words: &[&str]) -> Result<(), Error> {
-        let [verb, name, count] = words else { self.misunderstood() };
+        let [verb, name, count] = words else { self.exit_on_bad_command() };
         let latch = self.coordinator.latch(name, self.parse(count));
         match *verb {
-            "count_down" => self.say(format_args!("left {}", latch.count_down().await?)),
+            "count_down" => self.report(format_args!("left {}", latch.count_down().await?)),
             "wait" => {
                 latch.wait().await?;
-                self.say("open");
+                self.report("open");
             }
-            _ => self.misunderstood(),
+            _ => self.exit_on_bad_command(),
         }
         Ok(())
     }

@@ -14,14 +14,14 @@ use crate::fixture::*;
 
 /// Each reply, request and connection of a release by force is disturbed, one by one.
 #[tokio::test(start_paused = true)]
-async fn a_release_by_force_bears_every_lost_reply() {
+async fn force_release_tolerates_every_lost_reply() {
     let faults = [Fault::LoseReply, Fault::LoseRequest, Fault::Refuse, Fault::DeliverLate(secs(1))];
     for hanging in [false, true] {
         for disturb in faults {
             for nth in 1.. {
                 let service = MemoryService::with_tokio_time();
                 let backend = service.backend();
-                let holder = over(service.backend()).connect().await.unwrap();
+                let holder = builder_for(service.backend()).connect().await.unwrap();
                 let holder = if hanging {
                     Coordinator::builder(backend.clone())
                         .ttl(TTL)
@@ -96,7 +96,7 @@ async fn a_release_by_force_goes_on_without_its_caller() {
 
 /// The holder has the grace to end its work, is told of its loss, and has three seconds more before its entry is removed.
 #[tokio::test(start_paused = true)]
-async fn a_holder_is_asked_then_told_then_removed() {
+async fn holder_is_asked_then_notified_then_removed() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     for grace in [Duration::ZERO, secs(3)] {
@@ -112,7 +112,7 @@ async fn a_holder_is_asked_then_told_then_removed() {
         let admin = node(&service).await.admin().grace(grace);
         let (released, took) = timed(admin.force_release(Recipe::Mutex, "one", "a test")).await;
         assert_eq!(released.unwrap(), Released::ByForce);
-        about(took, grace + secs(3));
+        assert_about(took, grace + secs(3));
         drop(guard);
         backend.heal();
     }
@@ -155,7 +155,7 @@ async fn administration_of_a_service_that_does_not_answer() {
     assert_eq!(outcomes, [ErrorKind::Unavailable; 4]);
     assert!(guard.is_held() && !guard.is_asked_to_release());
     service.on_call(|call| match call.operation {
-        Operation::Publish => Fault::LoseRequest,
+        Operation::UpdateEntry => Fault::LoseRequest,
         _ => Fault::None,
     });
     let asked = kind(admin.ask_to_release(Recipe::Mutex, "one", "a test").await.map(drop));

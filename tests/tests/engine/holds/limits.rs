@@ -18,11 +18,11 @@ async fn a_maximum_hold_is_lost_on_time_and_handed_over() {
     let guard = mutex.lock().await.unwrap();
     let next = tokio::spawn(async move { other.mutex("one").lock().await.unwrap() });
     let (worked, took) = timed(guard.while_held(std::future::pending::<()>())).await;
-    about(took, secs(60));
+    assert_about(took, secs(60));
     assert_eq!(worked.unwrap_err().loss_reason(), Some(LossReason::MaxHoldPassed));
     assert!(!guard.is_held() && guard.cancellation_token().is_cancelled());
     let (next, took) = timed(next).await;
-    about(took, Duration::ZERO);
+    assert_about(took, Duration::ZERO);
     let next = next.unwrap();
     assert!(next.fencing_token() > guard.fencing_token());
     assert_eq!(guard.lost().await, LossReason::MaxHoldPassed);
@@ -33,7 +33,7 @@ async fn a_maximum_hold_is_lost_on_time_and_handed_over() {
 
 /// The maximum is over while the service does not answer: the holder is told all the same, and the entry goes as soon as it can.
 #[tokio::test(start_paused = true)]
-async fn a_maximum_hold_needs_no_service_to_be_told() {
+async fn maximum_hold_is_signalled_during_an_outage() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let holder =
@@ -42,7 +42,7 @@ async fn a_maximum_hold_needs_no_service_to_be_told() {
     sleep(secs(1)).await;
     backend.cut();
     let (reason, took) = timed(guard.lost()).await;
-    about(took, secs(2));
+    assert_about(took, secs(2));
     assert_eq!(reason, LossReason::MaxHoldPassed);
     assert_eq!(entries(&service), 1);
     backend.heal();
@@ -101,13 +101,13 @@ async fn a_minimum_hold_keeps_the_entry() {
         } else {
             let (outcome, took) = timed(guard.release()).await;
             outcome.unwrap();
-            about(took, secs(20));
+            assert_about(took, secs(20));
         }
         assert!(!held.is_held(), "the hold is over, the rest is the entry's");
         assert_eq!(held.lost().await, LossReason::Released);
         let next = next.await.unwrap();
-        about(start.elapsed(), secs(20));
-        about(mutex.stats().holds.max(), secs(10));
+        assert_about(start.elapsed(), secs(20));
+        assert_about(mutex.stats().holds.max(), secs(10));
         drop(next);
         sleep(TICK).await;
         // A hold that was longer than that is released at once.
@@ -115,13 +115,13 @@ async fn a_minimum_hold_keeps_the_entry() {
         sleep(secs(31)).await;
         let (outcome, took) = timed(guard.release()).await;
         outcome.unwrap();
-        about(took, Duration::ZERO);
+        assert_about(took, Duration::ZERO);
         assert_eq!(entries(&service), 0);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_ends_the_rest_of_a_minimum_hold() {
+async fn expiry_removal_and_force_end_a_minimum_hold() {
     let service = MemoryService::with_tokio_time();
     let other = node(&service).await;
     for ending in ["expiry", "removal", "force"] {
@@ -145,7 +145,7 @@ async fn what_ends_the_rest_of_a_minimum_hold() {
             }
         }
         let reason = lost(releasing.await.unwrap());
-        about(start.elapsed(), Duration::ZERO);
+        assert_about(start.elapsed(), Duration::ZERO);
         match ending {
             // Whichever is noticed first.
             "expiry" => assert!(
@@ -162,7 +162,7 @@ async fn what_ends_the_rest_of_a_minimum_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn asking_does_not_cut_the_rest_of_a_minimum_hold() {
+async fn release_request_does_not_shorten_a_minimum_hold() {
     let service = MemoryService::with_tokio_time();
     let holder = node(&service).await;
     let mutex = holder.mutex("one");
@@ -173,7 +173,7 @@ async fn asking_does_not_cut_the_rest_of_a_minimum_hold() {
     assert!(mutex.ask_to_release("a test").await.unwrap());
     let (outcome, took) = timed(releasing).await;
     outcome.unwrap().unwrap();
-    about(took, secs(28));
+    assert_about(took, secs(28));
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,17 +183,17 @@ async fn a_shutdown_waits_for_a_minimum_hold_within_its_grace() {
     drop(holder.mutex("one").min_hold(secs(30)).lock().await.unwrap());
     let (outcome, took) = timed(holder.shutdown(secs(60))).await;
     outcome.unwrap();
-    about(took, secs(30));
+    assert_about(took, secs(30));
     assert!(service.is_empty());
 
     let holder = node(&service).await;
     let guard = holder.mutex("one").min_hold(secs(3600)).lock().await.unwrap();
     let releasing = tokio::spawn(guard.release());
     let (outcome, took) = timed(holder.shutdown(secs(5))).await;
-    about(took, secs(5));
+    assert_about(took, secs(5));
     assert_eq!(outcome.unwrap_err().unfinished, 1);
     let (released, took) = timed(releasing).await;
-    about(took, Duration::ZERO);
+    assert_about(took, Duration::ZERO);
     let unknown = released.unwrap();
     assert!(matches!(&unknown, Err(ReleaseError::Unknown(_))), "{unknown:?}");
     assert_eq!(entries(&service), 1, "as much of the minimum as there can be");
@@ -238,7 +238,7 @@ async fn limits_that_cannot_work_are_refused() {
     let same = mutex.min_hold(secs(2)).max_hold(secs(2)).lock().await.unwrap();
     let (outcome, took) = timed(same.release()).await;
     outcome.unwrap();
-    about(took, secs(2));
+    assert_about(took, secs(2));
 }
 
 #[tokio::test(start_paused = true)]

@@ -63,9 +63,9 @@ async fn waits_holds_and_their_ends_are_counted() {
     assert_eq!((stats.acquisitions(), stats.holds.count()), (2, 2));
     assert_eq!((stats.contended, stats.timed_out, stats.cancelled), (2, 1, 1));
     assert_eq!((stats.failed, stats.losses), (0, 1));
-    about(stats.waits.max(), secs(15));
-    about(stats.waits.p50(), Duration::ZERO);
-    about(stats.holds.max(), secs(20) + TICK);
+    assert_about(stats.waits.max(), secs(15));
+    assert_about(stats.waits.p50(), Duration::ZERO);
+    assert_about(stats.holds.max(), secs(20) + TICK);
 
     let guard = anew.lock().await.unwrap();
     guard.lost().await;
@@ -73,7 +73,7 @@ async fn waits_holds_and_their_ends_are_counted() {
     drop(guard);
     let counted = anew.stats();
     assert_eq!((counted.acquisitions(), counted.losses), (1, 1), "a handle counts for itself");
-    about(counted.holds.max(), secs(7));
+    assert_about(counted.holds.max(), secs(7));
     let mut both = counted.clone();
     both.merge(&stats);
     assert_eq!((both.acquisitions(), both.losses, both.holds.count()), (3, 2, 3));

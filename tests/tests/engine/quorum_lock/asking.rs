@@ -5,11 +5,11 @@ use std::time::Duration;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, ErrorKind, QuorumLock};
 use leasehold_core::LockBackend;
-use leasehold_testkit::altered::Altered;
+use leasehold_testkit::altered::HookedBackend;
 use tokio::time::Instant;
 
 use super::fixture::{
-    ANSWER, Contender, Members, REQUEST_TIMEOUT, SLACK, TTL, everything_settles, held, over, soon,
+    Contender, MEMBER_TIMEOUT, Members, REQUEST_TIMEOUT, SLACK, TTL, builder_for, held, soon, wait_until_idle,
 };
 
 #[tokio::test(start_paused = true)]
@@ -52,7 +52,7 @@ async fn the_deadline_is_safe_if_a_shared_member_has_a_safe_one() {
             if at < unsafe_members {
                 (promised.safe_deadline, promised.min_ttl) = (false, Duration::from_secs(1));
             }
-            nodes.push(over(Altered::new(service.backend(), promised)).connect().await.unwrap());
+            nodes.push(builder_for(HookedBackend::new(service.backend(), promised)).connect().await.unwrap());
         }
         let promised = Contender::over(nodes).lock.capabilities();
         assert_eq!(promised.safe_deadline, is_safe, "{unsafe_members} of {members}");
@@ -67,7 +67,7 @@ async fn one_holder_of_all_members_and_nothing_afterwards() {
         let members = Members::paused(count);
         let [one, other] = [members.contender().await, members.contender().await];
         let guard = one.lock.lock().await.unwrap();
-        everything_settles().await;
+        wait_until_idle().await;
         assert_eq!(held(&guard), vec![true; count], "it goes on to take those that it does not need");
         assert!(guard.is_held() && guard.loss().is_none());
         assert!(other.lock.try_lock().await.unwrap().is_none());
@@ -75,10 +75,10 @@ async fn one_holder_of_all_members_and_nothing_afterwards() {
         assert!(other.lock.try_lock_for(patience).await.unwrap().is_none());
         assert!(start.elapsed() >= patience && start.elapsed() <= patience + SLACK);
         guard.release().await.unwrap();
-        members.nothing_is_left().await;
+        members.assert_no_leftovers().await;
         let sum = other.lock.with(|held| async move { u32::from(held.is_held()) + 1 }).await.unwrap();
         assert_eq!(sum, 2);
-        members.nothing_is_left().await;
+        members.assert_no_leftovers().await;
     }
 }
 
@@ -98,19 +98,23 @@ async fn a_hung_minority_is_given_up_on() {
         assert!(other.lock.try_lock().await.unwrap().is_none());
         assert!(start.elapsed() <= SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
         let waiting = tokio::spawn(async move { other.lock.lock().await });
-        tokio::time::sleep(ANSWER * 2).await;
+        tokio::time::sleep(MEMBER_TIMEOUT * 2).await;
         let start = Instant::now();
         guard.release().await.unwrap();
-        assert!(start.elapsed() <= ANSWER + SLACK, "the hung ones are waited for: {:?}", start.elapsed());
+        assert!(
+            start.elapsed() <= MEMBER_TIMEOUT + SLACK,
+            "the hung ones are waited for: {:?}",
+            start.elapsed()
+        );
         let guard = soon(waiting).await.unwrap().unwrap();
-        assert!(start.elapsed() <= ANSWER + SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
+        assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
         // They come back, and what has asked there meanwhile is either held or gone.
         hung.iter().for_each(|at| members.0[*at].resume());
         members.until_entries(&vec![1; count]).await;
-        everything_settles().await;
+        wait_until_idle().await;
         assert_eq!(held(&guard), vec![true; count]);
         guard.release().await.unwrap();
-        members.nothing_is_left().await;
+        members.assert_no_leftovers().await;
     }
 }
 
@@ -125,14 +129,14 @@ async fn a_hung_majority_is_no_contention() {
         let error = one.lock.try_lock().await.unwrap_err();
         assert_eq!((error.kind(), error.name()), (ErrorKind::Unavailable, Some("x")), "{error}");
         assert!(error.to_string().contains("member \"1\" did not answer in time"), "{error}");
-        assert!(start.elapsed() <= ANSWER * 2 + SLACK, "{:?}", start.elapsed());
+        assert!(start.elapsed() <= MEMBER_TIMEOUT * 2 + SLACK, "{:?}", start.elapsed());
         assert_eq!(members.entries(), vec![0; count], "given back before it returned");
 
         let (patience, start) = (Duration::from_millis(3210), Instant::now());
         let error = one.lock.try_lock_for(patience).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         assert!(start.elapsed() <= patience + SLACK, "one budget: {:?}", start.elapsed());
-        members.nothing_is_left().await;
+        members.assert_no_leftovers().await;
 
         // Whoever has the time waits for them.
         let lock = one.lock.clone();
@@ -142,7 +146,7 @@ async fn a_hung_majority_is_no_contention() {
         members.0.iter().for_each(MemoryService::resume);
         let guard = soon(waiting).await.unwrap().unwrap();
         guard.release().await.unwrap();
-        members.nothing_is_left().await;
+        members.assert_no_leftovers().await;
     }
 }
 
@@ -163,7 +167,7 @@ async fn a_slow_member_joins_later() {
     tokio::time::sleep(slow + SLACK).await;
     assert_eq!(held(&guard), [true; 3], "the question that it was late to answer still counts");
     guard.release().await.unwrap();
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// Members that refuse for good are not waited for, if they are so many that the others are no majority.
@@ -173,7 +177,7 @@ async fn members_that_are_closed_do_not_count() {
     let one = members.contender().await;
     one.nodes[0].shutdown(Duration::ZERO).await.unwrap();
     let guard = one.lock.lock().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(held(&guard), [false, true, true]);
     guard.release().await.unwrap();
     one.nodes[2].shutdown(Duration::ZERO).await.unwrap();
@@ -181,7 +185,7 @@ async fn members_that_are_closed_do_not_count() {
         assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
         assert!(error.to_string().contains("member \"1\""), "{error}");
     }
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// What is lost between its grant and that of the last member that it takes does not count.
@@ -208,7 +212,7 @@ async fn a_grant_counts_only_while_it_is_held() {
     let guard = soon(one.lock.lock()).await.unwrap();
     assert!(guard.is_held());
     guard.release().await.unwrap();
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// A release that enough members confirm is one; one that too few confirm is reported, by member.
@@ -217,17 +221,17 @@ async fn a_release_is_reported_by_member() {
     let members = Members::paused(3);
     let one = members.contender().await;
     let guard = one.lock.lock().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     members.0[1].pause();
     let start = Instant::now();
     guard.release().await.unwrap();
-    assert!(start.elapsed() <= ANSWER + SLACK, "{:?}", start.elapsed());
+    assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{:?}", start.elapsed());
     assert_eq!(members.entries(), [0, 1, 0], "at the hung one when it answers again");
     members.0[1].resume();
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 
     let guard = one.lock.lock().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     let held = guard.held();
     members.0[0].pause();
     members.0[2].pause();
@@ -240,5 +244,5 @@ async fn a_release_is_reported_by_member() {
     assert_eq!(leasehold::Error::from(error).kind(), ErrorKind::Unavailable);
     members.0[0].resume();
     members.0[2].resume();
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }

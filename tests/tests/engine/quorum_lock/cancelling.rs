@@ -6,24 +6,26 @@ use leasehold_testkit::polls::{poll_counts, poll_times};
 
 use super::fixture::{Members, soon};
 
-const PACE: Duration = Duration::from_micros(200);
+const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 /// Free: until the future ends by itself.
 #[tokio::test]
-async fn while_it_is_free() {
+async fn cancelled_while_the_lock_is_free() {
     let members = Members::real(3);
     let [one, other] = [members.contender().await, members.contender().await];
     for patient in [false, true] {
         for polls in poll_counts() {
             let granted = if patient {
-                poll_times(one.lock.lock(), polls, PACE).await.map(Result::unwrap)
+                poll_times(one.lock.lock(), polls, POLL_INTERVAL).await.map(Result::unwrap)
             } else {
-                poll_times(one.lock.try_lock(), polls, PACE).await.map(|tried| tried.unwrap().unwrap())
+                poll_times(one.lock.try_lock(), polls, POLL_INTERVAL)
+                    .await
+                    .map(|tried| tried.unwrap().unwrap())
             };
             let is_granted = granted.is_some();
             drop(granted);
             soon(other.lock.lock()).await.unwrap().release().await.unwrap();
-            members.nothing_is_left().await;
+            members.assert_no_leftovers().await;
             if is_granted {
                 break;
             }
@@ -33,17 +35,20 @@ async fn while_it_is_free() {
 
 /// Others hold all of it, or a minority that they wait with.
 #[tokio::test]
-async fn while_it_is_busy() {
+async fn cancelled_while_the_lock_is_busy() {
     let members = Members::real(3);
     let [one, other, third] = &members.contenders(3).await[..] else { panic!("three") };
     for polls in (1..30).chain([60, 120, 240]) {
         let held = other.lock.lock().await.unwrap();
-        assert!(poll_times(one.lock.lock(), polls, PACE).await.is_none(), "granted while another holds");
+        assert!(
+            poll_times(one.lock.lock(), polls, POLL_INTERVAL).await.is_none(),
+            "granted while another holds"
+        );
         let patience = Duration::from_secs(30);
-        assert!(poll_times(one.lock.try_lock_for(patience), polls, PACE).await.is_none());
+        assert!(poll_times(one.lock.try_lock_for(patience), polls, POLL_INTERVAL).await.is_none());
         held.release().await.unwrap();
         soon(third.lock.lock()).await.unwrap().release().await.unwrap();
-        members.nothing_is_left().await;
+        members.assert_no_leftovers().await;
     }
     // Member by member: the waiter has got the first one, or the second one too.
     for busy in [[0, 1], [1, 2], [0, 2]] {
@@ -52,19 +57,22 @@ async fn while_it_is_busy() {
             for at in busy {
                 guards.push(other.nodes[at].mutex("x").lock().await.unwrap());
             }
-            assert!(poll_times(one.lock.lock(), polls, PACE).await.is_none(), "granted without a majority");
+            assert!(
+                poll_times(one.lock.lock(), polls, POLL_INTERVAL).await.is_none(),
+                "granted without a majority"
+            );
             for guard in guards {
                 guard.release().await.unwrap();
             }
             soon(third.lock.lock()).await.unwrap().release().await.unwrap();
-            members.nothing_is_left().await;
+            members.assert_no_leftovers().await;
         }
     }
 }
 
 /// A try that gives back what it has taken goes on doing so.
 #[tokio::test]
-async fn while_it_gives_back() {
+async fn cancelled_during_rollback() {
     let members = Members::real(3);
     let [one, other] = [members.contender().await, members.contender().await];
     let mut guards = Vec::new();
@@ -72,7 +80,7 @@ async fn while_it_gives_back() {
         guards.push(node.mutex("x").lock().await.unwrap());
     }
     for polls in poll_counts() {
-        let tried = poll_times(one.lock.try_lock(), polls, PACE).await;
+        let tried = poll_times(one.lock.try_lock(), polls, POLL_INTERVAL).await;
         members.until_entries(&[0, 1, 1]).await;
         if let Some(tried) = tried {
             assert!(tried.unwrap().is_none(), "granted without a majority");
@@ -83,20 +91,20 @@ async fn while_it_gives_back() {
 
 /// A release goes on when its future is dropped, and so does that of a guard that is dropped outside of any runtime.
 #[tokio::test]
-async fn while_it_is_released() {
+async fn cancelled_during_release() {
     let members = Members::real(3);
     let [one, other] = [members.contender().await, members.contender().await];
     for polls in 0..20 {
         let guard = one.lock.lock().await.unwrap();
-        if let Some(released) = poll_times(guard.release(), polls, PACE).await {
+        if let Some(released) = poll_times(guard.release(), polls, POLL_INTERVAL).await {
             released.unwrap();
         }
         soon(other.lock.lock()).await.unwrap().release().await.unwrap();
-        members.nothing_is_left().await;
+        members.assert_no_leftovers().await;
     }
     let guard = one.lock.lock().await.unwrap();
     let held = guard.held();
     std::thread::spawn(move || drop(guard)).join().unwrap();
     assert!(!held.is_held());
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }

@@ -8,7 +8,9 @@ use leasehold::LossReason;
 use leasehold::memory::{Fault, Operation};
 use tokio::time::{Instant, sleep};
 
-use super::fixture::{ANSWER, Contender, Dice, Members, Record, SLACK, TTL, everything_settles, held, soon};
+use super::fixture::{
+    Contender, ExclusionChecker, MEMBER_TIMEOUT, Members, SLACK, SeededRng, TTL, held, soon, wait_until_idle,
+};
 
 /// Every contender is the first at another member, so that none has a majority at first: one after the other has it all the same, with
 /// no delay but those of the answers.
@@ -27,12 +29,12 @@ async fn a_split_is_resolved_without_a_delay() {
                 _ => Fault::None,
             });
         }
-        let (record, start) = (Record::default(), Instant::now());
+        let (checker, start) = (ExclusionChecker::default(), Instant::now());
         let mut tasks = Vec::new();
         for Contender { lock, nodes } in contenders {
-            let record = record.clone();
+            let checker = checker.clone();
             tasks.push(tokio::spawn(async move {
-                let guard = record.tenure(&lock, Duration::from_millis(1)).await;
+                let guard = checker.lock_and_hold(&lock, Duration::from_millis(1)).await;
                 guard.release().await.unwrap();
                 nodes
             }));
@@ -40,11 +42,11 @@ async fn a_split_is_resolved_without_a_delay() {
         for task in tasks {
             soon(task).await.unwrap();
         }
-        assert_eq!(record.tenures(), count);
+        assert_eq!(checker.hold_count(), count);
         // Each asks all, and then at most every member once, and gives back; no time-out is among it.
         let most = far * u32::try_from((2 * count + 2) * count).unwrap();
         assert!(start.elapsed() <= most, "{count}: {:?}", start.elapsed());
-        members.nothing_is_left().await;
+        members.assert_no_leftovers().await;
     }
 }
 
@@ -64,13 +66,13 @@ async fn contenders_that_see_different_members() {
                 _ => Fault::None,
             });
         }
-        let record = Record::default();
+        let checker = ExclusionChecker::default();
         let mut tasks = Vec::new();
         for Contender { lock, nodes } in contenders {
-            let record = record.clone();
+            let checker = checker.clone();
             tasks.push(tokio::spawn(async move {
                 for _ in 0..ROUNDS {
-                    let guard = record.tenure(&lock, Duration::from_millis(1)).await;
+                    let guard = checker.lock_and_hold(&lock, Duration::from_millis(1)).await;
                     guard.release().await.unwrap();
                 }
                 nodes
@@ -79,8 +81,8 @@ async fn contenders_that_see_different_members() {
         for task in tasks {
             tokio::time::timeout(Duration::from_secs(600), task).await.expect("nobody is stuck").unwrap();
         }
-        assert_eq!(record.tenures(), count * ROUNDS);
-        members.nothing_is_left().await;
+        assert_eq!(checker.hold_count(), count * ROUNDS);
+        members.assert_no_leftovers().await;
     }
 }
 
@@ -103,12 +105,12 @@ async fn first_come_first_served() {
         assert!(start.elapsed() <= SLACK, "{at}: {:?}", start.elapsed());
     }
     drop(guard);
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// One that releases and takes it again at once can pass the one that waits only as often as it is said.
 #[tokio::test(start_paused = true)]
-async fn whoever_waits_is_passed_a_bounded_number_of_times() {
+async fn waiter_is_overtaken_a_bounded_number_of_times() {
     for count in [3, 5, 7] {
         let most = count - (count / 2 + 1);
         let mut passed_most = 0;
@@ -124,10 +126,10 @@ async fn whoever_waits_is_passed_a_bounded_number_of_times() {
                 _ => Fault::None,
             });
             let guard = greedy.lock.lock().await.unwrap();
-            everything_settles().await;
+            wait_until_idle().await;
             let lock = patient.lock.clone();
             let waiting = tokio::spawn(async move { lock.lock().await.unwrap() });
-            sleep(ANSWER).await;
+            sleep(MEMBER_TIMEOUT).await;
             guard.release().await.unwrap();
             let mut passed = 0;
             while !waiting.is_finished() {
@@ -142,7 +144,7 @@ async fn whoever_waits_is_passed_a_bounded_number_of_times() {
             }
             passed_most = passed_most.max(passed);
             drop(waiting.await.unwrap());
-            members.nothing_is_left().await;
+            members.assert_no_leftovers().await;
         }
         assert!(passed_most > 0, "{count} members: it can be passed, and this would show it");
     }
@@ -150,17 +152,17 @@ async fn whoever_waits_is_passed_a_bounded_number_of_times() {
 
 /// The member that everybody waits at hangs: whoever waits goes on to wait at the next, and is served from there.
 #[tokio::test(start_paused = true)]
-async fn the_first_member_hangs_under_those_who_wait() {
+async fn waiters_move_on_when_the_first_member_hangs() {
     let members = Members::paused(3);
     let contenders = members.contenders(4).await;
     let guard = contenders[0].lock.lock().await.unwrap();
-    everything_settles().await;
-    let record = Record::default();
+    wait_until_idle().await;
+    let checker = ExclusionChecker::default();
     let mut waiting = Vec::new();
     for contender in &contenders[1..] {
-        let (lock, record) = (contender.lock.clone(), record.clone());
+        let (lock, checker) = (contender.lock.clone(), checker.clone());
         waiting.push(tokio::spawn(async move {
-            let guard = record.tenure(&lock, Duration::from_millis(1)).await;
+            let guard = checker.lock_and_hold(&lock, Duration::from_millis(1)).await;
             guard.release().await.unwrap();
         }));
     }
@@ -174,15 +176,15 @@ async fn the_first_member_hangs_under_those_who_wait() {
     for waiter in waiting {
         soon(waiter).await.unwrap();
     }
-    assert_eq!(record.tenures(), 3);
-    assert!(start.elapsed() <= ANSWER * 5, "{:?}", start.elapsed());
+    assert_eq!(checker.hold_count(), 3);
+    assert!(start.elapsed() <= MEMBER_TIMEOUT * 5, "{:?}", start.elapsed());
     members.0[0].resume();
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// What waits with too few members, since others have gone down meanwhile, gives back and begins anew.
 #[tokio::test(start_paused = true)]
-async fn too_few_are_left_while_it_waits() {
+async fn waiter_starts_again_when_too_few_members_remain() {
     let members = Members::paused(5);
     let [one, other] = [members.contender().await, members.contender().await];
     // Holds what makes it wait at the last member that it needs.
@@ -207,12 +209,12 @@ async fn too_few_are_left_while_it_waits() {
     let guard = soon(waiting).await.unwrap().unwrap();
     assert!(guard.is_held());
     guard.release().await.unwrap();
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// A dead one that held everything, and one that died waiting: the next is served within the TTL.
 #[tokio::test(start_paused = true)]
-async fn the_dead_do_not_stand_in_the_way() {
+async fn dead_holder_and_waiter_block_at_most_one_ttl() {
     let members = Members::paused(3);
     let contenders = members.contenders(3).await;
     let guard = contenders[0].lock.lock().await.unwrap();
@@ -241,22 +243,22 @@ async fn the_dead_do_not_stand_in_the_way() {
 
 /// Many at once on real threads, while members hang, restart and forget: never two, and everybody has their turns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_storm() {
+async fn exclusion_and_progress_under_random_member_faults() {
     const CONTENDERS: usize = 6;
     const ROUNDS: usize = 25;
     for (count, seed) in [(3, 11), (5, 12)] {
         let members = Members::real(count);
         let contenders = members.contenders(CONTENDERS).await;
-        let (record, lost) = (Record::default(), Arc::new(AtomicU64::new(0)));
+        let (checker, lost) = (ExclusionChecker::default(), Arc::new(AtomicU64::new(0)));
         let stop = Arc::new(AtomicBool::new(false));
         let sessions: Vec<Vec<_>> =
             contenders.iter().map(|one| one.nodes.iter().map(|node| node.status()).collect()).collect();
         let trouble = tokio::spawn({
-            let (members, stop, record) = (members.clone(), stop.clone(), record.clone());
+            let (members, stop, checker) = (members.clone(), stop.clone(), checker.clone());
             async move {
-                let dice = Dice::of(seed);
+                let rng = SeededRng::new(seed);
                 while !stop.load(Ordering::SeqCst) {
-                    let drawn = usize::try_from(dice.below(1 << 31)).unwrap();
+                    let drawn = usize::try_from(rng.below(1 << 31)).unwrap();
                     let service = &members.0[drawn % count];
                     match drawn / count % 3 {
                         0 => {
@@ -268,7 +270,7 @@ async fn a_storm() {
                         _ => {
                             let of = &sessions[drawn / (3 * count) % CONTENDERS][drawn % count];
                             let session = of.borrow().session.clone();
-                            record.expiry();
+                            checker.expiry();
                             session.map(|session| service.expire_session(&session));
                         }
                     }
@@ -278,10 +280,10 @@ async fn a_storm() {
         });
         let mut tasks = Vec::new();
         for Contender { lock, nodes } in contenders {
-            let (record, lost) = (record.clone(), lost.clone());
+            let (checker, lost) = (checker.clone(), lost.clone());
             tasks.push(tokio::spawn(async move {
                 for _ in 0..ROUNDS {
-                    let guard = record.tenure(&lock, Duration::from_millis(2)).await;
+                    let guard = checker.lock_and_hold(&lock, Duration::from_millis(2)).await;
                     match guard.release().await {
                         Ok(()) => {}
                         Err(error) => {
@@ -298,19 +300,19 @@ async fn a_storm() {
         }
         stop.store(true, Ordering::SeqCst);
         trouble.await.unwrap();
-        assert_eq!(record.tenures(), CONTENDERS * ROUNDS);
-        members.nothing_is_left().await;
+        assert_eq!(checker.hold_count(), CONTENDERS * ROUNDS);
+        members.assert_no_leftovers().await;
         drop(all_nodes);
     }
 }
 
 /// A holder that has all of five members keeps the lock from others while two of them forget at once.
 #[tokio::test(start_paused = true)]
-async fn two_of_five_forget() {
+async fn holder_survives_data_loss_on_two_of_five_members() {
     let members = Members::paused(5);
     let [one, other] = [members.contender().await, members.contender().await];
     let guard = one.lock.lock().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     let lock = other.lock.clone();
     let waiting = tokio::spawn(async move { lock.lock().await });
     members.until_entries(&[2, 1, 1, 1, 1]).await;
@@ -323,5 +325,5 @@ async fn two_of_five_forget() {
     guard.release().await.unwrap();
     let next = soon(waiting).await.unwrap().unwrap();
     next.release().await.unwrap();
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }

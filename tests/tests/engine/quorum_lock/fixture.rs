@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use crate::fixture::*;
 
 /// What a member may take to answer.
-pub(crate) const ANSWER: Duration = Duration::from_millis(500);
+pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 /// What the timers of paused time may add to an exact time.
 pub(crate) const SLACK: Duration = Duration::from_millis(10);
 
@@ -37,7 +37,7 @@ impl Members {
     pub(crate) async fn nodes(&self, ttl: Duration) -> Vec<Coordinator> {
         let mut nodes = Vec::new();
         for service in &self.0 {
-            nodes.push(over(service.backend()).ttl(ttl).connect().await.unwrap());
+            nodes.push(builder_for(service.backend()).ttl(ttl).connect().await.unwrap());
         }
         nodes
     }
@@ -72,7 +72,7 @@ impl Members {
         }
     }
 
-    pub(crate) async fn nothing_is_left(&self) {
+    pub(crate) async fn assert_no_leftovers(&self) {
         self.until_entries(&vec![0; self.0.len()]).await;
     }
 }
@@ -107,20 +107,20 @@ pub(crate) fn losses(held: &QuorumHeld) -> Vec<Option<LossReason>> {
 
 /// Fails when a contender is granted while the holder before it still believes to hold.
 #[derive(Clone, Default)]
-pub(crate) struct Record {
-    last: Arc<Mutex<Option<Tenure>>>,
-    tenures: Arc<AtomicUsize>,
+pub(crate) struct ExclusionChecker {
+    last: Arc<Mutex<Option<RecordedHold>>>,
+    hold_count: Arc<AtomicUsize>,
     /// How many sessions the test has ended at the services.
     expiries: Arc<AtomicUsize>,
 }
 
-struct Tenure {
+struct RecordedHold {
     held: QuorumHeld,
     /// Those before the holder asked for the lock.
     expiries: usize,
 }
 
-impl Record {
+impl ExclusionChecker {
     /// Counts a session that the test is about to end at a service.
     pub(crate) fn expiry(&self) {
         self.expiries.fetch_add(1, Ordering::SeqCst);
@@ -130,23 +130,23 @@ impl Record {
     ///
     /// A service that ends a session gives the lock to the next contender before the holder hears of the loss. So the two may overlap if a session
     /// has ended since the holder asked for the lock.
-    pub(crate) async fn tenure(&self, lock: &QuorumLock, time: Duration) -> QuorumGuard {
+    pub(crate) async fn lock_and_hold(&self, lock: &QuorumLock, time: Duration) -> QuorumGuard {
         let expiries = self.expiries.load(Ordering::SeqCst);
         let guard = lock.lock().await.unwrap();
         let held = QuorumHeld::clone(&guard);
-        let before = self.last.lock().unwrap().replace(Tenure { held, expiries });
+        let before = self.last.lock().unwrap().replace(RecordedHold { held, expiries });
         if let Some(before) = before
             && before.held.is_held()
         {
             assert!(self.expiries.load(Ordering::SeqCst) > before.expiries, "two hold at once");
         }
-        self.tenures.fetch_add(1, Ordering::SeqCst);
+        self.hold_count.fetch_add(1, Ordering::SeqCst);
         // The end by a loss is as good as the other one.
         let _ = guard.while_held(sleep(time)).await;
         guard
     }
 
-    pub(crate) fn tenures(&self) -> usize {
-        self.tenures.load(Ordering::SeqCst)
+    pub(crate) fn hold_count(&self) -> usize {
+        self.hold_count.load(Ordering::SeqCst)
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{LossReason, Recipe, Released};
 
-use super::fixture::{Members, SLACK, TTL, everything_settles, held, losses, soon};
+use super::fixture::{Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 
 /// Every member loses what it had, one after the other; the holder holds on, and nobody else gets it.
 #[tokio::test(start_paused = true)]
@@ -13,7 +13,7 @@ async fn a_holder_outlives_a_rolling_restart() {
         let members = Members::paused(count);
         let [one, other] = [members.contender().await, members.contender().await];
         let guard = one.lock.lock().await.unwrap();
-        everything_settles().await;
+        wait_until_idle().await;
         for at in 0..count {
             members.0[at].expire_session(&one.session(at));
             assert!(guard.is_held());
@@ -29,7 +29,7 @@ async fn a_holder_outlives_a_rolling_restart() {
         tokio::time::sleep(TTL * 3).await;
         assert!(guard.is_held() && guard.loss().is_none());
         guard.release().await.unwrap();
-        members.nothing_is_left().await;
+        members.assert_no_leftovers().await;
         other.lock.lock().await.unwrap().release().await.unwrap();
     }
 }
@@ -40,7 +40,7 @@ async fn a_hung_minority_is_taken_again() {
     let members = Members::paused(3);
     let one = members.contender().await;
     let guard = one.lock.lock().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     members.0[2].pause();
     tokio::time::sleep(TTL * 2).await;
     assert_eq!(held(&guard), [true, true, false]);
@@ -50,7 +50,7 @@ async fn a_hung_minority_is_taken_again() {
     tokio::time::sleep(TTL).await;
     assert_eq!(held(&guard), [true; 3]);
     guard.release().await.unwrap();
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// What a holder takes again is behind those who wait there, and whoever waits there gets no majority by it.
@@ -59,25 +59,25 @@ async fn a_member_that_another_took_comes_back_with_its_release() {
     let members = Members::paused(3);
     let [one, other] = [members.contender().await, members.contender().await];
     let guard = one.lock.lock().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     let mutex = other.nodes[1].mutex("x");
     let waiting = tokio::spawn(async move { mutex.lock().await });
-    everything_settles().await;
+    wait_until_idle().await;
     members.0[1].expire_session(&one.session(1));
     let taken = soon(waiting).await.unwrap().unwrap();
     tokio::time::sleep(TTL).await;
     assert_eq!(held(&guard), [true, false, true]);
     assert!(taken.is_held() && guard.is_held());
     taken.release().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(held(&guard), [true; 3]);
     drop(guard);
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// The word of an administrator stands, also member by member.
 #[tokio::test(start_paused = true)]
-async fn what_was_broken_stays_broken() {
+async fn force_released_member_is_not_reacquired() {
     let members = Members::paused(3);
     let [one, admin] = [members.contender().await, members.contender().await];
     let guard = one.lock.lock().await.unwrap();
@@ -97,7 +97,7 @@ async fn what_was_broken_stays_broken() {
     assert_eq!(lost.reason, LossReason::ForceReleased);
     assert_eq!(members.entries(), [0, 1, 0]);
     drop(guard);
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// A member whose coordinator is shut down is parted with at once, as long as the others are enough; then the work is asked to stop.
@@ -107,7 +107,7 @@ async fn coordinators_are_shut_down_under_a_holder() {
     let members = Members::paused(3);
     let one = members.contender().await;
     let guard = one.lock.lock().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     let (start, stop) = (tokio::time::Instant::now(), guard.cancellation_token());
     one.nodes[1].shutdown(GRACE).await.unwrap();
     assert!(start.elapsed() <= SLACK, "nobody has to wait for the holder: {:?}", start.elapsed());
@@ -122,12 +122,12 @@ async fn coordinators_are_shut_down_under_a_holder() {
     assert!(guard.is_held() && !shutdown.is_finished());
     guard.release().await.unwrap();
     soon(shutdown).await.unwrap().expect("nothing is held");
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 
     // Of a holder that does not care, the lock is lost with the grace.
     let two = members.contender().await;
     let guard = two.lock.lock().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     let brief = Duration::from_secs(1);
     let (first, second) = tokio::join!(two.nodes[1].shutdown(brief), two.nodes[2].shutdown(brief));
     assert_eq!([first.is_ok(), second.is_ok()].iter().filter(|ok| **ok).count(), 1, "{first:?} {second:?}");
@@ -144,8 +144,8 @@ async fn a_shared_guard_is_released_with_its_last_owner() {
     let other = shared.clone();
     assert!(!shared.release().await.unwrap());
     assert!(other.is_held());
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(members.entries(), [1; 3]);
     assert!(other.release().await.unwrap());
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }

@@ -9,7 +9,7 @@ use leasehold_core::local_deadline;
 use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep};
 
-use super::fixture::{Contender, Members, SLACK, TTL, everything_settles, held, losses, soon};
+use super::fixture::{Contender, Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 
 /// A contender whose session at each member has a TTL of its own.
 async fn with_ttls(members: &Members, ttls: &[u64]) -> Contender {
@@ -34,7 +34,7 @@ async fn the_deadline_is_that_of_the_majority() {
         let members = Members::paused(ttls.len());
         let one = with_ttls(&members, ttls).await;
         let guard = one.lock.lock().await.unwrap();
-        everything_settles().await;
+        wait_until_idle().await;
         let clock = leasehold_core::Clock::tokio();
         let until = local_deadline(clock.now(), Duration::from_secs(decides)).saturating_since(clock.now());
         // No renewal has been sent since the sessions were opened, a moment ago.
@@ -55,7 +55,7 @@ async fn the_deadline_is_that_of_the_majority() {
 
 /// Once more with nobody to tell: whoever asks looks at the deadlines by itself.
 #[test]
-fn a_blocked_runtime_does_not_make_it_believe_longer() {
+fn blocked_runtime_does_not_extend_the_hold() {
     let ttl = Duration::from_secs(1);
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let members = Members::real(3);
@@ -81,7 +81,7 @@ fn a_blocked_runtime_does_not_make_it_believe_longer() {
 
 /// A member that comes in again does not bring back what was lost while nobody looked.
 #[test]
-fn a_loss_that_nobody_saw_stays_one() {
+fn unobserved_loss_is_permanent() {
     let runtime = |_| Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let runtimes: Vec<_> = (0..3).map(runtime).collect();
     let members = Members::real(3);
@@ -143,11 +143,11 @@ fn a_loss_that_nobody_saw_stays_one() {
 
 /// The word comes before anybody else can have it, and what is left stays until the guard is released.
 #[tokio::test(start_paused = true)]
-async fn the_loss_is_told_and_what_is_left_stays() {
+async fn loss_is_signalled_and_remaining_entries_stay() {
     let members = Members::paused(3);
     let [one, other] = [members.contender().await, members.contender().await];
     let guard = one.lock.lock().await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     let (lost, stop) = (guard.lost(), guard.cancellation_token());
     members.0[0].expire_session(&one.session(0));
     members.0[1].expire_session(&one.session(1));
@@ -161,15 +161,15 @@ async fn the_loss_is_told_and_what_is_left_stays() {
     assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(lost.reason)), "{error}");
     // The majority is another's now; the third member is still this one's.
     let next = soon(other.lock.lock()).await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(held(&next), [true, true, false]);
     assert_eq!(members.entries()[2], 2);
     let error = guard.release().await.unwrap_err();
     assert!(error.is_lost() && error.failures().len() == 0, "{error}");
-    everything_settles().await;
+    wait_until_idle().await;
     assert_eq!(held(&next), [true; 3]);
     next.release().await.unwrap();
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -186,7 +186,7 @@ async fn work_is_dropped_with_the_majority() {
         .await
     });
     let work = beginning.await.unwrap();
-    everything_settles().await;
+    wait_until_idle().await;
     for at in 0..2 {
         members.0[at].pause();
     }
@@ -197,12 +197,12 @@ async fn work_is_dropped_with_the_majority() {
     let error = soon(working).await.unwrap().unwrap_err();
     assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("x")), "{error}");
     members.0.iter().for_each(MemoryService::resume);
-    members.nothing_is_left().await;
+    members.assert_no_leftovers().await;
 }
 
 /// The runtime that keeps it is gone: it says so, and stays silent about nothing.
 #[test]
-fn a_keeper_that_is_gone_is_a_loss() {
+fn lock_is_lost_when_its_maintenance_runtime_stops() {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let members = Members::real(3);
     let (guard, contender) = runtime.block_on(async {

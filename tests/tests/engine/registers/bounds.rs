@@ -13,7 +13,7 @@ use crate::fixture::session_of;
 
 /// The waiter's watch reports changes that were none, late changes, and lost requests.
 #[tokio::test(start_paused = true)]
-async fn waits_look_again_whatever_wakes_them() {
+async fn waits_read_again_after_any_wakeup() {
     for fault in [Fault::Refuse, Fault::Delay(Duration::from_secs(1))] {
         let service = MemoryService::with_tokio_time();
         let (mine, theirs) = (node(&service).await, node(&service).await);
@@ -54,7 +54,7 @@ async fn waits_look_again_whatever_wakes_them() {
 
 /// An update that loses its races keeps to its patience, and one that does not wins at last.
 #[tokio::test(start_paused = true)]
-async fn an_update_keeps_to_its_patience() {
+async fn update_respects_its_timeout() {
     let service = MemoryService::with_tokio_time();
     let (mine, theirs) = (node(&service).await, node(&service).await);
     let patience = Duration::from_millis(500);
@@ -80,7 +80,7 @@ async fn an_update_keeps_to_its_patience() {
         runs += 1;
         Some("mine".into())
     });
-    assert_eq!(updated.await.unwrap(), Updated::OutOfTime);
+    assert_eq!(updated.await.unwrap(), Updated::TimedOut);
     assert!(start.elapsed() <= patience + Duration::from_millis(5), "{:?}", start.elapsed());
     assert!(runs > 3, "{runs}");
     service.clear_on_call();
@@ -91,7 +91,7 @@ async fn an_update_keeps_to_its_patience() {
 
 /// Reads and writes go on while a coordinator drains, and end with it.
 #[tokio::test(start_paused = true)]
-async fn a_closed_coordinator_answers_at_once() {
+async fn closed_coordinator_fails_immediately() {
     let service = MemoryService::with_tokio_time();
     let node = node(&service).await;
     node.register("one").write("x").await.unwrap();

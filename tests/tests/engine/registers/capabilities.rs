@@ -5,19 +5,19 @@ use std::convert::Infallible;
 use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::LockBackend;
-use leasehold_testkit::altered::Altered;
+use leasehold_testkit::altered::HookedBackend;
 
 use super::TTL;
-use crate::fixture::over;
+use crate::fixture::builder_for;
 
 /// Work whose completion could not be recorded does not begin.
 #[tokio::test(start_paused = true)]
-async fn what_the_service_cannot_do_is_told_before_anything_is_done() {
+async fn missing_capability_is_reported_before_work_starts() {
     let service = MemoryService::with_tokio_time();
     let lesser = |conditional_writes, max_value_bytes| {
         let mut can = service.backend().capabilities();
         (can.conditional_writes, can.max_value_bytes) = (conditional_writes, max_value_bytes);
-        over(Altered::new(service.backend(), can)).ttl(TTL)
+        builder_for(HookedBackend::new(service.backend(), can)).ttl(TTL)
     };
     let node = lesser(false, 1 << 20).connect().await.unwrap();
     let guard = node.mutex("one").lock().await.unwrap();

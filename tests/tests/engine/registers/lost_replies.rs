@@ -80,7 +80,7 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
 
 /// The service never answers the node again.
 #[tokio::test(start_paused = true)]
-async fn what_nobody_answers_is_indeterminate_within_bounds() {
+async fn unanswered_write_is_indeterminate_in_bounded_time() {
     for (fault, applied) in [(Fault::LoseReply, true), (Fault::LoseRequest, false)] {
         let service = MemoryService::with_tokio_time();
         let (mine, theirs) = (node(&service).await, node(&service).await);
@@ -169,7 +169,7 @@ async fn an_unconditional_write_is_looked_for_and_not_repeated() {
 
 /// What another one writes on top leaves all of the history, or what is its own: then nobody knows who wrote before.
 #[tokio::test(start_paused = true)]
-async fn what_is_written_unread_hides_who_wrote_before() {
+async fn blind_write_hides_earlier_writers() {
     for (other, found) in [("update", true), ("compare_and_set", false), ("write", false)] {
         let service = MemoryService::with_tokio_time();
         let (mine, theirs) = (node(&service).await, node(&service).await);
@@ -204,7 +204,7 @@ async fn what_is_written_unread_hides_who_wrote_before() {
 
 /// A write on condition of a lock whose reply is lost, while the lock is lost.
 #[tokio::test(start_paused = true)]
-async fn a_conditional_write_of_a_lost_lock_is_told_rightly() {
+async fn conditional_write_reports_true_outcome_after_lock_loss() {
     for fault in FAULTS {
         for removed in [false, true] {
             let service = MemoryService::with_tokio_time();

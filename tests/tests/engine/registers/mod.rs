@@ -13,7 +13,7 @@ use std::time::Duration;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, CoordinatorBuilder};
 
-use crate::fixture::{REQUEST_TIMEOUT, over, session_of};
+use crate::fixture::{REQUEST_TIMEOUT, builder_for, session_of};
 
 const TTL: Duration = Duration::from_secs(30);
 
@@ -21,7 +21,7 @@ const TTL: Duration = Duration::from_secs(30);
 const MARKS: i64 = 16;
 
 fn builder(service: &MemoryService) -> CoordinatorBuilder {
-    over(service.backend()).ttl(TTL)
+    builder_for(service.backend()).ttl(TTL)
 }
 
 async fn node(service: &MemoryService) -> Coordinator {

@@ -55,7 +55,7 @@ async fn a_run_is_completed_once_whatever_is_lost() {
 
 /// A runner that has lost its place and cannot know finds the completion of the next one, which looks just like its own.
 #[tokio::test(start_paused = true)]
-async fn who_completed_is_told_whatever_the_results() {
+async fn completing_runner_is_identified_despite_equal_results() {
     let runs = (0..20).map(async |_| {
         let service = MemoryService::with_tokio_time();
         let (mine, theirs) = (node(&service).await, node(&service).await);
@@ -106,7 +106,7 @@ async fn a_run_that_a_shutdown_cuts_off_is_lost() {
 
 /// Whoever comes first after the runner looks once more: what it saw before, and what its watch tells it, may be late.
 #[tokio::test(start_paused = true)]
-async fn a_run_is_not_begun_on_an_old_look() {
+async fn run_does_not_start_on_a_stale_read() {
     for late in [Operation::Read, Operation::RegisterChanged] {
         let service = MemoryService::with_tokio_time();
         let (mine, theirs) = (node(&service).await, node(&service).await);

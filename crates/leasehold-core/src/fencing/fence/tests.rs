@@ -20,7 +20,7 @@ impl Hold {
     }
 }
 
-fn check(fence: &mut Fence, hold: Hold, order: u64) -> Result<(), Stale> {
+fn check(fence: &mut Fence, hold: Hold, order: u64) -> Result<(), StaleToken> {
     match hold {
         Exclusive => fence.check_exclusive(token(order)),
         Shared => fence.check_shared(token(order)),
@@ -84,7 +84,7 @@ fn every_history_of_five_accesses_with_four_tokens_goes_as_the_model_says() {
             let is = check(&mut fence, hold, order);
             let should_be = model
                 .check(hold, order)
-                .map_err(|highest| Stale { token: token(order), highest: token(highest) });
+                .map_err(|highest| StaleToken { token: token(order), highest: token(highest) });
             assert_eq!(is, should_be, "{hold:?} {order} in {history:?}");
             if is.is_err() {
                 assert_eq!(fence, before, "what is rejected changes nothing");
@@ -141,14 +141,14 @@ fn four_holders(checks_reads: bool) -> Outcome {
 }
 
 #[test]
-fn no_interleaving_loses_an_update_or_changes_what_a_reader_has_read() {
+fn no_interleaving_causes_a_lost_update_or_unrepeatable_read() {
     let outcome = four_holders(true);
     assert!(outcome.writes > 10_000, "{} writes", outcome.writes);
     assert_eq!((outcome.lost_updates, outcome.unrepeatable_reads), (0, 0));
 }
 
 #[test]
-fn with_tokens_on_writes_only_both_happen() {
+fn unfenced_reads_allow_lost_updates_and_unrepeatable_reads() {
     let outcome = four_holders(false);
     assert!(outcome.lost_updates > 0 && outcome.unrepeatable_reads > 0);
 }

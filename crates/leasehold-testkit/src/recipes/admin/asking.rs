@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use leasehold_core::{AttemptIds, EntryId, ErrorKind, MAX_NAME_BYTES, Publish, Published, Recipe, Released};
+use leasehold_core::{
+    AttemptIds, EntryId, ErrorKind, MAX_NAME_BYTES, Recipe, Released, UpdateEntry, UpdateEntryOutcome,
+};
 
 use super::ids;
-use crate::contract::World;
-use crate::scene::{PATIENCE, Scene, soon, spawn};
+use crate::contract::TestService;
+use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
-pub(super) async fn an_asked_holder_hears_it_once_and_may_go_on(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, admin) = (scene.node().await, scene.node().await, scene.node().await);
+pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn(async move { other.mutex("one").lock().await });
-    scene.observer().await.contenders("one", 2).await;
+    fixture.observer().await.wait_for_len("one", 2).await;
     assert!(!guard.is_asked_to_release());
     let who = "ops: deployment & more = %\n";
     assert!(admin.mutex("one").ask_to_release(who).await.expect("asked"));
@@ -30,19 +32,19 @@ pub(super) async fn an_asked_holder_hears_it_once_and_may_go_on(world: Arc<dyn W
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
     assert!(next.is_held() && !next.is_asked_to_release(), "it was not asked");
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn asked_in_the_moment_of_the_grant(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, admin) = (scene.node().await, scene.node().await);
+pub(super) async fn release_request_right_after_the_grant_is_delivered(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, admin) = (fixture.node().await, fixture.node().await);
     for round in 0..5 {
         let guard = node.mutex("one").lock().await.expect("locked");
         assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"), "{round}");
         assert_eq!(soon("it is heard", guard.asked_to_release()).await, "a test");
         guard.release().await.expect("released");
         let guard = node.mutex("one").lock().await.expect("locked");
-        let admin = admin.admin().grace(PATIENCE);
+        let admin = admin.admin().grace(TEST_TIMEOUT);
         let asking = admin.force_release(Recipe::Mutex, "one", "a test");
         let hearing = async {
             guard.asked_to_release().await;
@@ -52,15 +54,15 @@ pub(super) async fn asked_in_the_moment_of_the_grant(world: Arc<dyn World>) {
         released.expect("released");
         assert_eq!(broken.expect("answered"), Released::ByHolder, "{round}");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn asked_while_waiting(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, admin) = (scene.node().await, scene.node().await, scene.node().await);
+pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn(async move { other.mutex("one").lock().await });
-    scene.observer().await.contenders("one", 2).await;
+    fixture.observer().await.wait_for_len("one", 2).await;
     let waiter = ids(&admin, "one").await[1];
     let asked = admin.admin().ask_entry_to_release(Recipe::Mutex, "one", waiter, "a test").await;
     assert!(asked.expect("asked"));
@@ -70,15 +72,15 @@ pub(super) async fn asked_while_waiting(world: Arc<dyn World>) {
     assert_eq!(soon("and hears it now", next.asked_to_release()).await, "a test");
     assert!(next.is_held());
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
 /// Somebody else writes into the entry all the while, by compare-and-set as its holder does.
-pub(super) async fn marks_and_other_writers_merge(world: Arc<dyn World>) {
+pub(super) async fn release_request_merges_with_concurrent_entry_updates(service: Arc<dyn TestService>) {
     const ROUNDS: usize = 6;
     const WRITES: usize = 8;
-    let scene = Scene::new(&world);
-    let (node, admin, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+    let fixture = Fixture::new(&service);
+    let (node, admin, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let queue = observer.queue("one");
     for round in 0..ROUNDS {
         let guard = node.mutex("one").lock().await.expect("locked");
@@ -90,8 +92,10 @@ pub(super) async fn marks_and_other_writers_merge(world: Arc<dyn World>) {
                     let seen = read().await;
                     let value = [&seen.value[..], format!("&w{number}=x").as_bytes()].concat().into();
                     let if_version = Some(seen.version);
-                    let change = Publish { attempt, mode: seen.mode, value, if_version };
-                    if let Published::Done { .. } = queue.publish(change).await.expect("answered") {
+                    let change = UpdateEntry { attempt, mode: seen.mode, value, if_version };
+                    if let UpdateEntryOutcome::Done { .. } =
+                        queue.update_entry(change).await.expect("answered")
+                    {
                         break;
                     }
                 }
@@ -112,29 +116,29 @@ pub(super) async fn marks_and_other_writers_merge(world: Arc<dyn World>) {
         assert!(guard.is_held());
         guard.release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_mark_leaves_the_entry_to_its_owner(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other, admin) = (scene.node().await, scene.node().await, scene.node().await);
+pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
     assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"));
     soon("the holder hears it", guard.asked_to_release()).await;
-    let before = scene.listing().await;
-    admin.shutdown(PATIENCE).await.expect("nothing is held");
-    assert_eq!(scene.listing().await, before, "it does not go with the asker's session");
-    let lost = tokio::time::timeout(scene.longer_than_the_ttl(), guard.lost()).await;
+    let before = fixture.list_keys().await;
+    admin.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    assert_eq!(fixture.list_keys().await, before, "it does not go with the asker's session");
+    let lost = tokio::time::timeout(fixture.longer_than_the_ttl(), guard.lost()).await;
     assert!(lost.is_err(), "{lost:?}");
-    scene.expire(&node).await;
+    fixture.expire(&node).await;
     let next = soon("it goes with its owner's", other.mutex("one").lock()).await.expect("locked");
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn what_cannot_be_asked_for_is_refused(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let admin = node.admin();
     let mutex = node.mutex("free");
     assert_eq!(mutex.contenders().await.expect("listed"), []);
@@ -164,5 +168,5 @@ pub(super) async fn what_cannot_be_asked_for_is_refused(world: Arc<dyn World>) {
     assert!(node.mutex("held").ask_to_release(&long[1..]).await.expect("asked"));
     assert_eq!(soon("all of it", guard.asked_to_release()).await, long[1..]);
     guard.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

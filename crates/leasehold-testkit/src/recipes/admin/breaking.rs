@@ -6,18 +6,18 @@ use std::time::Duration;
 use leasehold_core::{LossReason, Recipe, ReleaseError, Released};
 
 use super::ids;
-use crate::contract::World;
-use crate::scene::{PATIENCE, Scene, soon, spawn};
+use crate::contract::TestService;
+use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
-pub(super) async fn an_asked_holder_ends_its_work(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn an_asked_holder_ends_its_work(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     // All the time that a loaded machine may need.
-    let admin = scene.node().await.admin().grace(PATIENCE);
+    let admin = fixture.node().await.admin().grace(TEST_TIMEOUT);
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     let waiting = spawn(async move { other.mutex("one").lock().await });
-    scene.observer().await.contenders("one", 2).await;
+    fixture.observer().await.wait_for_len("one", 2).await;
     let working = async {
         assert_eq!(guard.asked_to_release().await, "a test");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -30,28 +30,28 @@ pub(super) async fn an_asked_holder_ends_its_work(world: Arc<dyn World>) {
     assert_eq!(held.lost().await, LossReason::Released);
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
 /// Whether a holder was told so when its lock was taken. A holder on a slow machine finds its entry removed before it has read the mark.
-fn says_that_it_was_taken(reason: LossReason) -> bool {
+fn is_forced_loss(reason: LossReason) -> bool {
     matches!(reason, LossReason::ForceReleased | LossReason::EntryRemoved)
 }
 
-pub(super) async fn a_live_holder_is_released_by_force(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, admin) = (scene.node().await, scene.node().await, scene.node().await);
+pub(super) async fn a_live_holder_is_released_by_force(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     let waiting = spawn(async move { other.mutex("one").lock().await });
-    scene.observer().await.contenders("one", 2).await;
+    fixture.observer().await.wait_for_len("one", 2).await;
     let working = spawn(async move { (guard.while_held(std::future::pending::<()>()).await, guard) });
     let admin = admin.admin().grace(Duration::ZERO);
     let broken = admin.force_release(Recipe::Mutex, "one", "a test").await;
     assert_eq!(broken.expect("broken"), Released::ByForce);
     let (worked, guard) = soon("the work is dropped", working).await.expect("no panic");
     let reason = soon("it is told", held.lost()).await;
-    assert!(says_that_it_was_taken(reason), "{reason}");
+    assert!(is_forced_loss(reason), "{reason}");
     assert_eq!(worked.expect_err("lost").loss_reason(), Some(reason));
     assert!(!held.is_held());
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
@@ -63,18 +63,18 @@ pub(super) async fn a_live_holder_is_released_by_force(world: Arc<dyn World>) {
     let again = soon("its session lives", node.mutex("one").lock()).await.expect("locked");
     assert!(again.is_held());
     again.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_holder_is_released_by_force(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (node, admin) = (scene.node().await, scene.node().await);
-    let mut mortal = scene.mortal().await;
-    let guard = mortal.coordinator.mutex("one").lock().await.expect("locked");
+pub(super) async fn a_dead_holder_is_released_by_force(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, admin) = (fixture.node().await, fixture.node().await);
+    let mut killable = fixture.killable_node().await;
+    let guard = killable.coordinator.mutex("one").lock().await.expect("locked");
     let waiting = spawn(async move { node.mutex("one").lock().await });
-    scene.observer().await.contenders("one", 2).await;
+    fixture.observer().await.wait_for_len("one", 2).await;
     let entry = ids(&admin, "one").await[0];
-    mortal.kill();
+    killable.kill();
     // The TTL is long, so it is not the service that frees it.
     let admin = admin.admin().grace(Duration::from_millis(50));
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
@@ -85,15 +85,15 @@ pub(super) async fn a_dead_holder_is_released_by_force(world: Arc<dyn World>) {
     assert_eq!(again, Released::WasFree, "its entry, not the next one's");
     assert!(next.is_held());
     next.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_cut_holder_is_released_by_force(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let cut = scene.node().await;
-    let (node, admin) = (scene.direct_node().await, scene.direct_node().await);
+pub(super) async fn a_cut_holder_is_released_by_force(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let cut = fixture.node().await;
+    let (node, admin) = (fixture.direct_node().await, fixture.direct_node().await);
     let guard = cut.mutex("one").lock().await.expect("locked");
-    world.cut().await;
+    service.cut().await;
     let admin = admin.admin().grace(Duration::from_millis(50));
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
@@ -102,7 +102,7 @@ pub(super) async fn a_cut_holder_is_released_by_force(world: Arc<dyn World>) {
         next.fencing_token() > guard.fencing_token(),
         "which is what rejects the one that does not know yet"
     );
-    world.heal().await;
+    service.heal().await;
     let reason = soon("it is told", guard.lost()).await;
     assert_ne!(reason, LossReason::Released);
     assert!(guard.release().await.expect_err("lost").is_lost());
@@ -110,14 +110,14 @@ pub(super) async fn a_cut_holder_is_released_by_force(world: Arc<dyn World>) {
     next.release().await.expect("released");
     let again = soon("it goes on", cut.mutex("one").lock()).await.expect("locked");
     again.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn force_races_the_release(world: Arc<dyn World>) {
+pub(super) async fn force_races_the_release(service: Arc<dyn TestService>) {
     const ROUNDS: usize = 20;
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
-    let admin = scene.node().await.admin();
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let admin = fixture.node().await.admin();
     for round in 0..ROUNDS {
         let guard = node.mutex("one").lock().await.expect("locked");
         let token = guard.fencing_token();
@@ -125,12 +125,12 @@ pub(super) async fn force_races_the_release(world: Arc<dyn World>) {
             let mutex = other.mutex("one");
             async move { mutex.lock().await }
         });
-        observer.contenders("one", 2).await;
+        observer.wait_for_len("one", 2).await;
         let entry = ids(&node, "one").await[0];
         // Now one, now the other has a start.
         let head_start = Duration::from_micros(100 * round as u64);
         let is_asked = round % 4 < 2;
-        let admin = admin.clone().grace(if is_asked { PATIENCE } else { Duration::ZERO });
+        let admin = admin.clone().grace(if is_asked { TEST_TIMEOUT } else { Duration::ZERO });
         let by_entry = admin.force_release_entry(Recipe::Mutex, "one", entry, "a test");
         let released = async {
             if round % 2 == 0 {
@@ -149,7 +149,7 @@ pub(super) async fn force_races_the_release(world: Arc<dyn World>) {
         match &released {
             Ok(()) => assert!(!is_asked || broken != Released::ByForce, "round {round}"),
             Err(ReleaseError::Lost(error)) => {
-                assert!(error.loss_reason().is_some_and(says_that_it_was_taken), "round {round}: {error}");
+                assert!(error.loss_reason().is_some_and(is_forced_loss), "round {round}: {error}");
                 assert_eq!((is_asked, broken), (false, Released::ByForce), "round {round}");
             }
             Err(error) => panic!("round {round}: {error}"),
@@ -162,19 +162,19 @@ pub(super) async fn force_races_the_release(world: Arc<dyn World>) {
         assert!(next.is_held(), "round {round}: the next one is not touched");
         next.release().await.expect("still its own to release");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiter_is_removed_and_queues_again(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
-    let nodes = [scene.node().await, scene.node().await];
+pub(super) async fn a_waiter_is_removed_and_queues_again(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let nodes = [fixture.node().await, fixture.node().await];
     let held = node.mutex("one").lock().await.expect("locked");
     let mut waiting = Vec::new();
     for (place, node) in nodes.iter().enumerate() {
         let mutex = node.mutex("one");
         waiting.push(spawn(async move { mutex.lock().await }));
-        observer.contenders("one", place + 2).await;
+        observer.wait_for_len("one", place + 2).await;
     }
     let before = ids(&node, "one").await;
     let removed = before[1];
@@ -200,5 +200,5 @@ pub(super) async fn a_waiter_is_removed_and_queues_again(world: Arc<dyn World>) 
     next.release().await.expect("released");
     let last = soon("then the one that was removed", first).await.expect("no panic").expect("locked");
     last.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

@@ -2,16 +2,16 @@
 //!
 //! | case | what it proves |
 //! |---|---|
-//! | `contenders_are_listed_with_what_they_say` | order, standing, token, holder, time |
-//! | `readers_and_writers_stand_by_their_rule` | standing by the recipe's own rule; all holders of a lock are asked and broken |
-//! | `a_queue_is_followed` | every change comes to be seen, also within an entry; the stream ends with the coordinator |
+//! | `contenders_are_listed_with_their_details` | order, standing, token, holder, time |
+//! | `admin_treats_all_granted_readers_as_holders` | standing by the recipe's own rule; all holders of a lock are asked and broken |
+//! | `observe_streams_queue_changes` | every change comes to be seen, also within an entry; the stream ends with the coordinator |
 //! | `names_are_listed_by_recipe_and_prefix` | hostile names too |
-//! | `entries_of_strangers_are_shown_as_such` | neither dropped nor a crash, and can be broken |
-//! | `an_asked_holder_hears_it_once_and_may_go_on` | asking is a request and no more |
-//! | `asked_in_the_moment_of_the_grant`, `asked_while_waiting` | not missed before the watch of the entry is armed |
-//! | `marks_and_other_writers_merge` | compare-and-set merge: nobody's write is lost |
-//! | `a_mark_leaves_the_entry_to_its_owner` | the entry stays tied to its owner's session |
-//! | `what_cannot_be_asked_for_is_refused` | bad names and arguments; nobody there |
+//! | `foreign_entries_are_listed_as_foreign` | neither dropped nor a crash, and can be broken |
+//! | `an_asked_holder_is_notified_once_and_keeps_the_lock` | asking is a request and no more |
+//! | `release_request_right_after_the_grant_is_delivered`, `release_request_to_a_waiter_is_delivered_after_the_grant` | not missed before the watch of the entry is armed |
+//! | `release_request_merges_with_concurrent_entry_updates` | compare-and-set merge: nobody's write is lost |
+//! | `release_request_keeps_the_entry_in_its_owners_session` | the entry stays tied to its owner's session |
+//! | `admin_reports_free_locks_and_rejects_bad_arguments` | bad names and arguments; nobody there |
 //! | `an_asked_holder_ends_its_work` | a release by force takes nothing from a holder that releases within the grace |
 //! | `a_live_holder_is_released_by_force` | the holder hears why, and withdraws its entry itself |
 //! | `a_dead_holder_is_released_by_force`, `a_cut_holder_is_released_by_force` | the entry is removed; the old holder harms nobody |
@@ -23,9 +23,10 @@ mod breaking;
 mod showing;
 
 use asking::{
-    a_mark_leaves_the_entry_to_its_owner, an_asked_holder_hears_it_once_and_may_go_on,
-    asked_in_the_moment_of_the_grant, asked_while_waiting, marks_and_other_writers_merge,
-    what_cannot_be_asked_for_is_refused,
+    admin_reports_free_locks_and_rejects_bad_arguments, an_asked_holder_is_notified_once_and_keeps_the_lock,
+    release_request_keeps_the_entry_in_its_owners_session,
+    release_request_merges_with_concurrent_entry_updates, release_request_right_after_the_grant_is_delivered,
+    release_request_to_a_waiter_is_delivered_after_the_grant,
 };
 use breaking::{
     a_cut_holder_is_released_by_force, a_dead_holder_is_released_by_force,
@@ -33,8 +34,9 @@ use breaking::{
     force_races_the_release,
 };
 use showing::{
-    a_queue_is_followed, contenders_are_listed_with_what_they_say, entries_of_strangers_are_shown_as_such,
-    names_are_listed_by_recipe_and_prefix, readers_and_writers_stand_by_their_rule,
+    admin_treats_all_granted_readers_as_holders, contenders_are_listed_with_their_details,
+    foreign_entries_are_listed_as_foreign, names_are_listed_by_recipe_and_prefix,
+    observe_streams_queue_changes,
 };
 
 use leasehold_core::{Coordinator, EntryId};
@@ -42,17 +44,17 @@ use leasehold_core::{Coordinator, EntryId};
 use super::table;
 
 table! {
-    contenders_are_listed_with_what_they_say
-    readers_and_writers_stand_by_their_rule
-    a_queue_is_followed
+    contenders_are_listed_with_their_details
+    admin_treats_all_granted_readers_as_holders
+    observe_streams_queue_changes
     names_are_listed_by_recipe_and_prefix
-    entries_of_strangers_are_shown_as_such [13]
-    an_asked_holder_hears_it_once_and_may_go_on
-    asked_in_the_moment_of_the_grant
-    asked_while_waiting
-    marks_and_other_writers_merge
-    a_mark_leaves_the_entry_to_its_owner
-    what_cannot_be_asked_for_is_refused
+    foreign_entries_are_listed_as_foreign [13]
+    an_asked_holder_is_notified_once_and_keeps_the_lock
+    release_request_right_after_the_grant_is_delivered
+    release_request_to_a_waiter_is_delivered_after_the_grant
+    release_request_merges_with_concurrent_entry_updates
+    release_request_keeps_the_entry_in_its_owners_session
+    admin_reports_free_locks_and_rejects_bad_arguments
     an_asked_holder_ends_its_work
     a_live_holder_is_released_by_force
     a_dead_holder_is_released_by_force [5]

@@ -5,29 +5,29 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptIds, ContenderInfo, ErrorKind, HolderInfo, Kind, LossReason, Mode, NewEntry, QueueStream, Recipe,
-    Released, Standing,
+    AttemptIds, ContenderInfo, ContenderState, ErrorKind, HolderInfo, Kind, LossReason, Mode, NewEntry,
+    QueueStream, Recipe, Released,
 };
 
-use crate::contract::World;
-use crate::scene::{PATIENCE, Scene, soon, spawn};
+use crate::contract::TestService;
+use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
-pub(super) async fn contenders_are_listed_with_what_they_say(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let observer = scene.observer().await;
+pub(super) async fn contenders_are_listed_with_their_details(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let observer = fixture.observer().await;
     let named = async |purpose: &str| {
         let holder = HolderInfo::this_process().with_purpose(purpose);
-        scene.builder().holder(holder).connect().await.expect("the service is reached")
+        fixture.builder().holder(holder).connect().await.expect("the service is reached")
     };
-    let (holder, waiter, admin) = (named("first & = %").await, named("").await, scene.node().await);
+    let (holder, waiter, admin) = (named("first & = %").await, named("").await, fixture.node().await);
     let begin = SystemTime::now() - Duration::from_secs(1);
     let guard = holder.mutex("one").lock().await.expect("locked");
     let waiting = spawn(async move { waiter.mutex("one").lock().await });
-    observer.contenders("one", 2).await;
+    observer.wait_for_len("one", 2).await;
 
     let listed = admin.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
     let [first, second] = &listed[..] else { panic!("two: {listed:?}") };
-    assert_eq!((first.standing, second.standing), (Standing::Holds, Standing::Waits));
+    assert_eq!((first.state, second.state), (ContenderState::Holding, ContenderState::Waiting));
     assert_eq!((first.mode, second.mode), (Mode::Exclusive, Mode::Exclusive));
     assert_eq!(first.token, guard.fencing_token());
     assert!(second.token > first.token && second.entry != first.entry);
@@ -35,7 +35,7 @@ pub(super) async fn contenders_are_listed_with_what_they_say(world: Arc<dyn Worl
         let details = contender.details.as_ref().expect("of our making");
         assert_eq!(details.holder, HolderInfo::this_process().with_purpose(purpose));
         assert!(details.since >= begin && details.since <= SystemTime::now(), "{details:?}");
-        assert!(details.age < PATIENCE, "{details:?}");
+        assert!(details.age < TEST_TIMEOUT, "{details:?}");
         assert_eq!((&details.asked_to_release, &details.released_by_force), (&None, &None));
         assert!(details.payload.is_empty());
     }
@@ -44,33 +44,33 @@ pub(super) async fn contenders_are_listed_with_what_they_say(world: Arc<dyn Worl
     guard.release().await.expect("released");
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
     let listed = admin.mutex("one").contenders().await.expect("listed");
-    assert_eq!((listed.len(), listed[0].entry, listed[0].standing), (1, second.entry, Standing::Holds));
+    assert_eq!((listed.len(), listed[0].entry, listed[0].state), (1, second.entry, ContenderState::Holding));
     assert_eq!(listed[0].token, next.fencing_token(), "the one that it had while it waited");
     next.release().await.expect("released");
     assert_eq!(admin.mutex("one").contenders().await.expect("listed"), []);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn readers_and_writers_stand_by_their_rule(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
+pub(super) async fn admin_treats_all_granted_readers_as_holders(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
     let lock = node.rw_lock("one");
     let readers = [lock.read().await.expect("locked"), lock.read().await.expect("locked")];
     let writing = spawn({
         let lock = lock.clone();
         async move { lock.write().await }
     });
-    observer.contenders_of(Kind::RwLock, "one", 3).await;
+    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
     let reading = spawn({
         let lock = lock.clone();
         async move { lock.read().await }
     });
-    observer.contenders_of(Kind::RwLock, "one", 4).await;
+    observer.wait_for_len_of(Kind::RwLock, "one", 4).await;
     let admin = node.admin();
     let listed = admin.contenders(Recipe::RwLock, "one").await.expect("listed");
-    let standings: Vec<_> = listed.iter().map(|contender| (contender.mode, contender.standing)).collect();
+    let standings: Vec<_> = listed.iter().map(|contender| (contender.mode, contender.state)).collect();
     let (shared, exclusive) = (Mode::Shared, Mode::Exclusive);
-    let (holds, waits) = (Standing::Holds, Standing::Waits);
+    let (holds, waits) = (ContenderState::Holding, ContenderState::Waiting);
     assert_eq!(standings, [(shared, holds), (shared, holds), (exclusive, waits), (shared, waits)]);
     assert_eq!(admin.contenders(Recipe::Mutex, "one").await.expect("listed"), [], "another recipe's");
 
@@ -88,19 +88,19 @@ pub(super) async fn readers_and_writers_stand_by_their_rule(world: Arc<dyn World
     writer.release().await.expect("released");
     let last = soon("and the last reader", reading).await.expect("no panic").expect("locked");
     last.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
 /// Waits until the stream shows a queue that is such.
-async fn until(
+async fn wait_for_queue(
     stream: &mut QueueStream,
     what: &str,
-    such: impl Fn(&[ContenderInfo]) -> bool + Sync,
+    predicate: impl Fn(&[ContenderInfo]) -> bool + Sync,
 ) -> Vec<ContenderInfo> {
     soon(what, async {
         loop {
             let seen = stream.next().await.expect("the coordinator runs");
-            if such(&seen) {
+            if predicate(&seen) {
                 return seen;
             }
         }
@@ -108,23 +108,23 @@ async fn until(
     .await
 }
 
-pub(super) async fn a_queue_is_followed(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, looking) = (scene.node().await, scene.node().await, scene.node().await);
+pub(super) async fn observe_streams_queue_changes(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, looking) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let admin = looking.admin();
     let refused = admin.observe(Recipe::Mutex, "").expect_err("a bad name");
     assert_eq!(refused.kind(), ErrorKind::InvalidName);
     let mut stream = admin.observe(Recipe::Mutex, "one").expect("a good name");
     assert_eq!(stream.name(), "one");
-    until(&mut stream, "nobody is there", <[_]>::is_empty).await;
+    wait_for_queue(&mut stream, "nobody is there", <[_]>::is_empty).await;
 
     let guard = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn({
         let mutex = other.mutex("one");
         async move { mutex.lock().await }
     });
-    let seen = until(&mut stream, "one holds and one waits", |queue| queue.len() == 2).await;
-    assert_eq!((seen[0].standing, seen[1].standing), (Standing::Holds, Standing::Waits));
+    let seen = wait_for_queue(&mut stream, "one holds and one waits", |queue| queue.len() == 2).await;
+    assert_eq!((seen[0].state, seen[1].state), (ContenderState::Holding, ContenderState::Waiting));
     assert_eq!(seen[0].token, guard.fencing_token());
     assert!(seen.iter().all(|contender| contender.details.is_some()), "of our making");
     admin.ask_to_release(Recipe::Mutex, "one", "a test").await.expect("asked");
@@ -132,24 +132,24 @@ pub(super) async fn a_queue_is_followed(world: Arc<dyn World>) {
         let details = queue.first().and_then(|first| first.details.as_ref());
         details.is_some_and(|details| details.asked_to_release.as_deref() == Some("a test"))
     };
-    until(&mut stream, "what is changed in an entry is seen", asked).await;
+    wait_for_queue(&mut stream, "what is changed in an entry is seen", asked).await;
 
     let second = seen[1].entry;
     guard.release().await.expect("released");
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
-    let alone = |queue: &[ContenderInfo]| matches!(queue, [one] if one.entry == second && one.standing == Standing::Holds);
-    until(&mut stream, "the next one holds", alone).await;
+    let alone = |queue: &[ContenderInfo]| matches!(queue, [one] if one.entry == second && one.state == ContenderState::Holding);
+    wait_for_queue(&mut stream, "the next one holds", alone).await;
     next.release().await.expect("released");
-    until(&mut stream, "nobody is there any more", <[_]>::is_empty).await;
+    wait_for_queue(&mut stream, "nobody is there any more", <[_]>::is_empty).await;
 
-    looking.shutdown(PATIENCE).await.expect("shut down");
+    looking.shutdown(TEST_TIMEOUT).await.expect("shut down");
     soon("the stream ends", async { while stream.next().await.is_some() {} }).await;
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn names_are_listed_by_recipe_and_prefix(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn names_are_listed_by_recipe_and_prefix(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let admin = node.admin();
     assert_eq!(admin.names(Recipe::Mutex, "").await.expect("listed"), Vec::<String>::new());
     let names = ["cache", "cache/a", "cache/ä b", "cachet", "..", "%2F", "/", "Cache/a", "锁"];
@@ -171,15 +171,15 @@ pub(super) async fn names_are_listed_by_recipe_and_prefix(world: Arc<dyn World>)
         assert_eq!(admin.names(recipe, "").await.expect("listed"), Vec::<String>::new(), "{recipe}");
     }
     drop((guards, reader));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn entries_of_strangers_are_shown_as_such(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
+pub(super) async fn foreign_entries_are_listed_as_foreign(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
     // Beside the entries, and in the form of one.
-    world.plant_foreign(&scene.path("one")).await;
-    let planted = scene.listing().await;
+    service.insert_foreign_data(&fixture.path("one")).await;
+    let foreign = fixture.list_keys().await;
     let attempt = AttemptIds::new().expect("randomness").next();
     let value = Bytes::from_static(b"\xff\0 not of leasehold's making");
     let entry = NewEntry { attempt, mode: Mode::Exclusive, value: value.clone(), only_if_free: false };
@@ -188,12 +188,15 @@ pub(super) async fn entries_of_strangers_are_shown_as_such(world: Arc<dyn World>
         let mutex = node.mutex("one");
         async move { mutex.lock().await }
     });
-    observer.contenders("one", 2).await;
+    observer.wait_for_len("one", 2).await;
     let listed = node.mutex("one").contenders().await.expect("listed");
-    let [stranger, ours] = &listed[..] else { panic!("two: {listed:?}") };
-    assert_eq!((stranger.standing, &stranger.details, &stranger.raw_value), (Standing::Holds, &None, &value));
-    assert!(stranger.to_string().contains("not of our making"), "{stranger}");
-    assert!(ours.details.is_some() && ours.standing == Standing::Waits);
+    let [foreign_client, ours] = &listed[..] else { panic!("two: {listed:?}") };
+    assert_eq!(
+        (foreign_client.state, &foreign_client.details, &foreign_client.raw_value),
+        (ContenderState::Holding, &None, &value)
+    );
+    assert!(foreign_client.to_string().contains("not of our making"), "{foreign_client}");
+    assert!(ours.details.is_some() && ours.state == ContenderState::Waiting);
     let error = node.mutex("one").ask_to_release("a test").await.expect_err("nobody would hear");
     assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("one")), "{error}");
     assert_eq!(node.mutex("one").contenders().await.expect("listed").len(), 2, "nothing was changed");
@@ -201,5 +204,5 @@ pub(super) async fn entries_of_strangers_are_shown_as_such(world: Arc<dyn World>
     assert_eq!(released, Released::ByForce);
     let guard = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
     guard.release().await.expect("released");
-    assert_eq!(scene.listing().await, planted, "what is no entry is left alone");
+    assert_eq!(fixture.list_keys().await, foreign, "what is no entry is left alone");
 }

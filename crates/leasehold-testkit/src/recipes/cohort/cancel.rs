@@ -6,18 +6,18 @@ use std::time::Duration;
 use leasehold_core::Cohort;
 use tokio::task::JoinSet;
 
-use super::endless;
-use crate::contract::World;
+use super::unlimited_cohort;
+use crate::contract::TestService;
 use crate::polls::poll_times;
 use crate::recipes::common;
-use crate::scene::{Scene, soon, spawn};
+use crate::scene::{Fixture, soon, spawn};
 
-pub(super) async fn dropped_at_every_poll(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let (mutex, plain) = (node.mutex("one").cohort(Cohort::new()), other.mutex("one"));
     common::dropped_at_every_poll(
-        &scene,
+        &fixture,
         || {
             let mutex = mutex.clone();
             Box::pin(async move { mutex.lock().await.expect("locked") })
@@ -35,10 +35,10 @@ pub(super) async fn dropped_at_every_poll(world: Arc<dyn World>) {
 }
 
 /// A task leaves while the lock is passed on to it, and another one waits behind it.
-pub(super) async fn handovers_dropped_at_every_poll(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
-    let mutex = node.mutex("one").cohort(endless());
+pub(super) async fn handovers_dropped_at_every_poll(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
+    let mutex = node.mutex("one").cohort(unlimited_cohort());
     for round in 0..300 {
         let guard = soon("the round before left it", mutex.lock()).await.expect("locked");
         let leaving = spawn({
@@ -63,33 +63,33 @@ pub(super) async fn handovers_dropped_at_every_poll(world: Arc<dyn World>) {
     }
     assert_eq!(mutex.mutex().stats().acquisitions(), 1, "all of that on one entry");
     drop(mutex);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn nothing_is_left_behind(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
+pub(super) async fn nothing_is_left_behind(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
     let mut workers = JoinSet::new();
     for node in 0..3_u64 {
         let cohort = Cohort::new().max_turns(3).linger(Duration::from_millis(node));
-        let mutex = scene.node().await.mutex("one").cohort(cohort);
+        let mutex = fixture.node().await.mutex("one").cohort(cohort);
         for task in 0..4 {
             let mutex = mutex.clone();
             workers.spawn(async move {
                 for round in 0..12_u64 {
-                    let patience = Duration::from_millis(1 + 2 * ((task + round) % 5));
+                    let acquire_timeout = Duration::from_millis(1 + 2 * ((task + round) % 5));
                     match (node + round) % 4 {
-                        0 => drop(tokio::time::timeout(patience, mutex.lock()).await),
-                        1 => drop(mutex.try_lock_for(patience).await),
+                        0 => drop(tokio::time::timeout(acquire_timeout, mutex.lock()).await),
+                        1 => drop(mutex.try_lock_for(acquire_timeout).await),
                         2 => drop(mutex.try_lock().await),
-                        _ => drop(tokio::time::timeout(patience, mutex.with(|_held| async {})).await),
+                        _ => drop(tokio::time::timeout(acquire_timeout, mutex.with(|_held| async {})).await),
                     }
                 }
             });
         }
     }
     soon("all have ended", workers.join_all()).await;
-    scene.nothing_is_left().await;
-    let mutex = scene.node().await.mutex("one");
+    fixture.wait_until_empty().await;
+    let mutex = fixture.node().await.mutex("one");
     soon("it is free", mutex.lock()).await.expect("locked").release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

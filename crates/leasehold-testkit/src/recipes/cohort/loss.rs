@@ -9,29 +9,29 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use leasehold_core::{CohortMutex, CohortMutexGuard, Error, ErrorKind, LossReason, Recipe};
 use tokio::task::JoinHandle;
 
-use super::endless;
-use crate::contract::World;
-use crate::scene::{Record, Scene, soon, spawn};
+use super::unlimited_cohort;
+use crate::contract::TestService;
+use crate::scene::{ExclusionChecker, Fixture, soon, spawn};
 
-fn locking(mutex: &CohortMutex) -> JoinHandle<Result<CohortMutexGuard, Error>> {
+fn spawn_lock(mutex: &CohortMutex) -> JoinHandle<Result<CohortMutexGuard, Error>> {
     let mutex = mutex.clone();
     spawn(async move { mutex.lock().await })
 }
 
-pub(super) async fn a_loss_is_told_to_whose_turn_it_is(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
-    let mutex = node.mutex("one").cohort(endless());
+pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
+    let mutex = node.mutex("one").cohort(unlimited_cohort());
     for by_force in [false, true] {
         let first = mutex.lock().await.expect("locked").held();
         let second = mutex.lock().await.expect("locked");
-        let waiting = locking(&mutex);
+        let waiting = spawn_lock(&mutex);
         match by_force {
             true => {
-                let admin = scene.node().await.admin().grace(Duration::ZERO);
+                let admin = fixture.node().await.admin().grace(Duration::ZERO);
                 admin.force_release(Recipe::Mutex, "one", "a test").await.expect("released");
             }
-            false => world.remove_queue(&scene.path("one")).await,
+            false => service.remove_queue(&fixture.path("one")).await,
         }
         let reason = soon("the loss is told", second.lost()).await;
         assert!(matches!(reason, LossReason::EntryRemoved | LossReason::ForceReleased), "{reason}");
@@ -47,34 +47,34 @@ pub(super) async fn a_loss_is_told_to_whose_turn_it_is(world: Arc<dyn World>) {
     }
     assert_eq!(mutex.stats().losses, 2);
     drop(mutex);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn waiting_tasks_outlive_a_lost_session(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, record) = (scene.node().await, Record::default());
-    let mutex = node.mutex("one").cohort(endless());
+pub(super) async fn waiting_tasks_outlive_a_lost_session(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, checker) = (fixture.node().await, ExclusionChecker::default());
+    let mutex = node.mutex("one").cohort(unlimited_cohort());
     for _ in 0..3 {
         let guard = soon("granted", mutex.lock()).await.expect("locked");
-        record.tenure(&guard).await;
+        checker.hold_briefly(&guard).await;
         // They come in the order in which their threads run.
-        let mut waiting: FuturesUnordered<_> = (0..5).map(|_| locking(&mutex)).collect();
-        scene.expire(&node).await;
+        let mut waiting: FuturesUnordered<_> = (0..5).map(|_| spawn_lock(&mutex)).collect();
+        fixture.expire(&node).await;
         soon("the loss is told", guard.lost()).await;
         while !waiting.is_empty() {
             let next = soon("the wait went on", waiting.next()).await.expect("somebody waits");
-            record.tenure(&next.expect("no panic").expect("locked")).await;
+            checker.hold_briefly(&next.expect("no panic").expect("locked")).await;
         }
         assert!(guard.release().await.expect_err("lost").is_lost());
     }
     drop(mutex);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn an_open_write_ends_with_its_turn(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
-    let (mutex, register) = (node.mutex("one").cohort(endless()), node.register("one"));
+pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
+    let (mutex, register) = (node.mutex("one").cohort(unlimited_cohort()), node.register("one"));
     // What is known to be written keeps nothing back.
     let guard = mutex.lock().await.expect("locked");
     register.write_held(&guard, "done").await.expect("written");
@@ -108,16 +108,17 @@ pub(super) async fn an_open_write_ends_with_its_turn(world: Arc<dyn World>) {
     let late = mutex.lock().await.expect("locked").held();
     assert_eq!(register.write_held(&late, "late").await.expect_err("over").kind(), ErrorKind::Lost);
     drop(mutex);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_shutdown_ends_the_lingering(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
-    let (mutex, idle) = (node.mutex("one").cohort(endless()), node.mutex("two").cohort(endless()));
+pub(super) async fn a_shutdown_ends_the_lingering(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let (mutex, idle) =
+        (node.mutex("one").cohort(unlimited_cohort()), node.mutex("two").cohort(unlimited_cohort()));
     drop(idle.lock().await.expect("locked"));
     let guard = mutex.lock().await.expect("locked");
-    let waiting = locking(&mutex);
+    let waiting = spawn_lock(&mutex);
     let shutdown = spawn({
         let node = node.clone();
         async move { node.shutdown(Duration::from_secs(20)).await }
@@ -132,5 +133,5 @@ pub(super) async fn a_shutdown_ends_the_lingering(world: Arc<dyn World>) {
         free.release().await.expect("released");
     }
     assert_eq!(idle.try_lock().await.expect_err("shut down").kind(), ErrorKind::Closed);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

@@ -9,16 +9,16 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
 
-use super::{LONG, endless};
-use crate::contract::World;
-use crate::recipes::common::Planted;
-use crate::scene::{Scene, soon, spawn};
+use super::{LONG, unlimited_cohort};
+use crate::contract::TestService;
+use crate::recipes::common::ForeignEntry;
+use crate::scene::{Fixture, soon, spawn};
 
 /// Counted are the turns that begin between the answer to somebody else's enqueue and the moment when nobody is ahead of him.
-pub(super) async fn others_wait_for_so_many_turns(world: Arc<dyn World>) {
+pub(super) async fn other_contenders_wait_at_most_max_turns(service: Arc<dyn TestService>) {
     const MAX_TURNS: u32 = 5;
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
     for linger in [Duration::ZERO, LONG] {
         let mutex =
             node.mutex("one").cohort(Cohort::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
@@ -41,9 +41,10 @@ pub(super) async fn others_wait_for_so_many_turns(world: Arc<dyn World>) {
                 // He comes while they take turns, not before.
                 told.mark_unchanged();
                 soon("a turn begins", told.changed()).await.expect("there is more to come");
-                let other = Planted::into(observer.queue_of(Kind::Lock, "one"), Mode::Exclusive).await;
+                let other =
+                    ForeignEntry::enqueue(observer.queue_of(Kind::Lock, "one"), Mode::Exclusive).await;
                 let before = *told.borrow();
-                soon("his turn comes", other.is_first()).await;
+                soon("his turn comes", other.wait_until_first()).await;
                 let waited = *told.borrow() - before;
                 assert!(waited <= MAX_TURNS, "waited for {waited} turns");
                 other.remove().await;
@@ -52,13 +53,13 @@ pub(super) async fn others_wait_for_so_many_turns(world: Arc<dyn World>) {
             soon("they end", workers.join_all()).await;
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn lingering_ends_when_somebody_comes(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
-    let (mutex, plain) = (node.mutex("one").cohort(endless()), other.mutex("one"));
+pub(super) async fn lingering_ends_when_another_contender_enqueues(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let (mutex, plain) = (node.mutex("one").cohort(unlimited_cohort()), other.mutex("one"));
     let mut last = None;
     for round in 0..10 {
         let guard = mutex.lock().await.expect("locked");
@@ -80,16 +81,16 @@ pub(super) async fn lingering_ends_when_somebody_comes(world: Arc<dyn World>) {
         .release()
         .await
         .expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn lingering_ends_when_somebody_asks(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
-    let (mutex, plain) = (node.mutex("one").cohort(endless()), other.mutex("one"));
+pub(super) async fn lingering_ends_on_a_release_request(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let (mutex, plain) = (node.mutex("one").cohort(unlimited_cohort()), other.mutex("one"));
     drop(mutex.lock().await.expect("locked"));
     assert!(plain.ask_to_release("a test").await.expect("answered"));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     // Whose turn it is hears of it, and it ends with that turn, whoever waits.
     let guard = mutex.lock().await.expect("locked");
     let waiting = spawn({
@@ -104,13 +105,13 @@ pub(super) async fn lingering_ends_when_somebody_asks(world: Arc<dyn World>) {
     let next = soon("the wait goes on", waiting).await.expect("no panic").expect("locked");
     assert!(next.fencing_token().order() > asked.order() && !next.is_asked_to_release());
     drop((next, mutex));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn it_lingers_beyond_the_time_of_its_turns(world: Arc<dyn World>) {
+pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(service: Arc<dyn TestService>) {
     const MAX_TIME: Duration = Duration::from_millis(600);
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let mutex = node.mutex("one").cohort(Cohort::new().max_time(MAX_TIME).linger(LONG));
     let lingers = async {
         loop {
@@ -126,5 +127,5 @@ pub(super) async fn it_lingers_beyond_the_time_of_its_turns(world: Arc<dyn World
     };
     soon("the service is asked whether somebody else is there, and answers in time", lingers).await;
     drop(mutex);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

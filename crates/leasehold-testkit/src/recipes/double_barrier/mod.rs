@@ -2,17 +2,17 @@
 //!
 //! | case | what it proves |
 //! |---|---|
-//! | `all_come_and_all_leave_round_after_round` | nobody is let in before all have come, nobody is out before all leave; a quick party leaves a slow one nothing to miss |
+//! | `parties_enter_and_leave_together_in_every_round` | nobody is let in before all have come, nobody is out before all leave; a quick party leaves a slow one nothing to miss |
 //! | `a_restart_while_waiting` | server crash |
-//! | `too_many_pass_in_turn` | exactly n pass, in order, the others in the next round |
+//! | `extra_parties_wait_for_the_next_round` | exactly n pass, in order, the others in the next round |
 //! | `a_party_that_dies_inside` | told to those that leave |
 //! | `a_party_that_dies_while_it_waits` | told to those that wait, and who enters again is not disturbed by it |
 //! | `a_party_that_gives_up` | dropping the way in, or what is inside, is as dying; leaving goes on |
-//! | `all_die_inside` | the next parties find the barrier usable |
-//! | `its_own_loss_is_told` | a party whose session ends is told so, on both ways, and the others as well |
-//! | `strangers_and_changes_wake_nobody_through` | spurious wake-ups, foreign data |
-//! | `what_strangers_wrote_is_told` | hostile data in the register of the rounds: `Corrupt`, on both ways |
-//! | `parties_that_disagree` | other numbers are refused, none at all too |
+//! | `the_barrier_is_usable_after_all_parties_die_inside` | the next parties find the barrier usable |
+//! | `a_lost_session_is_reported_to_the_party_and_its_peers` | a party whose session ends is told so, on both ways, and the others as well |
+//! | `foreign_data_and_spurious_wake_ups_let_no_party_pass` | spurious wake-ups, foreign data |
+//! | `foreign_round_data_is_reported_as_corrupt` | hostile data in the register of the rounds: `Corrupt`, on both ways |
+//! | `invalid_or_differing_party_counts_are_refused` | other numbers are refused, none at all too |
 //! | `dropped_at_every_poll` | what is left behind, and that the barrier can be used afterwards |
 
 mod dying;
@@ -20,76 +20,80 @@ mod rounds;
 mod strangers;
 
 use dying::{
-    a_party_that_dies_inside, a_party_that_dies_while_it_waits, a_party_that_gives_up, all_die_inside,
-    its_own_loss_is_told,
+    a_lost_session_is_reported_to_the_party_and_its_peers, a_party_that_dies_inside,
+    a_party_that_dies_while_it_waits, a_party_that_gives_up,
+    the_barrier_is_usable_after_all_parties_die_inside,
 };
-use rounds::{a_restart_while_waiting, all_come_and_all_leave_round_after_round, too_many_pass_in_turn};
+use rounds::{
+    a_restart_while_waiting, extra_parties_wait_for_the_next_round,
+    parties_enter_and_leave_together_in_every_round,
+};
 use strangers::{
-    dropped_at_every_poll, parties_that_disagree, strangers_and_changes_wake_nobody_through,
-    what_strangers_wrote_is_told,
+    dropped_at_every_poll, foreign_data_and_spurious_wake_ups_let_no_party_pass,
+    foreign_round_data_is_reported_as_corrupt, invalid_or_differing_party_counts_are_refused,
 };
 
-use leasehold_core::{Coordinator, Error, ErrorKind, Inside, Kind};
+use leasehold_core::{Coordinator, DoubleBarrierGuard, Error, ErrorKind, Kind};
 use tokio::task::JoinHandle;
 
 use super::table;
-use crate::scene::{Scene, soon, spawn};
+use crate::scene::{Fixture, soon, spawn};
 
 table! {
-    all_come_and_all_leave_round_after_round
+    parties_enter_and_leave_together_in_every_round
     a_restart_while_waiting [61]
-    too_many_pass_in_turn [62, 65]
+    extra_parties_wait_for_the_next_round [62, 65]
     a_party_that_dies_inside [63]
     a_party_that_dies_while_it_waits [63]
     a_party_that_gives_up [63]
-    all_die_inside [63]
-    its_own_loss_is_told
-    strangers_and_changes_wake_nobody_through [64]
-    what_strangers_wrote_is_told
-    parties_that_disagree
+    the_barrier_is_usable_after_all_parties_die_inside [63]
+    a_lost_session_is_reported_to_the_party_and_its_peers
+    foreign_data_and_spurious_wake_ups_let_no_party_pass [64]
+    foreign_round_data_is_reported_as_corrupt
+    invalid_or_differing_party_counts_are_refused
     dropped_at_every_poll
 }
 
 const KIND: Kind = Kind::DoubleBarrier;
 
-fn entering(node: &Coordinator, parties: u32) -> JoinHandle<Result<Inside, Error>> {
+fn spawn_enter(node: &Coordinator, parties: u32) -> JoinHandle<Result<DoubleBarrierGuard, Error>> {
     let barrier = node.double_barrier("one", parties);
     spawn(async move { barrier.enter().await })
 }
 
-fn leaving(inside: Inside) -> JoinHandle<Result<(), Error>> {
+fn spawn_leave(inside: DoubleBarrierGuard) -> JoinHandle<Result<(), Error>> {
     spawn(inside.leave())
 }
 
 /// Ends a party, whether it still waits or is inside by now: that stays in the handle of a task until it is dropped.
-fn gives_up(party: JoinHandle<Result<Inside, Error>>) {
+fn abort_party(party: JoinHandle<Result<DoubleBarrierGuard, Error>>) {
     party.abort();
 }
 
-async fn done<T: Send>(what: &str, task: JoinHandle<Result<T, Error>>) -> Result<T, Error> {
+async fn join_party<T: Send>(what: &str, task: JoinHandle<Result<T, Error>>) -> Result<T, Error> {
     soon(what, task).await.expect("no panic")
 }
 
 /// The parties of a round, let in.
-async fn inside<const N: usize>(nodes: [&Coordinator; N]) -> [Inside; N] {
-    let tasks = nodes.map(|node| entering(node, N as u32));
+async fn enter_all<const N: usize>(nodes: [&Coordinator; N]) -> [DoubleBarrierGuard; N] {
+    let tasks = nodes.map(|node| spawn_enter(node, N as u32));
     let mut inside = Vec::new();
     for task in tasks {
-        inside.push(done("all are let in", task).await.expect("let in"));
+        inside.push(join_party("all are let in", task).await.expect("let in"));
     }
     assert!(inside.iter().all(|party| party.round() == inside[0].round() && party.is_held()));
     inside.try_into().expect("as many as came")
 }
 
-async fn all_leave<const N: usize>(parties: [Inside; N]) {
-    for task in parties.map(leaving) {
-        done("all are out", task).await.expect("left");
+async fn leave_all<const N: usize>(parties: [DoubleBarrierGuard; N]) {
+    for task in parties.map(spawn_leave) {
+        join_party("all are out", task).await.expect("left");
     }
 }
 
 /// What is in the register of the rounds stays; the entries do not.
-async fn nothing_is_left(scene: &Scene) {
-    scene.nothing_is_left().await;
+async fn wait_until_empty(fixture: &Fixture) {
+    fixture.wait_until_empty().await;
 }
 
 fn assert_peer_lost<T: std::fmt::Debug>(outcome: Result<T, Error>) {

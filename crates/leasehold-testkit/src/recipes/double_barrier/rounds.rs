@@ -7,15 +7,15 @@ use std::time::Duration;
 use leasehold_core::{Error, ErrorKind};
 use tokio::time::sleep;
 
-use super::{KIND, all_leave, done, entering, gives_up, leaving, nothing_is_left};
-use crate::contract::World;
-use crate::scene::{Scene, soon, spawn};
+use super::{KIND, abort_party, join_party, leave_all, spawn_enter, spawn_leave, wait_until_empty};
+use crate::contract::TestService;
+use crate::scene::{Fixture, soon, spawn};
 
-pub(super) async fn all_come_and_all_leave_round_after_round(world: Arc<dyn World>) {
+pub(super) async fn parties_enter_and_leave_together_in_every_round(service: Arc<dyn TestService>) {
     const PARTIES: usize = 3;
     const ROUNDS: usize = 12;
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await];
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await];
     let (come, out) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let parties: Vec<_> = (0..PARTIES)
         .map(|party| {
@@ -44,32 +44,32 @@ pub(super) async fn all_come_and_all_leave_round_after_round(world: Arc<dyn Worl
     for party in parties {
         assert_eq!(soon("all rounds", party).await.expect("no panic"), ROUNDS as u64);
     }
-    nothing_is_left(&scene).await;
+    wait_until_empty(&fixture).await;
 }
 
-pub(super) async fn a_restart_while_waiting(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn a_restart_while_waiting(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let mut passed = 0;
     for round in 0..2 {
         // The session of an observer may be lost to a restart as well.
-        let observer = scene.observer().await;
-        let first = entering(&node, 2);
-        observer.contenders_of(KIND, "one", 1).await;
+        let observer = fixture.observer().await;
+        let first = spawn_enter(&node, 2);
+        observer.wait_for_len_of(KIND, "one", 1).await;
         if round == 0 {
-            world.restart().await;
+            service.restart().await;
         }
-        let mut second = entering(&other, 2);
+        let mut second = spawn_enter(&other, 2);
         // The sessions may be lost to the restart: then the round is broken, and nobody hangs.
         let told_of_loss = |error: Error| {
             let lost = [ErrorKind::Lost, ErrorKind::PeerLost].contains(&error.kind());
             assert!(round == 0 && lost, "{error}");
         };
-        match done("an answer", first).await {
+        match join_party("an answer", first).await {
             Ok(first) => {
-                let mut leaving_first = leaving(first);
+                let mut leaving_first = spawn_leave(first);
                 if round == 0 {
-                    world.restart().await;
+                    service.restart().await;
                 }
                 // If the second one's session was lost with an entry that it knew nothing of, the first one is inside with that, and
                 // hears of its end; the second one came again, for the next round. If it was lost before the second one heard that it
@@ -92,59 +92,62 @@ pub(super) async fn a_restart_while_waiting(world: Arc<dyn World>) {
                 };
                 match soon("the other is in, or gone", second_in).await {
                     Some(second) => {
-                        let outcomes = [done("out", leaving(second)).await, done("out", leaving_first).await];
+                        let outcomes = [
+                            join_party("out", spawn_leave(second)).await,
+                            join_party("out", leaving_first).await,
+                        ];
                         outcomes.into_iter().filter_map(Result::err).for_each(told_of_loss);
                         passed += 1;
                     }
-                    None => gives_up(second),
+                    None => abort_party(second),
                 }
             }
             Err(error) => {
                 told_of_loss(error);
                 // The other one waits alone now, or was told.
-                gives_up(second);
+                abort_party(second);
             }
         }
-        nothing_is_left(&scene).await;
+        wait_until_empty(&fixture).await;
     }
     assert!(passed >= 1);
 }
 
-pub(super) async fn too_many_pass_in_turn(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
-    let first = entering(&node, 2);
-    observer.contenders_of(KIND, "one", 1).await;
-    let second = entering(&other, 2);
+pub(super) async fn extra_parties_wait_for_the_next_round(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let first = spawn_enter(&node, 2);
+    observer.wait_for_len_of(KIND, "one", 1).await;
+    let second = spawn_enter(&other, 2);
     let [first, second] =
-        [done("in", first).await, done("in", second).await].map(|party| party.expect("let in"));
+        [join_party("in", first).await, join_party("in", second).await].map(|party| party.expect("let in"));
     // Three more, while the first two are inside.
-    let third = entering(&node, 2);
-    observer.contenders_of(KIND, "one", 3).await;
-    let fourth = entering(&other, 2);
-    observer.contenders_of(KIND, "one", 4).await;
-    let fifth = entering(&node, 2);
-    observer.contenders_of(KIND, "one", 5).await;
-    sleep(world.ttl() / 4).await;
+    let third = spawn_enter(&node, 2);
+    observer.wait_for_len_of(KIND, "one", 3).await;
+    let fourth = spawn_enter(&other, 2);
+    observer.wait_for_len_of(KIND, "one", 4).await;
+    let fifth = spawn_enter(&node, 2);
+    observer.wait_for_len_of(KIND, "one", 5).await;
+    sleep(service.ttl() / 4).await;
     assert!(!third.is_finished() && !fourth.is_finished() && !fifth.is_finished(), "the round is not over");
     let round = first.round();
-    let out = leaving(first);
-    sleep(world.ttl() / 8).await;
+    let out = spawn_leave(first);
+    sleep(service.ttl() / 8).await;
     assert!(!out.is_finished() && !third.is_finished(), "one is still inside");
-    done("out", leaving(second)).await.expect("left");
-    done("out", out).await.expect("left");
+    join_party("out", spawn_leave(second)).await.expect("left");
+    join_party("out", out).await.expect("left");
     let [third, fourth] =
-        [done("in", third).await, done("in", fourth).await].map(|party| party.expect("let in"));
+        [join_party("in", third).await, join_party("in", fourth).await].map(|party| party.expect("let in"));
     assert!(third.round() == fourth.round() && third.round() > round);
     assert!(!fifth.is_finished(), "the last one is a round's first");
-    all_leave([third, fourth]).await;
-    observer.contenders_of(KIND, "one", 1).await;
-    let sixth = entering(&other, 2);
+    leave_all([third, fourth]).await;
+    observer.wait_for_len_of(KIND, "one", 1).await;
+    let sixth = spawn_enter(&other, 2);
     let [fifth, sixth] =
-        [done("in", fifth).await, done("in", sixth).await].map(|party| party.expect("let in"));
-    all_leave([fifth, sixth]).await;
+        [join_party("in", fifth).await, join_party("in", sixth).await].map(|party| party.expect("let in"));
+    leave_all([fifth, sixth]).await;
     // Eight at once: four rounds of two.
-    let crowd: Vec<_> = (0..8).map(|number| entering([&node, &other][number % 2], 2)).collect();
+    let crowd: Vec<_> = (0..8).map(|number| spawn_enter([&node, &other][number % 2], 2)).collect();
     let mut rounds = Vec::new();
     let crowd: Vec<_> = crowd
         .into_iter()
@@ -158,11 +161,11 @@ pub(super) async fn too_many_pass_in_turn(world: Arc<dyn World>) {
         })
         .collect();
     for party in crowd {
-        rounds.push(done("in and out", party).await.expect("passed"));
+        rounds.push(join_party("in and out", party).await.expect("passed"));
     }
     rounds.sort_unstable();
     assert!(rounds.chunks(2).all(|pair| pair[0] == pair[1]), "{rounds:?}");
     rounds.dedup();
     assert_eq!(rounds.len(), 4, "exactly two a round");
-    nothing_is_left(&scene).await;
+    wait_until_empty(&fixture).await;
 }

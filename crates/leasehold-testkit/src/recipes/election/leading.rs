@@ -7,12 +7,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::contract::World;
-use crate::scene::{PATIENCE, QUIET, spawn};
+use crate::contract::TestService;
+use crate::scene::{QUIET_PERIOD, TEST_TIMEOUT, spawn};
 
-pub(super) async fn lead_stands_again_after_a_loss(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).expiring();
-    let node = scene.node().await;
+pub(super) async fn lead_campaigns_again_after_a_loss(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_expiry();
+    let node = fixture.node().await;
     let (begun, mut terms) = mpsc::unbounded_channel();
     let stop = CancellationToken::new();
     let leading = spawn({
@@ -36,16 +36,16 @@ pub(super) async fn lead_stands_again_after_a_loss(world: Arc<dyn World>) {
         if let Some(last) = last.replace(held.clone()) {
             assert!(!last.is_held() && held.fencing_token() > last.fencing_token());
         }
-        stands(&scene.observer().await, 1).await;
+        wait_for_candidates(&fixture.observer().await, 1).await;
         let leader = election(&node).leader().await.expect("answered").expect("it leads");
         assert_eq!(leader.value(), b"leader");
         match nth {
-            0 => world.remove_queue(&scene.path_of(Kind::Election, NAME)).await,
-            1 => scene.expire(&node).await,
+            0 => service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await,
+            1 => fixture.expire(&node).await,
             2 => {
-                world.cut().await;
+                service.cut().await;
                 soon("the local deadline", held.lost()).await;
-                world.heal().await;
+                service.heal().await;
             }
             _ => stop.cancel(),
         }
@@ -55,12 +55,12 @@ pub(super) async fn lead_stands_again_after_a_loss(world: Arc<dyn World>) {
     let output = soon("it ends", leading).await.expect("no panic").expect("led");
     assert_eq!(output, last.map(|last| last.fencing_token()), "the output of the last term");
     assert!(terms.recv().await.is_none(), "no further term was begun");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn lead_waits_for_the_work_at_its_shutdown(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn lead_waits_for_the_work_at_its_shutdown(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     // By the future that is given, and by the coordinator's shutdown.
     for by_coordinator in [false, true] {
         let stop = CancellationToken::new();
@@ -83,53 +83,53 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(world: Arc<dyn World
             }
         });
         let held = soon("the work begins", beginning).await.expect("begun");
-        let next = stand(&other, "next");
-        stands(&scene.observer().await, 2).await;
+        let next = spawn_campaign(&other, "next");
+        wait_for_candidates(&fixture.observer().await, 2).await;
         let shutdown = by_coordinator.then(|| {
             let node = node.clone();
-            spawn(async move { node.shutdown(PATIENCE).await })
+            spawn(async move { node.shutdown(TEST_TIMEOUT).await })
         });
         if !by_coordinator {
             stop.cancel();
         }
         soon("the work is told", held.cancellation_token().cancelled()).await;
         // At the shutdown, the session goes on to be renewed.
-        let time = if by_coordinator { scene.longer_than_the_ttl() } else { QUIET };
+        let time = if by_coordinator { fixture.longer_than_the_ttl() } else { QUIET_PERIOD };
         let lost = tokio::time::timeout(time, held.lost()).await;
         assert!(lost.is_err(), "the leadership is kept until the work has ended: {lost:?}");
         assert!(!leading.is_finished() && !next.is_finished());
         finish.send(()).expect("the work goes on");
         let output = soon("it ends", leading).await.expect("no panic").expect("led");
         assert_eq!(output, Some(true), "held to the end of the work");
-        elected(next).await.resign().await.expect("resigned");
+        wait_until_elected(next).await.resign().await.expect("resigned");
         if let Some(shutdown) = shutdown {
             shutdown.await.expect("no panic").expect("nothing is held");
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn lead_ends_with_the_work_or_an_error(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn lead_ends_with_the_work_or_an_error(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let never = std::future::pending::<()>;
     // By the work itself.
     let output = soon("done", election(&node).lead(never(), async |_held| 42)).await.expect("led");
     assert_eq!(output, Some(42));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
     // Shut down before it began, and while it stands.
     let work = async |_held: Held| panic!("nobody elected it");
     assert!(election(&node).lead(std::future::ready(()), work).await.expect("no error").is_none());
-    let leads = lead(&other, "leader").await;
+    let leads = become_leader(&other, "leader").await;
     let stop = CancellationToken::new();
     let standing = spawn({
         let (election, stop) = (election(&node), stop.clone());
         async move { election.lead(stop.cancelled(), async |_held: Held| ()).await }
     });
-    stands(&observer, 2).await;
+    wait_for_candidates(&observer, 2).await;
     stop.cancel();
     assert!(soon("it ends", standing).await.expect("no panic").expect("no error").is_none());
-    stands(&observer, 1).await;
+    wait_for_candidates(&observer, 1).await;
     leads.resign().await.expect("resigned");
     // Refused.
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
@@ -149,8 +149,8 @@ pub(super) async fn lead_ends_with_the_work_or_an_error(world: Arc<dyn World>) {
     });
     soon("the work begins", begun.cancelled()).await;
     stop.cancel();
-    stands(&observer, 1).await;
-    world.remove_queue(&scene.path_of(Kind::Election, NAME)).await;
+    wait_for_candidates(&observer, 1).await;
+    service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
     let error = soon("it ends", leading).await.expect("no panic").expect_err("lost");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
     // Dropped.
@@ -169,8 +169,8 @@ pub(super) async fn lead_ends_with_the_work_or_an_error(world: Arc<dyn World>) {
     let held = soon("the work begins", beginning).await.expect("begun");
     dropped.abort();
     assert_eq!(soon("resigned", held.lost()).await, LossReason::Released);
-    scene.nothing_is_left().await;
-    node.shutdown(PATIENCE).await.expect("nothing is held");
+    fixture.wait_until_empty().await;
+    node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     let closed = election(&node).lead(never(), async |_held| ()).await;
     assert_eq!(closed.expect_err("shut down").kind(), ErrorKind::Closed);
 }

@@ -7,21 +7,21 @@ use leasehold_core::{ErrorKind, FencingToken};
 use tokio::time::sleep;
 
 use super::*;
-use crate::contract::World;
+use crate::contract::TestService;
 use crate::polls::poll_times;
-use crate::scene::{PATIENCE, spawn};
+use crate::scene::{TEST_TIMEOUT, spawn};
 
-pub(super) async fn an_election_that_nobody_entered(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn an_election_without_candidates_has_no_leader(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     assert!(election(&node).leader().await.expect("answered").is_none());
     assert!(election(&node).candidates().await.expect("answered").is_empty());
     let mut stream = election(&node).observe().expect("a sound name");
     assert!(next(&mut stream).await.is_none(), "it begins with nobody");
-    let quiet = tokio::time::timeout(world.ttl() / 8, stream.next()).await;
+    let quiet = tokio::time::timeout(service.ttl() / 8, stream.next()).await;
     assert!(quiet.is_err(), "nothing has changed: {quiet:?}");
-    scene.nothing_is_left().await;
-    let leads = lead(&other, "somebody").await;
+    fixture.wait_until_empty().await;
+    let leads = become_leader(&other, "somebody").await;
     let seen = next(&mut stream).await.expect("somebody leads");
     assert_eq!((seen.value(), seen.fencing_token()), (&b"somebody"[..], leads.fencing_token()));
     assert_eq!(election(&other).leader().await.expect("answered"), Some(seen));
@@ -29,13 +29,13 @@ pub(super) async fn an_election_that_nobody_entered(world: Arc<dyn World>) {
     assert!(next(&mut stream).await.is_none());
     assert!(election(&other).leader().await.expect("answered").is_none());
     drop(stream);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_newest_of_a_burst_is_delivered(world: Arc<dyn World>) {
+pub(super) async fn the_newest_of_a_burst_is_delivered(service: Arc<dyn TestService>) {
     const BURST: usize = 30;
-    let scene = Scene::new(&world);
-    let (node, watcher) = (scene.node().await, scene.node().await);
+    let fixture = Fixture::new(&service);
+    let (node, watcher) = (fixture.node().await, fixture.node().await);
     let mut lazy = election(&watcher).observe().expect("a sound name");
     let mut eager = election(&watcher).observe().expect("a sound name");
     let following = spawn(async move {
@@ -50,7 +50,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(world: Arc<dyn World>) {
     });
     let mut last = None;
     for nth in 0..BURST {
-        let leads = lead(&node, "one of many").await;
+        let leads = become_leader(&node, "one of many").await;
         leads.proclaim(format!("value {nth}")).await.expect("proclaimed");
         if nth + 1 == BURST {
             leads.proclaim("newest").await.expect("proclaimed");
@@ -61,7 +61,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(world: Arc<dyn World>) {
     }
     let tokens = soon("the newest is seen", following).await.expect("no panic");
     assert!(tokens.is_sorted(), "no leader of before comes again: {tokens:?}");
-    let seen = shows(&mut lazy, Some("newest")).await;
+    let seen = wait_for_leader(&mut lazy, Some("newest")).await;
     let leads = last.expect("the last one leads");
     assert_eq!(seen.map(|leader| leader.fencing_token()), Some(leads.fencing_token()));
     // What a dropped future would have answered is the next one's.
@@ -69,129 +69,129 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(world: Arc<dyn World>) {
     let mut polls = 0;
     let seen = loop {
         polls += 1;
-        if let Some(seen) = poll_times(lazy.next(), polls, world.ttl() / 100).await {
+        if let Some(seen) = poll_times(lazy.next(), polls, service.ttl() / 100).await {
             break seen.expect("the stream goes on");
         }
     };
     assert_eq!(seen.expect("it leads").value(), b"one more");
     leads.resign().await.expect("resigned");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observers_bear_a_compaction(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (watcher, leader) = (scene.node().await, scene.direct_node().await);
+pub(super) async fn observers_tolerate_a_compaction(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
     let session = watcher.status().borrow().session.clone();
     let mut stream = election(&watcher).observe().expect("a sound name");
     assert!(next(&mut stream).await.is_none());
     // Compacted under a watch that is open, and under one that is cut off and lags behind.
-    lead(&leader, "gone").await.resign().await.expect("resigned");
-    world.compact().await;
-    let mut leads = lead(&leader, "first").await;
-    shows(&mut stream, Some("first")).await;
-    let waits = stand(&watcher, "waits");
-    stands(&scene.observer().await, 2).await;
-    world.cut().await;
+    become_leader(&leader, "gone").await.resign().await.expect("resigned");
+    service.compact().await;
+    let mut leads = become_leader(&leader, "first").await;
+    wait_for_leader(&mut stream, Some("first")).await;
+    let waits = spawn_campaign(&watcher, "waits");
+    wait_for_candidates(&fixture.observer().await, 2).await;
+    service.cut().await;
     for value in ["a", "b", "newest"] {
         leads.proclaim(value).await.expect("proclaimed");
-        world.compact().await;
+        service.compact().await;
     }
-    world.heal().await;
-    shows(&mut stream, Some("newest")).await;
+    service.heal().await;
+    wait_for_leader(&mut stream, Some("newest")).await;
     assert!(!waits.is_finished());
     // And once more with another leader.
     waits.abort();
-    stands(&scene.observer().await, 1).await;
-    world.cut().await;
+    wait_for_candidates(&fixture.observer().await, 1).await;
+    service.cut().await;
     leads.resign().await.expect("resigned");
-    leads = lead(&leader, "another").await;
-    world.compact().await;
-    world.heal().await;
-    let seen = shows(&mut stream, Some("another")).await.expect("somebody leads");
+    leads = become_leader(&leader, "another").await;
+    service.compact().await;
+    service.heal().await;
+    let seen = wait_for_leader(&mut stream, Some("another")).await.expect("somebody leads");
     assert_eq!(seen.fencing_token(), leads.fencing_token());
     assert_eq!(watcher.status().borrow().session, session, "on one session");
     leads.resign().await.expect("resigned");
-    shows(&mut stream, None).await;
+    wait_for_leader(&mut stream, None).await;
     drop(stream);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observers_bear_the_loss_of_their_session(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).expiring();
-    let (watcher, leader) = (scene.node().await, scene.direct_node().await);
+pub(super) async fn observers_tolerate_the_loss_of_their_session(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_expiry();
+    let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
     let mut stream = election(&watcher).observe().expect("a sound name");
     assert!(next(&mut stream).await.is_none());
-    scene.expire(&watcher).await;
-    let leads = lead(&leader, "first").await;
-    shows(&mut stream, Some("first")).await;
+    fixture.expire(&watcher).await;
+    let leads = become_leader(&leader, "first").await;
+    wait_for_leader(&mut stream, Some("first")).await;
     // Longer than the TTL.
     let mut status = watcher.status();
-    world.cut().await;
+    service.cut().await;
     soon("lost", status.wait_for(|s| s.session.is_none())).await.expect("told");
     leads.proclaim("second").await.expect("proclaimed");
-    world.heal().await;
-    shows(&mut stream, Some("second")).await;
+    service.heal().await;
+    wait_for_leader(&mut stream, Some("second")).await;
     // The leader's session ends: nobody leads, and then it does again.
-    scene.expire(&leader).await;
-    shows(&mut stream, None).await;
+    fixture.expire(&leader).await;
+    wait_for_leader(&mut stream, None).await;
     drop(leads);
-    let leads = lead(&leader, "third").await;
-    shows(&mut stream, Some("third")).await;
+    let leads = become_leader(&leader, "third").await;
+    wait_for_leader(&mut stream, Some("third")).await;
     leads.resign().await.expect("resigned");
     drop(stream);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observers_bear_a_restart_of_the_service(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (watcher, leader) = (scene.node().await, scene.node().await);
+pub(super) async fn observers_tolerate_a_restart_of_the_service(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (watcher, leader) = (fixture.node().await, fixture.node().await);
     let mut stream = election(&watcher).observe().expect("a sound name");
-    let leads = lead(&leader, "before").await;
-    shows(&mut stream, Some("before")).await;
-    world.restart().await;
+    let leads = become_leader(&leader, "before").await;
+    wait_for_leader(&mut stream, Some("before")).await;
+    service.restart().await;
     // The leadership may be lost to the restart; the stream is not.
     drop(leads);
-    let leads = lead(&leader, "after").await;
-    shows(&mut stream, Some("after")).await;
+    let leads = become_leader(&leader, "after").await;
+    wait_for_leader(&mut stream, Some("after")).await;
     drop(leads);
-    shows(&mut stream, None).await;
+    wait_for_leader(&mut stream, None).await;
     for node in [watcher, leader] {
-        node.shutdown(PATIENCE).await.expect("nothing is held");
+        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
     drop(stream);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_leader_that_goes_during_a_cut(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (cut_off, leader) = (scene.node().await, scene.direct_node().await);
+pub(super) async fn a_resignation_during_a_cut_is_not_missed(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (cut_off, leader) = (fixture.node().await, fixture.direct_node().await);
     let session = cut_off.status().borrow().session.clone();
     let mut stream = election(&cut_off).observe().expect("a sound name");
-    let believers = Believers::default();
+    let leaders = LeaderHistory::default();
     for _ in 0..3 {
-        let leads = lead(&leader, "goes").await;
-        believers.elected(&leads);
-        shows(&mut stream, Some("goes")).await;
-        let next = stand(&cut_off, "next");
-        stands(&scene.observer().await, 2).await;
-        world.cut().await;
+        let leads = become_leader(&leader, "goes").await;
+        leaders.record(&leads);
+        wait_for_leader(&mut stream, Some("goes")).await;
+        let next = spawn_campaign(&cut_off, "next");
+        wait_for_candidates(&fixture.observer().await, 2).await;
+        service.cut().await;
         leads.resign().await.expect("resigned");
-        world.heal().await;
-        let next = elected(next).await;
-        believers.elected(&next);
-        shows(&mut stream, Some("next")).await;
+        service.heal().await;
+        let next = wait_until_elected(next).await;
+        leaders.record(&next);
+        wait_for_leader(&mut stream, Some("next")).await;
         next.resign().await.expect("resigned");
-        shows(&mut stream, None).await;
+        wait_for_leader(&mut stream, None).await;
     }
     assert_eq!(cut_off.status().borrow().session, session, "shorter than the TTL");
     drop(stream);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn candidates_that_vanish_while_they_are_read(world: Arc<dyn World>) {
+pub(super) async fn candidates_that_vanish_while_they_are_read(service: Arc<dyn TestService>) {
     const LEAST_ROUNDS: usize = 60;
-    let scene = Scene::new(&world);
-    let (node, other, reader) = (scene.node().await, scene.node().await, scene.node().await);
+    let fixture = Fixture::new(&service);
+    let (node, other, reader) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let (seen, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let reading = spawn({
         let (election, seen, done) = (election(&reader), seen.clone(), done.clone());
@@ -212,7 +212,7 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(world: Arc<dyn Wo
         let mut rounds = 0;
         while rounds < LEAST_ROUNDS || !(seen.load(Ordering::SeqCst) || reading.is_finished()) {
             rounds += 1;
-            let leading = lead(node, "comes and goes").await;
+            let leading = become_leader(node, "comes and goes").await;
             // Where nothing has to be waited for, nobody else would come to look.
             tokio::task::yield_now().await;
             leading.resign().await.expect("resigned");
@@ -224,12 +224,12 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(world: Arc<dyn Wo
     assert!(tokens.is_sorted(), "no leader of before comes again: {tokens:?}");
     assert!(!tokens.is_empty(), "nothing was seen");
     assert!(election(&reader).leader().await.is_ok());
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_stream_ends_with_its_coordinator(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn a_stream_ends_with_its_coordinator(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let mut stream = election(&node).observe().expect("a sound name");
     assert!(next(&mut stream).await.is_none());
     let mut unread = election(&node).observe().expect("a sound name");
@@ -238,14 +238,14 @@ pub(super) async fn a_stream_ends_with_its_coordinator(world: Arc<dyn World>) {
     let handle = node.clone();
     drop(node);
     let waiting = spawn(async move { (stream.next().await, stream) });
-    sleep(world.ttl() / 8).await;
+    sleep(service.ttl() / 8).await;
     assert!(status.borrow_and_update().is_healthy() && !waiting.is_finished());
-    handle.shutdown(PATIENCE).await.expect("nothing is held");
+    handle.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     let (end, mut stream) = soon("the stream ends", waiting).await.expect("no panic");
     assert!(end.is_none() && stream.next().await.is_none(), "for good");
     soon("also one that was not read", async { while unread.next().await.is_some() {} }).await;
     let mut late = handle.election(NAME).observe().expect("a sound name");
     assert!(soon("also one of later", late.next()).await.is_none());
     assert_eq!(handle.election(NAME).leader().await.expect_err("shut down").kind(), ErrorKind::Closed);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

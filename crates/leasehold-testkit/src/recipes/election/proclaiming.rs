@@ -8,7 +8,7 @@ use leasehold_core::{ErrorKind, LossReason};
 use tokio::time::sleep;
 
 use super::*;
-use crate::contract::World;
+use crate::contract::TestService;
 use crate::polls::{poll_counts, poll_times};
 use crate::scene::spawn;
 
@@ -17,12 +17,12 @@ async fn value(node: &Coordinator) -> Vec<u8> {
     leader.expect("somebody leads").value().to_vec()
 }
 
-pub(super) async fn a_proclamation_keeps_leadership_and_token(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other) = (scene.node().await, scene.node().await);
-    let leads = lead(&node, "").await;
-    let next = stand(&other, "next");
-    stands(&scene.observer().await, 2).await;
+pub(super) async fn a_proclamation_keeps_leadership_and_token(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let leads = become_leader(&node, "").await;
+    let next = spawn_campaign(&other, "next");
+    wait_for_candidates(&fixture.observer().await, 2).await;
     let token = leads.fencing_token();
     let mut stream = election(&other).observe().expect("a sound name");
     assert_eq!(next_value(&mut stream).await, b"");
@@ -37,23 +37,23 @@ pub(super) async fn a_proclamation_keeps_leadership_and_token(world: Arc<dyn Wor
     let held = leads.held();
     leads.resign().await.expect("resigned");
     assert_eq!(held.lost().await, LossReason::Released);
-    let next = elected(next).await;
-    scene.expire(&other).await;
+    let next = wait_until_elected(next).await;
+    fixture.expire(&other).await;
     soon("the loss is told", next.lost()).await;
     assert_eq!(next.proclaim("x").await.expect_err("lost").kind(), ErrorKind::Lost);
     drop(next);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
 async fn next_value(stream: &mut LeaderStream) -> Vec<u8> {
     next(stream).await.expect("somebody leads").value().to_vec()
 }
 
-pub(super) async fn proclamations_are_ordered(world: Arc<dyn World>) {
+pub(super) async fn proclamations_are_ordered(service: Arc<dyn TestService>) {
     const MANY: usize = 40;
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
-    let leads = lead(&node, "0").await;
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let leads = become_leader(&node, "0").await;
     let mut stream = election(&other).observe().expect("a sound name");
     let observing = spawn(async move {
         let mut seen = Vec::new();
@@ -72,41 +72,41 @@ pub(super) async fn proclamations_are_ordered(world: Arc<dyn World>) {
     let seen = soon("the last is seen", observing).await.expect("no panic");
     assert!(seen.is_sorted_by(|a, b| a < b), "one after the other: {seen:?}");
     leads.resign().await.expect("resigned");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn proclamations_bear_cuts_and_lost_replies(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (node, other) = (scene.node().await, scene.direct_node().await);
-    let leads = Arc::new(lead(&node, "first").await);
+pub(super) async fn proclamations_tolerate_cuts_and_lost_replies(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let leads = Arc::new(become_leader(&node, "first").await);
     let proclaim = |value: &'static str| {
         let leads = leads.clone();
         spawn(async move { leads.proclaim(value).await })
     };
-    world.cut().await;
+    service.cut().await;
     let second = proclaim("second");
-    sleep(world.ttl() / 8).await;
+    sleep(service.ttl() / 8).await;
     assert!(!second.is_finished());
-    world.heal().await;
+    service.heal().await;
     soon("it is published", second).await.expect("no panic").expect("proclaimed");
     assert_eq!(value(&other).await, b"second");
-    world.cut_replies().await;
+    service.cut_replies().await;
     let third = proclaim("third");
-    sleep(world.ttl() / 8).await;
+    sleep(service.ttl() / 8).await;
     assert!(!third.is_finished());
-    world.heal().await;
+    service.heal().await;
     soon("it is found", third).await.expect("no panic").expect("proclaimed");
     assert_eq!(value(&other).await, b"third");
     assert!(leads.is_held());
     drop(leads);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_proclamation_does_not_keep_a_resignation_waiting(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (node, other) = (scene.node().await, scene.direct_node().await);
-    let leads = lead(&node, "first").await;
-    world.cut().await;
+pub(super) async fn a_proclamation_does_not_keep_a_resignation_waiting(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let leads = become_leader(&node, "first").await;
+    service.cut().await;
     let pace = Duration::from_millis(20);
     assert!(poll_times(leads.proclaim("unheard"), 3, pace).await.is_none(), "nobody answers");
     let held = leads.held();
@@ -114,18 +114,18 @@ pub(super) async fn a_proclamation_does_not_keep_a_resignation_waiting(world: Ar
     let error = soon("an answer", leads.resign()).await.expect_err("nobody confirms");
     assert!(!error.is_lost(), "it led when it resigned: {error}");
     let took = begun.elapsed();
-    assert!(took < world.ttl() * 4, "within the request time-out, not by the end of the session: {took:?}");
+    assert!(took < service.ttl() * 4, "within the request time-out, not by the end of the session: {took:?}");
     assert_eq!(held.lost().await, LossReason::Released);
-    world.heal().await;
-    lead(&other, "next").await.resign().await.expect("resigned");
-    scene.nothing_is_left().await;
+    service.heal().await;
+    become_leader(&other, "next").await.resign().await.expect("resigned");
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn proclamations_and_resignations_dropped_at_every_poll(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn proclamations_and_resignations_dropped_at_every_poll(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let pace = Duration::from_micros(150);
-    let leads = lead(&node, "start").await;
+    let leads = become_leader(&node, "start").await;
     for polls in poll_counts() {
         let before = value(&node).await;
         let dropped = format!("dropped at {polls}");
@@ -148,18 +148,18 @@ pub(super) async fn proclamations_and_resignations_dropped_at_every_poll(world: 
         done.expect("proclaimed");
         unwatched.push('!');
     }
-    shows(&mut stream, Some(&unwatched)).await;
+    wait_for_leader(&mut stream, Some(&unwatched)).await;
     drop(stream);
     leads.resign().await.expect("resigned");
     for polls in poll_counts() {
-        let leads = lead(&node, "resigns").await;
+        let leads = become_leader(&node, "resigns").await;
         // Not polled at all, it is a guard that is dropped.
         let resigned = poll_times(leads.resign(), polls, pace).await;
-        lead(&other, "next").await.resign().await.expect("resigned");
+        become_leader(&other, "next").await.resign().await.expect("resigned");
         if let Some(resigned) = resigned {
             resigned.expect("resigned");
             break;
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

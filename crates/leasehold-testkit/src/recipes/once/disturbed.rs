@@ -7,15 +7,15 @@ use leasehold_core::{Coordinator, ErrorKind, Kind};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
-use super::{Runner, is_done, run};
-use crate::contract::World;
-use crate::scene::{PATIENCE, Scene, soon, spawn};
+use super::{Runner, expect_completed, run};
+use crate::contract::TestService;
+use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
-pub(super) async fn waits_outlast_a_restart(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let nodes = [scene.node().await, scene.node().await, scene.node().await];
+pub(super) async fn waits_outlast_a_restart(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let mut runner = Runner::start(&nodes[0]);
-    runner.begins().await;
+    runner.wait_until_started().await;
     let insist = |node: &Coordinator| {
         let once = node.once("billing");
         // Who finds its own place lost, or does not know whether its completion was recorded, comes again.
@@ -39,9 +39,9 @@ pub(super) async fn waits_outlast_a_restart(world: Arc<dyn World>) {
         let once = nodes[1].once("billing");
         async move { once.wait().await }
     });
-    scene.observer().await.contenders_of(Kind::OnceRun, "billing/", 3).await;
-    world.restart().await;
-    let first = runner.ends("first").await;
+    fixture.observer().await.wait_for_len_of(Kind::OnceRun, "billing/", 3).await;
+    service.restart().await;
+    let first = runner.finish_with("first").await;
     let mut done = Vec::new();
     for other in others {
         done.push(soon("everybody has it", other).await.expect("no panic"));
@@ -55,14 +55,14 @@ pub(super) async fn waits_outlast_a_restart(world: Arc<dyn World>) {
     );
     assert!(done.iter().filter(|each| each.ran_here()).count() <= 1);
     for node in &nodes {
-        node.shutdown(PATIENCE).await.expect("nothing is held");
+        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_shutdown_waits_for_the_run(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn a_shutdown_waits_for_the_run(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let once = node.once("billing");
     let (begun, beginning) = oneshot::channel();
     let running = spawn(async move {
@@ -74,18 +74,18 @@ pub(super) async fn a_shutdown_waits_for_the_run(world: Arc<dyn World>) {
         .await
     });
     soon("the work begins", beginning).await.expect("begun");
-    soon("the shutdown waits", node.shutdown(PATIENCE)).await.expect("the work has ended");
+    soon("the shutdown waits", node.shutdown(TEST_TIMEOUT)).await.expect("the work has ended");
     let done = running.await.expect("no panic").expect("recorded").expect("done");
     assert!(done.ran_here());
-    assert_eq!(is_done(&other.once("billing")).await.result(), "brought to its end");
+    assert_eq!(expect_completed(&other.once("billing")).await.result(), "brought to its end");
     let error = run(&node.once("next"), async { "" }).await.expect_err("closed");
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_completion_over_lost_replies(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (node, other) = (scene.node().await, scene.direct_node().await);
+pub(super) async fn a_completion_over_lost_replies(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
     for round in 0..3 {
         let name = round.to_string();
         let (mine, theirs) =
@@ -93,11 +93,11 @@ pub(super) async fn a_completion_over_lost_replies(world: Arc<dyn World>) {
         let cut = Notify::new();
         let healing = async {
             cut.notified().await;
-            sleep(world.ttl() / 10).await;
-            world.heal().await;
+            sleep(service.ttl() / 10).await;
+            service.heal().await;
         };
         let running = run(&mine, async {
-            world.cut_replies().await;
+            service.cut_replies().await;
             cut.notify_one();
             "mine"
         });
@@ -120,6 +120,6 @@ pub(super) async fn a_completion_over_lost_replies(world: Arc<dyn World>) {
                 );
             }
         }
-        assert_eq!(is_done(&mine).await.result(), done.result());
+        assert_eq!(expect_completed(&mine).await.result(), done.result());
     }
 }

@@ -2,13 +2,13 @@
 //!
 //! | case | what it proves |
 //! |---|---|
-//! | `one_of_many_runs_it` | many nodes and tasks: one runs, all get its result |
-//! | `who_comes_late_finds_it_done` | a fast job does not run twice because a peer's clock is late |
+//! | `one_of_many_callers_runs_the_work` | many nodes and tasks: one runs, all get its result |
+//! | `a_late_caller_gets_the_recorded_result` | a fast job does not run twice because a peer's clock is late |
 //! | `occurrences_do_not_block_each_other`, `occurrences_completed_together_are_all_recorded` | occurrences of one name |
 //! | `old_occurrences_are_forgotten` | retention; what is forgotten runs again; the newest stay |
 //! | `a_try_does_not_wait` | `try_run` |
-//! | `a_failure_passes_it_on`, `a_crash_passes_it_on`, `a_dropped_run_passes_it_on` | execution is at least once |
-//! | `a_runner_that_lost_its_place_cannot_complete`, `a_paused_runner_cannot_complete` | completion is recorded at most once, and only by the runner |
+//! | `the_next_waiter_runs_after_a_failure`, `the_next_waiter_runs_after_a_crash`, `the_next_waiter_runs_after_a_dropped_run` | execution is at least once |
+//! | `a_runner_that_lost_its_entry_cannot_complete`, `a_paused_runner_cannot_complete` | completion is recorded at most once, and only by the runner |
 //! | `waits_outlast_a_restart` | a restart of the service while one runs and others wait |
 //! | `dropped_at_every_poll` | nothing is left in the way, and what was recorded stays so |
 //! | `a_shutdown_waits_for_the_run` | the completion is recorded during a shutdown |
@@ -22,15 +22,17 @@ mod running;
 
 use disturbed::{a_completion_over_lost_replies, a_shutdown_waits_for_the_run, waits_outlast_a_restart};
 use failing::{
-    a_crash_passes_it_on, a_dropped_run_passes_it_on, a_failure_passes_it_on,
-    a_paused_runner_cannot_complete, a_runner_that_lost_its_place_cannot_complete, dropped_at_every_poll,
+    a_paused_runner_cannot_complete, a_runner_that_lost_its_entry_cannot_complete, dropped_at_every_poll,
+    the_next_waiter_runs_after_a_crash, the_next_waiter_runs_after_a_dropped_run,
+    the_next_waiter_runs_after_a_failure,
 };
 use occurrences::{
     occurrences_completed_together_are_all_recorded, occurrences_do_not_block_each_other,
     old_occurrences_are_forgotten,
 };
 use running::{
-    a_try_does_not_wait, bad_names_and_results_are_refused, one_of_many_runs_it, who_comes_late_finds_it_done,
+    a_late_caller_gets_the_recorded_result, a_try_does_not_wait, bad_names_and_results_are_refused,
+    one_of_many_callers_runs_the_work,
 };
 
 use std::convert::Infallible;
@@ -43,16 +45,16 @@ use super::table;
 use crate::scene::{soon, spawn};
 
 table! {
-    one_of_many_runs_it {if conditional_writes}
-    who_comes_late_finds_it_done {if conditional_writes}
+    one_of_many_callers_runs_the_work {if conditional_writes}
+    a_late_caller_gets_the_recorded_result {if conditional_writes}
     occurrences_do_not_block_each_other {if conditional_writes}
     occurrences_completed_together_are_all_recorded {if conditional_writes}
     old_occurrences_are_forgotten {if conditional_writes}
     a_try_does_not_wait {if conditional_writes}
-    a_failure_passes_it_on {if conditional_writes}
-    a_crash_passes_it_on {if conditional_writes}
-    a_dropped_run_passes_it_on {if conditional_writes}
-    a_runner_that_lost_its_place_cannot_complete {if conditional_writes}
+    the_next_waiter_runs_after_a_failure {if conditional_writes}
+    the_next_waiter_runs_after_a_crash {if conditional_writes}
+    the_next_waiter_runs_after_a_dropped_run {if conditional_writes}
+    a_runner_that_lost_its_entry_cannot_complete {if conditional_writes}
     a_paused_runner_cannot_complete {if conditional_writes}
     waits_outlast_a_restart {if conditional_writes}
     dropped_at_every_poll {if conditional_writes}
@@ -61,10 +63,10 @@ table! {
     bad_names_and_results_are_refused {if conditional_writes}
 }
 
-type Ran = Result<Completion, leasehold_core::Error>;
+type RunResult = Result<Completion, leasehold_core::Error>;
 
 /// Runs work that cannot fail.
-async fn run<R: Into<Bytes>>(once: &Once, work: impl Future<Output = R>) -> Ran {
+async fn run<R: Into<Bytes>>(once: &Once, work: impl Future<Output = R>) -> RunResult {
     match once.run(|_held| async { Ok::<_, Infallible>(work.await) }).await? {
         Ok(completion) => Ok(completion),
         Err(never) => match never {},
@@ -72,7 +74,7 @@ async fn run<R: Into<Bytes>>(once: &Once, work: impl Future<Output = R>) -> Ran 
 }
 
 /// Runs something that must be done already.
-async fn is_done(once: &Once) -> Completion {
+async fn expect_completed(once: &Once) -> Completion {
     let done = run::<Bytes>(once, async { panic!("it is done already") });
     let done = soon("the result is handed over", done).await.expect("done");
     assert!(!done.ran_here());
@@ -83,8 +85,8 @@ async fn is_done(once: &Once) -> Completion {
 /// Begins to run `billing`, and goes on when it is told to, with what it is told.
 struct Runner {
     begun: oneshot::Receiver<leasehold_core::Held>,
-    go_on: oneshot::Sender<&'static str>,
-    running: tokio::task::JoinHandle<Ran>,
+    finish: oneshot::Sender<&'static str>,
+    running: tokio::task::JoinHandle<RunResult>,
 }
 
 impl Runner {
@@ -102,17 +104,17 @@ impl Runner {
                 Err(never) => match never {},
             })
         });
-        Self { begun: beginning, go_on, running }
+        Self { begun: beginning, finish: go_on, running }
     }
 
     /// Waits until the work has begun.
-    async fn begins(&mut self) -> leasehold_core::Held {
+    async fn wait_until_started(&mut self) -> leasehold_core::Held {
         soon("the work begins", &mut self.begun).await.expect("begun")
     }
 
     /// Lets the work end with this.
-    async fn ends(self, with: &'static str) -> Ran {
-        let _ = self.go_on.send(with);
+    async fn finish_with(self, with: &'static str) -> RunResult {
+        let _ = self.finish.send(with);
         soon("the run ends", self.running).await.expect("no panic")
     }
 }

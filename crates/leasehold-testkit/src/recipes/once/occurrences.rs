@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::{is_done, run};
-use crate::contract::World;
-use crate::scene::{Scene, soon};
+use super::{expect_completed, run};
+use crate::contract::TestService;
+use crate::scene::{Fixture, soon};
 
-pub(super) async fn occurrences_do_not_block_each_other(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn occurrences_do_not_block_each_other(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let job = node.once("billing");
     let (first, second) = (job.occurrence("1"), other.once("billing").occurrence("2"));
     let outer = run(&first, async {
@@ -22,12 +22,12 @@ pub(super) async fn occurrences_do_not_block_each_other(world: Arc<dyn World>) {
     let outer = soon("it runs", outer).await.expect("done");
     assert!(outer.ran_here());
     assert_eq!(outer.result(), "inner");
-    assert_eq!(is_done(&job.occurrence("2")).await.result(), "inner");
+    assert_eq!(expect_completed(&job.occurrence("2")).await.result(), "inner");
 }
 
-pub(super) async fn occurrences_completed_together_are_all_recorded(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.direct_node().await];
+pub(super) async fn occurrences_completed_together_are_all_recorded(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.direct_node().await];
     let names: Vec<_> = (0..12).map(|number| format!("occurrence/{number}")).collect();
     let barrier = tokio::sync::Barrier::new(names.len());
     let all = names.iter().zip(nodes.iter().cycle()).map(|(name, node)| {
@@ -42,14 +42,14 @@ pub(super) async fn occurrences_completed_together_are_all_recorded(world: Arc<d
     });
     soon("all are done", join_all(all)).await;
     for name in &names {
-        assert_eq!(is_done(&nodes[0].once("billing").occurrence(name)).await.result(), name);
+        assert_eq!(expect_completed(&nodes[0].once("billing").occurrence(name)).await.result(), name);
     }
 }
 
-pub(super) async fn old_occurrences_are_forgotten(world: Arc<dyn World>) {
+pub(super) async fn old_occurrences_are_forgotten(service: Arc<dyn TestService>) {
     const KEPT: usize = 10;
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let job = node.once("billing");
     run(&job, async { "for ever" }).await.expect("done");
     let remembering = |keep: Duration| {
@@ -62,18 +62,18 @@ pub(super) async fn old_occurrences_are_forgotten(world: Arc<dyn World>) {
         // The times are in milliseconds, and who is newest has to be clear.
         sleep(Duration::from_millis(3)).await;
     }
-    is_done(&long(0)).await;
+    expect_completed(&long(0)).await;
     for number in 15..18 {
         assert!(run(&short(number), async { "" }).await.expect("done").ran_here());
         sleep(Duration::from_millis(3)).await;
     }
     // What the last one found and left is the newest ones, and itself.
     for number in (17 - KEPT)..18 {
-        is_done(&long(number)).await;
+        expect_completed(&long(number)).await;
     }
     for number in 0..17 - KEPT {
         assert_eq!(long(number).completion().await.expect("read"), None, "{number} is forgotten");
     }
     assert!(run(&long(0), async { "" }).await.expect("done").ran_here(), "and runs again");
-    assert_eq!(is_done(&job).await.result(), "for ever");
+    assert_eq!(expect_completed(&job).await.result(), "for ever");
 }

@@ -10,13 +10,13 @@ use futures::future::join_all;
 use leasehold_core::{ErrorKind, Kind, Once, RegisterWrite};
 use tokio::time::sleep;
 
-use super::{Runner, is_done, run};
-use crate::contract::World;
-use crate::scene::{PATIENCE, Scene, soon, spawn};
+use super::{Runner, expect_completed, run};
+use crate::contract::TestService;
+use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
-pub(super) async fn one_of_many_runs_it(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await, scene.direct_node().await];
+pub(super) async fn one_of_many_callers_runs_the_work(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let runs = AtomicUsize::new(0);
     let all = nodes.iter().cycle().take(24).map(|node| {
         let (once, runs) = (node.once("billing"), &runs);
@@ -36,14 +36,14 @@ pub(super) async fn one_of_many_runs_it(world: Arc<dyn World>) {
     assert!(done.iter().all(|each| each.result() == "42 bills\n\0"));
     assert!(done.iter().all(|each| each.completed_at() == done[0].completed_at()));
     for node in &nodes {
-        node.shutdown(PATIENCE).await.expect("nothing is held");
+        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn who_comes_late_finds_it_done(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.direct_node().await);
+pub(super) async fn a_late_caller_gets_the_recorded_result(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let today = node.once("billing").occurrence("2026-11-23");
     assert_eq!(today.completion().await.expect("read"), None);
     assert!(today.wait_for(Duration::ZERO).await.expect("answered").is_none());
@@ -57,7 +57,7 @@ pub(super) async fn who_comes_late_finds_it_done(world: Arc<dyn World>) {
     assert_eq!(done.result().as_ref(), every_byte);
     let waited = soon("the waiter is told", waiting).await.expect("no panic").expect("the wait ends well");
     // By the clock of the other node the day begins only now.
-    let theirs = is_done(&other.once("billing").occurrence("2026-11-23")).await;
+    let theirs = expect_completed(&other.once("billing").occurrence("2026-11-23")).await;
     assert_eq!((theirs.result(), theirs.completed_at()), (done.result(), done.completed_at()));
     assert_eq!(waited, theirs);
     let tried =
@@ -68,22 +68,22 @@ pub(super) async fn who_comes_late_finds_it_done(world: Arc<dyn World>) {
         [node.once("billing"), node.once("billing").occurrence("2026-11-24"), node.once("2026-11-23")]
     {
         assert!(run(&other, async { "" }).await.expect("done").ran_here());
-        assert!(is_done(&other).await.result().is_empty());
+        assert!(expect_completed(&other).await.result().is_empty());
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_try_does_not_wait(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn a_try_does_not_wait(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let mut runner = Runner::start(&node);
-    runner.begins().await;
+    runner.wait_until_started().await;
     for node in [&node, &other] {
         let once = node.once("billing");
         let tried = once.try_run(|_held| async { Err::<Bytes, _>("another one runs it") });
         assert_eq!(soon("an answer", tried).await.expect("answered"), None);
     }
-    assert!(runner.ends("done").await.expect("done").ran_here());
+    assert!(runner.finish_with("done").await.expect("done").ran_here());
     let once = other.once("billing");
     let tried = once.try_run(|_held| async { Err::<Bytes, _>("it is done") });
     let done = tried.await.expect("answered").expect("nobody runs it").expect("it is not run again");
@@ -94,12 +94,12 @@ pub(super) async fn a_try_does_not_wait(world: Arc<dyn World>) {
     let ran =
         other.once("other").try_run(|_held| async { Ok::<_, Infallible>("luck") }).await.expect("answered");
     assert!(ran.expect("free").expect("it ran").ran_here());
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn bad_names_and_results_are_refused(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, stranger) = (scene.node().await, scene.stranger().await);
+pub(super) async fn bad_names_and_results_are_refused(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, foreign_client) = (fixture.node().await, fixture.raw_session().await);
     let long = "x".repeat(255);
     for once in [
         node.once(""),
@@ -116,7 +116,7 @@ pub(super) async fn bad_names_and_results_are_refused(world: Arc<dyn World>) {
         let error = run::<Bytes>(&once, async { panic!("it cannot run") }).await.expect_err("refused");
         assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(once.name())), "{error}");
         // Nobody can complete it, so nobody may wait for it.
-        let error = once.wait_for(PATIENCE).await.expect_err("refused");
+        let error = once.wait_for(TEST_TIMEOUT).await.expect_err("refused");
         assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(once.name())), "{error}");
     }
     let once = node.once("large");
@@ -127,7 +127,7 @@ pub(super) async fn bad_names_and_results_are_refused(world: Arc<dyn World>) {
     assert!(largest.ran_here());
     for foreign in [&b"x"[..], b"leasehold/1 0:1\nx"] {
         let write = RegisterWrite { value: foreign.into(), if_version: None, if_held: None };
-        stranger.write(&scene.path_of(Kind::Once, "foreign"), write).await.expect("written");
+        foreign_client.write(&fixture.path_of(Kind::Once, "foreign"), write).await.expect("written");
         let once = node.once("foreign");
         soon("it is seen", async { while once.completion().await.is_ok() {} }).await;
         for error in [
@@ -137,5 +137,5 @@ pub(super) async fn bad_names_and_results_are_refused(world: Arc<dyn World>) {
             assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("foreign")), "{error}");
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

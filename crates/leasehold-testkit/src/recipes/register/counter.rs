@@ -8,13 +8,13 @@ use futures::future::join_all;
 use leasehold_core::ErrorKind;
 use tokio::time::sleep;
 
-use crate::contract::World;
-use crate::scene::{Scene, soon};
+use crate::contract::TestService;
+use crate::scene::{Fixture, soon};
 
-pub(super) async fn a_counter_is_exact_under_contention(world: Arc<dyn World>) {
+pub(super) async fn a_counter_is_exact_under_contention(service: Arc<dyn TestService>) {
     const ROUNDS: i64 = 8;
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await, scene.direct_node().await];
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let tasks = nodes.iter().flat_map(|node| [node.counter("one"), node.counter("one")]).enumerate().map(
         |(task, counter)| async move {
             let mut sums = Vec::new();
@@ -34,9 +34,9 @@ pub(super) async fn a_counter_is_exact_under_contention(world: Arc<dyn World>) {
 }
 
 /// Several nodes add through connections whose replies are lost now and then, one through a sound one.
-pub(super) async fn a_counter_is_exact_over_lost_replies(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (nodes, sound) = ([scene.node().await, scene.node().await], scene.direct_node().await);
+pub(super) async fn a_counter_is_exact_over_lost_replies(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (nodes, sound) = ([fixture.node().await, fixture.node().await], fixture.direct_node().await);
     let (mut applied, mut doubtful) = (0_i64, 0_i64);
     for _ in 0..4 {
         let healed = &AtomicBool::new(false);
@@ -60,9 +60,9 @@ pub(super) async fn a_counter_is_exact_over_lost_replies(world: Arc<dyn World>) 
         };
         let disturbance = async {
             sleep(Duration::from_millis(3)).await;
-            world.cut_replies().await;
-            sleep(world.ttl() / 20).await;
-            world.heal().await;
+            service.cut_replies().await;
+            sleep(service.ttl() / 20).await;
+            service.heal().await;
             healed.store(true, Ordering::SeqCst);
         };
         let (outcomes, (), ()) =
@@ -86,9 +86,9 @@ pub(super) async fn a_counter_is_exact_over_lost_replies(world: Arc<dyn World>) 
     );
 }
 
-pub(super) async fn a_counter_keeps_to_its_numbers(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn a_counter_rejects_overflow_and_non_numeric_values(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let counter = node.counter("one");
     assert_eq!(counter.get().await.expect("read"), 0);
     assert_eq!(counter.add(0).await.expect("added"), 0);

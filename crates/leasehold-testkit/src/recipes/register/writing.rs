@@ -7,16 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
-use leasehold_core::{ErrorKind, Kind, RegisterWrite, Updated, Versioned};
+use leasehold_core::{ErrorKind, Kind, RegisterWrite, Updated, VersionedValue};
 use tokio::time::sleep;
 
-use crate::contract::World;
+use crate::contract::TestService;
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{BRIEF, Scene, soon};
+use crate::scene::{Fixture, SHORT_TIMEOUT, soon};
 
-pub(super) async fn versions_and_conditions(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.direct_node().await);
+pub(super) async fn versions_and_conditions(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let (mine, theirs) = (node.register("one"), other.register("one"));
     assert_eq!(mine.read().await.expect("read"), None);
     assert_eq!(mine.compare_and_set(7, "early").await.expect("answered"), None);
@@ -33,19 +33,19 @@ pub(super) async fn versions_and_conditions(world: Arc<dyn World>) {
         for stale in [last, 0, version + 1] {
             assert_eq!(theirs.compare_and_set(stale, "stale").await.expect("answered"), None);
         }
-        assert_eq!(mine.read().await.expect("read"), Some(Versioned { value, version }));
+        assert_eq!(mine.read().await.expect("read"), Some(VersionedValue { value, version }));
         last = version;
     }
     let version = theirs.write("whatever is there").await.expect("written");
     assert!(version > last, "{version} after {last}");
     let seen = soon("the other one sees it", mine.changed(last)).await.expect("read").expect("written");
-    assert_eq!(seen, Versioned { value: "whatever is there".into(), version });
+    assert_eq!(seen, VersionedValue { value: "whatever is there".into(), version });
     assert_eq!(node.register("One").read().await.expect("read"), None, "another name");
 }
 
-pub(super) async fn one_of_many_writers_wins(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await, scene.direct_node().await];
+pub(super) async fn one_of_many_writers_wins(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let mut version = 0;
     for _ in 0..10 {
         let writes = nodes.iter().flat_map(|node| [node.register("one"), node.register("one")]);
@@ -57,27 +57,27 @@ pub(super) async fn one_of_many_writers_wins(world: Arc<dyn World>) {
         let winners: Vec<_> = outcomes.into_iter().filter_map(|(value, won)| Some((value, won?))).collect();
         let [(value, won)] = &winners[..] else { panic!("one wins: {winners:?}") };
         let seen = soon("it is there", nodes[0].register("one").changed(version)).await.expect("read");
-        assert_eq!(seen, Some(Versioned { value: value.clone().into(), version: *won }));
+        assert_eq!(seen, Some(VersionedValue { value: value.clone().into(), version: *won }));
         version = *won;
     }
 }
 
 /// Adds one to the number in a register.
-fn plus_one(seen: Option<Versioned>) -> Option<Bytes> {
+fn plus_one(seen: Option<VersionedValue>) -> Option<Bytes> {
     Some((number(seen.as_ref()) + 1).to_string().into())
 }
 
-fn number(seen: Option<&Versioned>) -> u64 {
+fn number(seen: Option<&VersionedValue>) -> u64 {
     seen.map_or(0, |seen| {
         let text = std::str::from_utf8(&seen.value).expect("a number");
         text.parse().expect("a number")
     })
 }
 
-pub(super) async fn updates_under_contention_are_exact(world: Arc<dyn World>) {
+pub(super) async fn updates_under_contention_are_exact(service: Arc<dyn TestService>) {
     const UPDATES: u64 = 10;
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await, scene.direct_node().await];
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let computed = AtomicU64::new(0);
     let tasks = nodes.iter().flat_map(|node| [node.register("one"), node.register("one")]).map(|register| {
         let computed = &computed;
@@ -100,9 +100,9 @@ pub(super) async fn updates_under_contention_are_exact(world: Arc<dyn World>) {
     assert!(computed.load(Ordering::SeqCst) >= updates);
 }
 
-pub(super) async fn an_update_begins_again_or_gives_up(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other) = (scene.node().await, scene.direct_node().await);
+pub(super) async fn an_update_retries_on_conflict_until_its_timeout(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let (register, rival) = (node.register("one"), other.register("one"));
     // The closure is where another one can be faster for certain. A driver has a thread of its own, so it may block.
     let interfere =
@@ -117,15 +117,15 @@ pub(super) async fn an_update_begins_again_or_gives_up(world: Arc<dyn World>) {
     });
     let written = soon("it wins at last", updated).await.expect("updated").written();
     assert_eq!((number(written.as_ref()), runs), (4, 4));
-    for patience in [Duration::ZERO, BRIEF] {
+    for acquire_timeout in [Duration::ZERO, SHORT_TIMEOUT] {
         let (mut runs, mut last) = (0, None);
-        let outrun = register.update_for(patience, |seen| {
+        let outrun = register.update_for(acquire_timeout, |seen| {
             runs += 1;
             last = Some(interfere());
             plus_one(seen)
         });
-        assert_eq!(soon("it gives up", outrun).await.expect("answered"), Updated::OutOfTime);
-        assert!(runs == 1 || !patience.is_zero(), "one try: {runs}");
+        assert_eq!(soon("it gives up", outrun).await.expect("answered"), Updated::TimedOut);
+        assert!(runs == 1 || !acquire_timeout.is_zero(), "one try: {runs}");
         let last = last.expect("it was run");
         assert_eq!(rival.read().await.expect("read"), Some(last.clone()), "nothing was written");
         let _ = soon("it is seen", register.changed(last.version - 1)).await.expect("read");
@@ -135,13 +135,13 @@ pub(super) async fn an_update_begins_again_or_gives_up(world: Arc<dyn World>) {
     assert_eq!(register.read().await.expect("read"), before);
 }
 
-pub(super) async fn a_lost_reply_is_indeterminate(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let (node, other) = (scene.node().await, scene.direct_node().await);
+pub(super) async fn a_lost_reply_is_indeterminate(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
     other.register("one").write("before").await.expect("written");
     other.register("two").write("before").await.expect("written");
     let version = node.register("two").read().await.expect("read").expect("written").version;
-    world.cut_replies().await;
+    service.cut_replies().await;
     let (blind, conditional) = (node.register("one"), node.register("two"));
     let (blind, conditional) = tokio::join!(
         soon("an answer", blind.write("after")),
@@ -156,7 +156,7 @@ pub(super) async fn a_lost_reply_is_indeterminate(world: Arc<dyn World>) {
             (Some(*name), error.kind() == ErrorKind::Unavailable)
         );
     }
-    world.heal().await;
+    service.heal().await;
     for (name, error) in errors {
         let seen = other.register(name).read().await.expect("read").expect("written").value;
         let applied = seen == "after";
@@ -167,9 +167,9 @@ pub(super) async fn a_lost_reply_is_indeterminate(world: Arc<dyn World>) {
     }
 }
 
-pub(super) async fn bad_names_and_values_are_refused(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn bad_names_and_values_are_refused(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     for name in ["", "a\0", &"x".repeat(256)] {
         let register = node.register(name);
         for error in [
@@ -197,13 +197,13 @@ pub(super) async fn bad_names_and_values_are_refused(world: Arc<dyn World>) {
     assert_eq!(register.read().await.expect("read").expect("written").value, fits);
 }
 
-pub(super) async fn data_of_strangers_is_told(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, stranger) = (scene.node().await, scene.stranger().await);
-    let path = scene.path_of(Kind::Register, "one");
+pub(super) async fn foreign_data_is_reported_as_corrupt(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, foreign_client) = (fixture.node().await, fixture.raw_session().await);
+    let path = fixture.path_of(Kind::Register, "one");
     let write = |value: &'static [u8]| RegisterWrite { value: value.into(), if_version: None, if_held: None };
     for foreign in [&b"7"[..], b"", b"\xff\n"] {
-        stranger.write(&path, write(foreign)).await.expect("written");
+        foreign_client.write(&path, write(foreign)).await.expect("written");
         let register = node.register("one");
         soon("it is seen", async { while register.read().await.is_ok() {} }).await;
         for error in [
@@ -222,9 +222,9 @@ pub(super) async fn data_of_strangers_is_told(world: Arc<dyn World>) {
     }
 }
 
-pub(super) async fn a_dropped_update_is_applied_at_most_once(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn a_dropped_update_is_applied_at_most_once(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let counter = node.counter("one");
     let pace = Duration::from_micros(300);
     let mut before = 0;

@@ -6,62 +6,62 @@ use std::time::Duration;
 use futures::FutureExt;
 use leasehold_core::{Kind, RwLock};
 
-use super::sharing::{granted, reading, writing};
-use crate::contract::World;
+use super::sharing::{expect_granted, spawn_read, spawn_write};
+use crate::contract::TestService;
 use crate::polls::{poll_counts, poll_times};
 use crate::recipes::common::dropped_at_every_poll;
-use crate::scene::{BRIEF, Scene, assert_out_of_time, soon, spawn};
+use crate::scene::{Fixture, SHORT_TIMEOUT, assert_timed_out, soon, spawn};
 
-pub(super) async fn cancelled_while_waiting(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
+pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
     let lock = node.rw_lock("one");
     let held = lock.write().await.expect("locked");
     for _ in 0..5 {
-        let waiting = reading(lock.clone());
-        observer.contenders_of(Kind::RwLock, "one", 2).await;
+        let waiting = spawn_read(lock.clone());
+        observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
         waiting.abort();
-        observer.contenders_of(Kind::RwLock, "one", 1).await;
-        let waiting = writing(lock.clone());
-        observer.contenders_of(Kind::RwLock, "one", 2).await;
+        observer.wait_for_len_of(Kind::RwLock, "one", 1).await;
+        let waiting = spawn_write(lock.clone());
+        observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
         waiting.abort();
-        observer.contenders_of(Kind::RwLock, "one", 1).await;
+        observer.wait_for_len_of(Kind::RwLock, "one", 1).await;
     }
     assert!(held.is_held());
     held.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn out_of_time_while_waiting(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn timeout_while_waiting(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let held = node.rw_lock("one").write().await.expect("locked");
     let behind = {
         let (reader, writer) = (other.rw_lock("one"), other.rw_lock("one"));
-        let reader = spawn(async move { reader.try_read_for(BRIEF).await });
-        observer.contenders_of(Kind::RwLock, "one", 2).await;
-        let writer = spawn(async move { writer.try_write_for(BRIEF).await });
-        observer.contenders_of(Kind::RwLock, "one", 3).await;
-        let behind = reading(node.rw_lock("one"));
-        assert_out_of_time(soon("the time runs out", reader).await.expect("no panic"));
-        assert_out_of_time(soon("the time runs out", writer).await.expect("no panic"));
+        let reader = spawn(async move { reader.try_read_for(SHORT_TIMEOUT).await });
+        observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+        let writer = spawn(async move { writer.try_write_for(SHORT_TIMEOUT).await });
+        observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+        let behind = spawn_read(node.rw_lock("one"));
+        assert_timed_out(soon("the time runs out", reader).await.expect("no panic"));
+        assert_timed_out(soon("the time runs out", writer).await.expect("no panic"));
         behind
     };
-    observer.contenders_of(Kind::RwLock, "one", 2).await;
+    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     held.release().await.expect("released");
-    granted("nothing is in the way", behind).await.release().await.expect("released");
+    expect_granted("nothing is in the way", behind).await.release().await.expect("released");
     let free = other.rw_lock("one").try_write_for(Duration::from_secs(9)).await.expect("answered");
     free.expect("free").release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
 async fn probe(lock: RwLock) {
     lock.write().await.expect("locked").release().await.expect("released");
 }
 
-pub(super) async fn reading_dropped_at_every_poll(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (lock, other) = (scene.node().await.rw_lock("one"), scene.node().await.rw_lock("one"));
+pub(super) async fn reading_dropped_at_every_poll(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (lock, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
     let read = || {
         let lock = lock.clone();
         async move { lock.read().await.expect("locked") }.boxed()
@@ -70,12 +70,12 @@ pub(super) async fn reading_dropped_at_every_poll(world: Arc<dyn World>) {
         let other = other.clone();
         async move { other.write().await.expect("locked") }.boxed()
     };
-    dropped_at_every_poll(&scene, read, || probe(other.clone()).boxed(), block).await;
+    dropped_at_every_poll(&fixture, read, || probe(other.clone()).boxed(), block).await;
 }
 
-pub(super) async fn writing_dropped_at_every_poll(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (lock, other) = (scene.node().await.rw_lock("one"), scene.node().await.rw_lock("one"));
+pub(super) async fn writing_dropped_at_every_poll(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (lock, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
     let write = || {
         let lock = lock.clone();
         async move { lock.write().await.expect("locked") }.boxed()
@@ -84,12 +84,12 @@ pub(super) async fn writing_dropped_at_every_poll(world: Arc<dyn World>) {
         let other = other.clone();
         async move { other.read().await.expect("locked") }.boxed()
     };
-    dropped_at_every_poll(&scene, write, || probe(other.clone()).boxed(), block).await;
+    dropped_at_every_poll(&fixture, write, || probe(other.clone()).boxed(), block).await;
 }
 
-pub(super) async fn downgrading_dropped_at_every_poll(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (lock, other) = (scene.node().await.rw_lock("one"), scene.node().await.rw_lock("one"));
+pub(super) async fn downgrading_dropped_at_every_poll(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (lock, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
     let pace = Duration::from_micros(150);
     for polls in poll_counts() {
         let writer = lock.write().await.expect("locked");
@@ -103,5 +103,5 @@ pub(super) async fn downgrading_dropped_at_every_poll(world: Arc<dyn World>) {
             break;
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

@@ -6,47 +6,47 @@ use std::time::Duration;
 use leasehold_core::fencing::Fence;
 use leasehold_core::{ErrorKind, Kind, LossReason};
 
-use super::sharing::{granted, reading, writing};
-use crate::contract::World;
-use crate::recipes::common::still_waits;
-use crate::scene::{Scene, soon, spawn};
+use super::sharing::{expect_granted, spawn_read, spawn_write};
+use crate::contract::TestService;
+use crate::recipes::common::assert_still_waiting;
+use crate::scene::{Fixture, soon, spawn};
 
-pub(super) async fn a_downgrade_keeps_the_hold(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn a_downgrade_keeps_the_hold(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let writer = node.rw_lock("one").write().await.expect("locked");
-    let reader = reading(other.rw_lock("one"));
-    observer.contenders_of(Kind::RwLock, "one", 2).await;
-    let mut next_writer = writing(node.rw_lock("one"));
-    observer.contenders_of(Kind::RwLock, "one", 3).await;
-    let mut last_reader = reading(other.rw_lock("one"));
-    observer.contenders_of(Kind::RwLock, "one", 4).await;
+    let reader = spawn_read(other.rw_lock("one"));
+    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    let mut next_writer = spawn_write(node.rw_lock("one"));
+    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    let mut last_reader = spawn_read(other.rw_lock("one"));
+    observer.wait_for_len_of(Kind::RwLock, "one", 4).await;
     let (held, token) = (writer.held(), writer.fencing_token());
     let downgraded = soon("the service answers", writer.downgrade()).await.expect("still held");
     assert!(held.is_held() && downgraded.fencing_token() == token, "it is the same hold");
-    let reader = granted("the reader behind comes in", reader).await;
+    let reader = expect_granted("the reader behind comes in", reader).await;
     assert!(downgraded.is_held());
-    still_waits("a writer beside readers", &mut next_writer).await;
-    still_waits("a reader that overtook a writer", &mut last_reader).await;
+    assert_still_waiting("a writer beside readers", &mut next_writer).await;
+    assert_still_waiting("a reader that overtook a writer", &mut last_reader).await;
     downgraded.release().await.expect("released");
     assert!(!held.is_held());
-    still_waits("a writer beside a reader", &mut next_writer).await;
+    assert_still_waiting("a writer beside a reader", &mut next_writer).await;
     reader.release().await.expect("released");
-    let next_writer = granted("the writer is next", next_writer).await;
-    still_waits("a reader beside a writer", &mut last_reader).await;
+    let next_writer = expect_granted("the writer is next", next_writer).await;
+    assert_still_waiting("a reader beside a writer", &mut last_reader).await;
     next_writer.release().await.expect("released");
-    granted("and the reader is last", last_reader).await.release().await.expect("released");
-    scene.nothing_is_left().await;
+    expect_granted("and the reader is last", last_reader).await.release().await.expect("released");
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_downgrade_lets_no_writer_in_between(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn a_downgrade_lets_no_writer_in_between(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     for round in 0..10 {
         let name = format!("round {round}");
         let writer = node.rw_lock(&name).write().await.expect("locked");
-        let next = writing(other.rw_lock(&name));
-        observer.contenders_of(Kind::RwLock, &name, 2).await;
+        let next = spawn_write(other.rw_lock(&name));
+        observer.wait_for_len_of(Kind::RwLock, &name, 2).await;
         let reader = writer.downgrade().await.expect("still held");
         // What would have come in between is there by now.
         let early = tokio::time::timeout(Duration::from_millis(20), async {
@@ -57,61 +57,61 @@ pub(super) async fn a_downgrade_lets_no_writer_in_between(world: Arc<dyn World>)
         assert!(early.await.is_err(), "a writer beside a reader");
         let token = reader.fencing_token();
         reader.release().await.expect("released");
-        let next = granted("the writer is next", next).await;
+        let next = expect_granted("the writer is next", next).await;
         assert!(next.fencing_token() > token);
         next.release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_downgrade_whose_reply_is_lost(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let node = scene.node().await;
+pub(super) async fn a_downgrade_whose_reply_is_lost(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let node = fixture.node().await;
     let writer = node.rw_lock("one").write().await.expect("locked");
     let held = writer.held();
-    world.cut_replies().await;
+    service.cut_replies().await;
     let downgrading = spawn(writer.downgrade());
-    tokio::time::sleep(world.ttl() / 8).await;
-    world.heal().await;
+    tokio::time::sleep(service.ttl() / 8).await;
+    service.heal().await;
     let reader = soon("it is found out", downgrading).await.expect("no panic").expect("still held");
     assert!(held.is_held());
-    let other = scene.node().await;
+    let other = fixture.node().await;
     let beside = soon("readers come in", other.rw_lock("one").read()).await.expect("locked");
     assert!(other.rw_lock("one").try_write().await.expect("answered").is_none());
     beside.release().await.expect("released");
     reader.release().await.expect("released");
-    scene.nothing_is_left_of(&node).await;
+    fixture.shut_down_and_wait_until_empty(&node).await;
 }
 
-pub(super) async fn a_downgrade_of_a_lost_hold(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn a_downgrade_of_a_lost_hold(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let writer = node.rw_lock("one").write().await.expect("locked");
-    scene.expire(&node).await;
+    fixture.expire(&node).await;
     soon("the loss is told", writer.lost()).await;
     let error = soon("an answer", writer.downgrade()).await.expect_err("lost");
     assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("one")), "{error}");
     assert!(error.loss_reason().is_some() && error.to_string().starts_with("downgrade"), "{error}");
     // One that is removed by hand, and found out by the change itself or by the watch.
     let writer = soon("granted", other.rw_lock("one").write()).await.expect("locked");
-    scene.observer().await.contenders_of(Kind::RwLock, "one", 1).await;
-    world.remove_queue(&scene.path_of(Kind::RwLock, "one")).await;
+    fixture.observer().await.wait_for_len_of(Kind::RwLock, "one", 1).await;
+    service.remove_queue(&fixture.path_of(Kind::RwLock, "one")).await;
     let held = writer.held();
     let error = soon("an answer", writer.downgrade()).await.expect_err("removed");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved), "{error}");
     assert!(!held.is_held());
     let free = soon("nothing is in the way", other.rw_lock("one").write()).await.expect("locked");
     free.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn an_upgrade_is_refused(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (one, other) = (scene.node().await.rw_lock("one"), scene.node().await.rw_lock("one"));
+pub(super) async fn an_upgrade_is_refused(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (one, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
     // Two that would wait for each other.
     let readers = [one.read().await.expect("locked"), other.read().await.expect("locked")];
     // How many there are, and not what they are called: where a grant is announced, that may still be under way.
-    let before = scene.listing().await.len();
+    let before = fixture.list_keys().await.len();
     for reader in &readers {
         let error = reader.upgrade().expect_err("always");
         assert_eq!((error.kind(), error.name()), (ErrorKind::Unsupported, Some("one")));
@@ -120,19 +120,19 @@ pub(super) async fn an_upgrade_is_refused(world: Arc<dyn World>) {
             "it says what to do: {error}"
         );
     }
-    assert_eq!(scene.listing().await.len(), before);
+    assert_eq!(fixture.list_keys().await.len(), before);
     assert!(readers.iter().all(|reader| reader.is_held()));
     for reader in readers {
         reader.release().await.expect("released");
     }
     let writer = soon("free", one.write()).await.expect("locked");
     writer.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn readers_and_writers_pass_a_resource_with_two_marks(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn a_fence_rejects_only_stale_read_and_write_tokens(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let mut resource = Fence::new();
     let early = node.rw_lock("one").read().await.expect("locked");
     let late = other.rw_lock("one").read().await.expect("locked");
@@ -144,18 +144,18 @@ pub(super) async fn readers_and_writers_pass_a_resource_with_two_marks(world: Ar
     );
     // Both lose their sessions, and do not notice.
     for node in [&node, &other] {
-        scene.expire(node).await;
+        fixture.expire(node).await;
     }
-    let writer = soon("granted", scene.node().await.rw_lock("one").write()).await.expect("locked");
+    let writer = soon("granted", fixture.node().await.rw_lock("one").write()).await.expect("locked");
     let written = writer.fencing_token();
     assert!(resource.check_exclusive(written).is_ok());
     for stale in [early.fencing_token(), late.fencing_token()] {
         assert!(resource.check_shared(stale).is_err(), "a writer was there");
     }
-    let behind = reading(node.rw_lock("one"));
-    observer.contenders_of(Kind::RwLock, "one", 2).await;
+    let behind = spawn_read(node.rw_lock("one"));
+    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     let downgraded = writer.downgrade().await.expect("still held");
-    let behind = granted("the reader comes in", behind).await;
+    let behind = expect_granted("the reader comes in", behind).await;
     assert!(
         resource.check_shared(behind.fencing_token()).is_ok()
             && resource.check_shared(downgraded.fencing_token()).is_ok()
@@ -169,5 +169,5 @@ pub(super) async fn readers_and_writers_pass_a_resource_with_two_marks(world: Ar
     let last = soon("granted", other.rw_lock("one").write()).await.expect("locked");
     assert!(resource.check_exclusive(last.fencing_token()).is_ok());
     last.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

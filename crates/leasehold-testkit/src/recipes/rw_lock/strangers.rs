@@ -4,51 +4,51 @@ use std::sync::Arc;
 
 use leasehold_core::{ErrorKind, Kind, Mode};
 
-use super::sharing::{granted, reading, writing};
-use crate::contract::World;
-use crate::recipes::common::{Planted, still_waits};
-use crate::scene::Scene;
+use super::sharing::{expect_granted, spawn_read, spawn_write};
+use crate::contract::TestService;
+use crate::recipes::common::{ForeignEntry, assert_still_waiting};
+use crate::scene::Fixture;
 
-pub(super) async fn entries_of_another_mode_are_waited_for(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
+pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
     let lock = node.rw_lock("one");
     for granted_says_the_stranger in [false, true] {
         let mode = Mode::Permits { count: 1, limit: 9, granted: granted_says_the_stranger };
-        let planted = Planted::into(observer.queue_of(Kind::RwLock, "one"), mode).await;
+        let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::RwLock, "one"), mode).await;
         assert!(lock.try_read().await.expect("answered").is_none());
         assert!(lock.try_write().await.expect("answered").is_none());
-        let mut reader = reading(lock.clone());
-        observer.contenders_of(Kind::RwLock, "one", 2).await;
-        let mut writer = writing(lock.clone());
-        observer.contenders_of(Kind::RwLock, "one", 3).await;
-        still_waits("a reader beside what is neither", &mut reader).await;
-        planted.remove().await;
-        let reader = granted("the stranger is gone", reader).await;
-        still_waits("a writer beside a reader", &mut writer).await;
+        let mut reader = spawn_read(lock.clone());
+        observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+        let mut writer = spawn_write(lock.clone());
+        observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+        assert_still_waiting("a reader beside what is neither", &mut reader).await;
+        foreign.remove().await;
+        let reader = expect_granted("the stranger is gone", reader).await;
+        assert_still_waiting("a writer beside a reader", &mut writer).await;
         reader.release().await.expect("released");
-        granted("everybody is gone", writer).await.release().await.expect("released");
-        observer.contenders_of(Kind::RwLock, "one", 0).await;
+        expect_granted("everybody is gone", writer).await.release().await.expect("released");
+        observer.wait_for_len_of(Kind::RwLock, "one", 0).await;
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn data_of_strangers_is_ignored(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let lock = scene.node().await.rw_lock("one");
-    world.plant_foreign(&scene.path_of(Kind::RwLock, "one")).await;
-    let planted = scene.listing().await;
+pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let lock = fixture.node().await.rw_lock("one");
+    service.insert_foreign_data(&fixture.path_of(Kind::RwLock, "one")).await;
+    let foreign = fixture.list_keys().await;
     let tried = lock.try_write().await.expect("answered").expect("strangers do not hold it");
     let reader = tried.downgrade().await.expect("still held");
     let beside = lock.try_read().await.expect("answered").expect("nor do they write");
     reader.release().await.expect("released");
     beside.release().await.expect("released");
-    assert_eq!(scene.listing().await, planted, "and are left alone");
+    assert_eq!(fixture.list_keys().await, foreign, "and are left alone");
 }
 
-pub(super) async fn bad_names_are_refused(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let node = scene.node().await;
+pub(super) async fn bad_names_are_refused(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
     let too_long = "n".repeat(256);
     for bad in ["", &too_long, "a\0b", "a\nb"] {
         let lock = node.rw_lock(bad);
@@ -69,5 +69,5 @@ pub(super) async fn bad_names_are_refused(world: Arc<dyn World>) {
     lock.release().await.expect("released");
     mutex.release().await.expect("released");
     permit.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use leasehold_core::{ErrorKind, Kind, LossReason};
 
-use super::sharing::{acquiring, granted};
-use crate::contract::World;
-use crate::recipes::common::{Gauge, still_waits};
-use crate::scene::{PATIENCE, Scene, soon, spawn};
+use super::sharing::{expect_granted, spawn_acquire};
+use crate::contract::TestService;
+use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting};
+use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
-pub(super) async fn a_lost_session_returns_its_permits(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let lost = [node.semaphore("one", 3).acquire().await, node.semaphore("one", 3).acquire().await];
     let lost = lost.map(|permit| permit.expect("acquired"));
     let kept = other.semaphore("one", 3).acquire().await.expect("acquired");
-    let waiting = acquiring(other.semaphore("one", 3), 2);
-    observer.contenders_of(Kind::Semaphore, "one", 4).await;
-    scene.expire(&node).await;
-    let waited = granted("both permits came back", waiting).await;
+    let waiting = spawn_acquire(other.semaphore("one", 3), 2);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
+    fixture.expire(&node).await;
+    let waited = expect_granted("both permits came back", waiting).await;
     assert!(kept.is_held() && waited.is_held());
     for permit in lost {
         soon("the loss is told", permit.lost()).await;
@@ -26,88 +26,88 @@ pub(super) async fn a_lost_session_returns_its_permits(world: Arc<dyn World>) {
         assert!(permit.release().await.expect_err("lost").is_lost());
     }
     drop((kept, waited));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_holder_returns_its_permits(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, observer) = (scene.node().await, scene.observer().await);
-    let mut mortal = scene.mortal().await;
-    let dead = mortal.coordinator.semaphore("one", 3).acquire_many(2).await.expect("acquired");
-    let waiting = acquiring(node.semaphore("one", 3), 3);
-    observer.contenders_of(Kind::Semaphore, "one", 2).await;
-    mortal.kill();
+pub(super) async fn a_dead_holder_returns_its_permits(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let mut killable = fixture.killable_node().await;
+    let dead = killable.coordinator.semaphore("one", 3).acquire_many(2).await.expect("acquired");
+    let waiting = spawn_acquire(node.semaphore("one", 3), 3);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+    killable.kill();
     assert_eq!(soon("the holder is told", dead.lost()).await, LossReason::DriverGone);
-    let all = granted("the service takes them back", waiting).await;
+    let all = expect_granted("the service takes them back", waiting).await;
     assert!(all.fencing_token() > dead.fencing_token());
     all.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiters_lost_session_is_no_grant(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let observer = scene.observer().await;
-    let (holder, loser, later) = (scene.node().await, scene.node().await, scene.node().await);
+pub(super) async fn a_waiters_lost_session_is_no_grant(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let observer = fixture.observer().await;
+    let (holder, loser, later) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let held = holder.semaphore("one", 2).acquire_many(2).await.expect("acquired");
-    let losing = acquiring(loser.semaphore("one", 2), 1);
-    observer.contenders_of(Kind::Semaphore, "one", 2).await;
-    let behind = acquiring(later.semaphore("one", 2), 2);
-    observer.contenders_of(Kind::Semaphore, "one", 3).await;
+    let losing = spawn_acquire(loser.semaphore("one", 2), 1);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+    let behind = spawn_acquire(later.semaphore("one", 2), 2);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
     let mut sessions = loser.status();
     let lost = sessions.borrow_and_update().session.clone();
-    scene.expire(&loser).await;
+    fixture.expire(&loser).await;
     soon("the next session", sessions.wait_for(|s| s.session.is_some() && s.session != lost))
         .await
         .expect("open");
-    observer.contenders_of(Kind::Semaphore, "one", 3).await;
+    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
     held.release().await.expect("released");
-    let behind = granted("the one behind is next", behind).await;
+    let behind = expect_granted("the one behind is next", behind).await;
     assert!(!losing.is_finished(), "the lost session has cost its place");
     behind.release().await.expect("released");
-    let last = granted("the wait went on", losing).await;
+    let last = expect_granted("the wait went on", losing).await;
     assert!(last.is_held());
     last.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn acquired_after_the_server_was_lost(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).expiring();
-    let node = scene.node().await;
+pub(super) async fn acquired_after_the_server_was_lost(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_expiry();
+    let node = fixture.node().await;
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire().await.expect("acquired");
-    world.cut().await;
+    service.cut().await;
     assert_eq!(soon("the local deadline", held.lost()).await, LossReason::DeadlinePassed);
-    let during = semaphore.try_acquire_for(world.ttl() / 4).await.expect_err("nobody answers");
+    let during = semaphore.try_acquire_for(service.ttl() / 4).await.expect_err("nobody answers");
     assert_eq!(during.kind(), ErrorKind::Unavailable, "{during}");
     // Begun while there is no service.
-    let waiting = acquiring(semaphore.clone(), 2);
-    world.heal().await;
-    let all = granted("in the next session", waiting).await;
+    let waiting = spawn_acquire(semaphore.clone(), 2);
+    service.heal().await;
+    let all = expect_granted("in the next session", waiting).await;
     assert!(all.is_held() && all.fencing_token() > held.fencing_token());
     all.release().await.expect("released");
     assert!(held.release().await.expect_err("lost").is_lost());
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn waiters_outlive_a_restart(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).cut_at_times();
-    let nodes = [scene.node().await, scene.node().await, scene.node().await];
-    let gauge = Gauge::new(3);
+pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
+    let concurrency = ConcurrencyCounter::new(3);
     let held = nodes[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
     let waiting: Vec<_> = (0..6)
         .map(|waiter| {
-            let (semaphore, gauge) = (nodes[waiter % 3].semaphore("one", 3), gauge.clone());
+            let (semaphore, concurrency) = (nodes[waiter % 3].semaphore("one", 3), concurrency.clone());
             let count = 1 + waiter as u32 % 3;
             spawn(async move {
                 let permit = semaphore.acquire_many(count).await.expect("acquired");
-                drop(gauge.enter(&permit, count));
+                drop(concurrency.enter(&permit, count));
                 // The session may be lost to the restart; what must not be lost is the progress.
                 let _ = permit.release().await;
             })
         })
         .collect();
-    scene.observer().await.contenders_of(Kind::Semaphore, "one", 7).await;
-    world.restart().await;
+    fixture.observer().await.wait_for_len_of(Kind::Semaphore, "one", 7).await;
+    service.restart().await;
     let _ = held.release().await;
     for waiter in waiting {
         soon("every waiter is granted", waiter).await.expect("no panic");
@@ -115,30 +115,30 @@ pub(super) async fn waiters_outlive_a_restart(world: Arc<dyn World>) {
     let all = soon("free again", nodes[0].semaphore("one", 3).acquire_many(3)).await.expect("acquired");
     all.release().await.expect("released");
     for node in &nodes {
-        node.shutdown(PATIENCE).await.expect("nothing is held");
+        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn nothing_is_given_back_twice(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, other) = (scene.node().await, scene.node().await);
+pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
     let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
     // Released, dropped and lost, by the same session.
     let lost = near.acquire().await.expect("acquired");
     let kept = far.acquire_many(2).await.expect("acquired");
-    scene.expire(&node).await;
+    fixture.expire(&node).await;
     soon("the loss is told", lost.lost()).await;
     let third = soon("the lost one came back", far.acquire()).await.expect("acquired");
     assert!(lost.release().await.expect_err("lost").is_lost());
-    let mut waiting = acquiring(near.clone(), 1);
-    still_waits("a lost permit was given back twice", &mut waiting).await;
+    let mut waiting = spawn_acquire(near.clone(), 1);
+    assert_still_waiting("a lost permit was given back twice", &mut waiting).await;
     third.release().await.expect("released");
-    let released = granted("given back once", waiting).await;
+    let released = expect_granted("given back once", waiting).await;
     released.release().await.expect("released");
     // A drop after the loss, and after a removal by hand.
     let dropped = near.acquire().await.expect("acquired");
-    scene.expire(&node).await;
+    fixture.expire(&node).await;
     soon("the loss is told", dropped.lost()).await;
     drop(dropped);
     let again = soon("one is free", near.acquire()).await.expect("acquired");
@@ -148,5 +148,5 @@ pub(super) async fn nothing_is_given_back_twice(world: Arc<dyn World>) {
     assert!(far.try_acquire_many(3).await.expect("answered").is_none(), "two are free, and not three");
     drop(again);
     drop(soon("all are free", far.acquire_many(3)).await.expect("acquired"));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

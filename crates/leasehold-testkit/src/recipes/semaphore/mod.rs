@@ -6,18 +6,18 @@
 //! | `first_come_first_served` | FIFO |
 //! | `a_large_request_is_not_overtaken`, `small_requests_do_not_starve_a_large_one` | weighted permits without starvation |
 //! | `tries_neither_overtake_nor_wait` | a try does not deadlock |
-//! | `a_release_wakes_two_at_most`, `newcomers_wake_the_first_in_line_alone` | wake-ups are O(granted) |
-//! | `one_release_grants_a_run` | several are granted one after the other, by announcements |
-//! | `a_waiter_that_leaves_lets_those_behind_it_go_on` | nobody is stuck behind one that leaves, also from the middle of the queue |
-//! | `a_silent_neighbour_only_delays`, `a_dead_neighbour_only_delays` | nothing depends on announcements |
+//! | `a_release_wakes_two_at_most`, `new_waiters_wake_only_the_first_waiter` | wake-ups are O(granted) |
+//! | `one_release_grants_several_waiters_in_order` | several are granted one after the other, by announcements |
+//! | `a_cancelled_waiter_does_not_block_later_waiters` | nobody is stuck behind one that leaves, also from the middle of the queue |
+//! | `a_frozen_predecessor_only_delays_the_grant`, `a_dead_predecessor_only_delays_the_grant` | nothing depends on announcements |
 //! | `a_lost_session_returns_its_permits`, `a_dead_holder_returns_its_permits` | the loss of a session returns its permits |
-//! | `differing_limits_are_an_error`, `who_disagrees_harms_nobody` | differing limits are an error |
+//! | `differing_limits_are_an_error`, `an_entry_with_another_limit_only_delays_later_waiters` | differing limits are an error |
 //! | `a_waiters_lost_session_is_no_grant` | no grant to a lost session |
 //! | `acquired_after_the_server_was_lost`, `waiters_outlive_a_restart` | acquired after the server was lost |
 //! | `nothing_is_left_behind` | no orphaned entries |
-//! | `cancelled_while_waiting`, `out_of_time_while_waiting`, `dropped_at_every_poll` | an interrupted acquisition |
-//! | `nothing_is_given_back_twice` | no over-release |
-//! | `bad_arguments_are_refused`, `entries_of_another_mode_are_waited_for`, `data_of_strangers_is_ignored` | strangers and bad names |
+//! | `cancelled_while_waiting`, `timeout_while_waiting`, `dropped_at_every_poll` | an interrupted acquisition |
+//! | `a_permit_is_never_returned_twice` | no over-release |
+//! | `bad_arguments_are_refused`, `entries_of_another_mode_are_waited_for`, `foreign_data_is_ignored` | strangers and bad names |
 
 mod cancel;
 mod limits;
@@ -26,17 +26,14 @@ mod order;
 mod sharing;
 mod wakeups;
 
-use cancel::{
-    cancelled_while_waiting, dropped_at_every_poll, nothing_is_left_behind, out_of_time_while_waiting,
-};
+use cancel::{cancelled_while_waiting, dropped_at_every_poll, nothing_is_left_behind, timeout_while_waiting};
 use limits::{
-    bad_arguments_are_refused, data_of_strangers_is_ignored, differing_limits_are_an_error,
-    entries_of_another_mode_are_waited_for, who_disagrees_harms_nobody,
+    an_entry_with_another_limit_only_delays_later_waiters, bad_arguments_are_refused,
+    differing_limits_are_an_error, entries_of_another_mode_are_waited_for, foreign_data_is_ignored,
 };
 use loss::{
-    a_dead_holder_returns_its_permits, a_lost_session_returns_its_permits,
-    a_waiters_lost_session_is_no_grant, acquired_after_the_server_was_lost, nothing_is_given_back_twice,
-    waiters_outlive_a_restart,
+    a_dead_holder_returns_its_permits, a_lost_session_returns_its_permits, a_permit_is_never_returned_twice,
+    a_waiters_lost_session_is_no_grant, acquired_after_the_server_was_lost, waiters_outlive_a_restart,
 };
 use order::{
     a_large_request_is_not_overtaken, first_come_first_served, small_requests_do_not_starve_a_large_one,
@@ -44,9 +41,9 @@ use order::{
 };
 use sharing::{the_limit_is_reached_and_never_exceeded, weighted_permits_keep_the_limit};
 use wakeups::{
-    a_dead_neighbour_only_delays, a_release_wakes_two_at_most, a_silent_neighbour_only_delays,
-    a_waiter_that_leaves_lets_those_behind_it_go_on, newcomers_wake_the_first_in_line_alone,
-    one_release_grants_a_run,
+    a_cancelled_waiter_does_not_block_later_waiters, a_dead_predecessor_only_delays_the_grant,
+    a_frozen_predecessor_only_delays_the_grant, a_release_wakes_two_at_most,
+    new_waiters_wake_only_the_first_waiter, one_release_grants_several_waiters_in_order,
 };
 
 use super::table;
@@ -59,24 +56,24 @@ table! {
     small_requests_do_not_starve_a_large_one [49]
     tries_neither_overtake_nor_wait [7, 43]
     a_release_wakes_two_at_most
-    newcomers_wake_the_first_in_line_alone
-    one_release_grants_a_run
-    a_waiter_that_leaves_lets_those_behind_it_go_on [33]
-    a_silent_neighbour_only_delays
-    a_dead_neighbour_only_delays
+    new_waiters_wake_only_the_first_waiter
+    one_release_grants_several_waiters_in_order
+    a_cancelled_waiter_does_not_block_later_waiters [33]
+    a_frozen_predecessor_only_delays_the_grant
+    a_dead_predecessor_only_delays_the_grant
     a_lost_session_returns_its_permits [41]
     a_dead_holder_returns_its_permits [41]
     a_waiters_lost_session_is_no_grant [3, 40]
     acquired_after_the_server_was_lost [44]
     waiters_outlive_a_restart [44]
-    nothing_is_given_back_twice [48]
+    a_permit_is_never_returned_twice [48]
     differing_limits_are_an_error [42]
-    who_disagrees_harms_nobody [42]
+    an_entry_with_another_limit_only_delays_later_waiters [42]
     bad_arguments_are_refused [26]
     entries_of_another_mode_are_waited_for [13]
-    data_of_strangers_is_ignored [13]
+    foreign_data_is_ignored [13]
     nothing_is_left_behind [45]
     cancelled_while_waiting [46]
-    out_of_time_while_waiting [46]
+    timeout_while_waiting [46]
     dropped_at_every_poll [46]
 }

@@ -8,15 +8,15 @@ use leasehold_core::Kind;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::sharing::{acquiring, granted};
-use crate::contract::World;
-use crate::recipes::common::still_waits;
-use crate::scene::{Scene, soon, spawn};
+use super::sharing::{expect_granted, spawn_acquire};
+use crate::contract::TestService;
+use crate::recipes::common::assert_still_waiting;
+use crate::scene::{Fixture, soon, spawn};
 
-pub(super) async fn first_come_first_served(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let observer = scene.observer().await;
-    let nodes = [scene.node().await, scene.node().await, scene.node().await];
+pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let observer = fixture.observer().await;
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let held = nodes[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
     let (entered, mut order) = mpsc::unbounded_channel();
     // No two neighbours fit together, so they come one after the other.
@@ -28,50 +28,50 @@ pub(super) async fn first_come_first_served(world: Arc<dyn World>) {
             entered.send(place).expect("the case listens");
             permit.release().await.expect("released");
         });
-        observer.contenders_of(Kind::Semaphore, "one", place + 2).await;
+        observer.wait_for_len_of(Kind::Semaphore, "one", place + 2).await;
     }
     held.release().await.expect("released");
     for place in 0..counts.len() {
         assert_eq!(soon("the next is granted", order.recv()).await, Some(place));
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_large_request_is_not_overtaken(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
     let held = near.acquire().await.expect("acquired");
-    let mut large = acquiring(far.clone(), 3);
-    observer.contenders_of(Kind::Semaphore, "one", 2).await;
-    let mut small = acquiring(near.clone(), 1);
-    observer.contenders_of(Kind::Semaphore, "one", 3).await;
-    let mut last = acquiring(far.clone(), 2);
-    observer.contenders_of(Kind::Semaphore, "one", 4).await;
+    let mut large = spawn_acquire(far.clone(), 3);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+    let mut small = spawn_acquire(near.clone(), 1);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    let mut last = spawn_acquire(far.clone(), 2);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
     // Two permits are free, and nobody may have them.
     for semaphore in [&near, &far] {
         assert!(semaphore.try_acquire().await.expect("answered").is_none());
     }
-    still_waits("a small request overtook a large one", &mut small).await;
+    assert_still_waiting("a small request overtook a large one", &mut small).await;
     assert!(!large.is_finished());
     held.release().await.expect("released");
     let large_permit = soon("the large one is first", &mut large).await.expect("no panic");
-    still_waits("there is nothing left", &mut small).await;
-    still_waits("there is nothing left", &mut last).await;
+    assert_still_waiting("there is nothing left", &mut small).await;
+    assert_still_waiting("there is nothing left", &mut last).await;
     large_permit.release().await.expect("released");
-    let (small, last) = (granted("both fit", small).await, granted("both fit", last).await);
+    let (small, last) = (expect_granted("both fit", small).await, expect_granted("both fit", last).await);
     assert!(small.is_held() && last.is_held() && small.fencing_token() < last.fencing_token());
     drop((small, last));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn small_requests_do_not_starve_a_large_one(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, observer) = (scene.node().await, scene.observer().await);
+pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
     let done = Arc::new(AtomicBool::new(false));
     let mut workers = JoinSet::new();
     for _ in 0..2 {
-        let node = scene.node().await;
+        let node = fixture.node().await;
         for _ in 0..3 {
             let (semaphore, done) = (node.semaphore("one", 4), done.clone());
             workers.spawn(async move {
@@ -88,10 +88,10 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(world: Arc<dyn Worl
     }
     // At no moment are all permits free.
     let first = node.semaphore("one", 4).acquire().await.expect("acquired");
-    let large = acquiring(node.semaphore("one", 4), 4);
-    observer.contenders_of(Kind::Semaphore, "one", 8).await;
+    let large = spawn_acquire(node.semaphore("one", 4), 4);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 8).await;
     first.release().await.expect("released");
-    let large = granted("the large request is granted", large).await;
+    let large = expect_granted("the large request is granted", large).await;
     done.store(true, Ordering::SeqCst);
     let token = large.fencing_token();
     large.release().await.expect("released");
@@ -100,12 +100,12 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(world: Arc<dyn Worl
             assert_eq!(small > token, after, "{small:?} came in before {token:?}, or long after");
         }
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn tries_neither_overtake_nor_wait(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let nodes = [scene.node().await, scene.node().await, scene.node().await];
+pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     for round in 0..10 {
         let name = format!("round {round}");
         // Six tries at once for two permits each, of four.
@@ -132,18 +132,20 @@ pub(super) async fn tries_neither_overtake_nor_wait(world: Arc<dyn World>) {
             permits.extend(nodes[0].semaphore(&name, 4).try_acquire_many(2).await.expect("answered"));
         }
         // How many there are, and not what they are called: a permit may still be saying that it was granted.
-        let before = scene.listing().await.len();
+        let before = fixture.list_keys().await.len();
         for node in &nodes {
             assert!(node.semaphore(&name, 4).try_acquire().await.expect("answered").is_none());
-            let patience = Duration::ZERO;
-            assert!(node.semaphore(&name, 4).try_acquire_for(patience).await.expect("answered").is_none());
+            let acquire_timeout = Duration::ZERO;
+            assert!(
+                node.semaphore(&name, 4).try_acquire_for(acquire_timeout).await.expect("answered").is_none()
+            );
         }
-        assert_eq!(scene.listing().await.len(), before, "a busy try leaves nothing");
+        assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
         for permit in permits {
             permit.release().await.expect("released");
         }
         let all = nodes[1].semaphore(&name, 4).try_acquire_many(4).await.expect("answered");
         all.expect("everything is free again").release().await.expect("released");
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

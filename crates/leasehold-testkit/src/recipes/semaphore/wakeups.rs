@@ -6,16 +6,16 @@ use std::time::Duration;
 use leasehold_core::{ErrorKind, Kind, Mode};
 use tokio::sync::mpsc;
 
-use super::sharing::{acquiring, granted};
-use crate::contract::World;
-use crate::recipes::common::{Planted, still_waits};
-use crate::scene::{ARMED, Scene, soon, spawn};
+use super::sharing::{expect_granted, spawn_acquire};
+use crate::contract::TestService;
+use crate::recipes::common::{ForeignEntry, assert_still_waiting};
+use crate::scene::{Fixture, WATCH_SETUP_TIME, soon, spawn};
 
-pub(super) async fn a_release_wakes_two_at_most(world: Arc<dyn World>) {
+pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
     const WAITERS: usize = 50;
     const HANDOFFS: usize = 20;
-    let scene = Scene::new(&world);
-    let (node, counts) = scene.counted().await;
+    let fixture = Fixture::new(&service);
+    let (node, counts) = fixture.counting_node().await;
     let semaphore = node.semaphore("one", 3);
     let mut holders = std::collections::VecDeque::new();
     for _ in 0..3 {
@@ -29,8 +29,8 @@ pub(super) async fn a_release_wakes_two_at_most(world: Arc<dyn World>) {
             let _ = entered.send(semaphore.acquire().await.expect("acquired"));
         });
     }
-    scene.observer().await.contenders_of(Kind::Semaphore, "one", WAITERS + 3).await;
-    tokio::time::sleep(ARMED).await;
+    fixture.observer().await.wait_for_len_of(Kind::Semaphore, "one", WAITERS + 3).await;
+    tokio::time::sleep(WATCH_SETUP_TIME).await;
     let before = counts.wake_ups();
     for _ in 0..HANDOFFS {
         let holder = holders.pop_front().expect("three hold");
@@ -42,136 +42,136 @@ pub(super) async fn a_release_wakes_two_at_most(world: Arc<dyn World>) {
     assert!(woken > 0, "wake-ups are counted");
     // An announcement replaces a node of ZooKeeper. On a busy machine the next in line hears of it while its own copy of the queue
     // still has the old one, and is woken once more: a wait may end early (Queue 4). Elsewhere nothing is replaced.
-    let early = if world.service() == "zookeeper" { HANDOFFS } else { 0 };
+    let early = if service.name() == "zookeeper" { HANDOFFS } else { 0 };
     assert!(woken <= 2 * HANDOFFS + early, "each that was granted, and the next in line: {woken}");
     drop((holders, permits));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn newcomers_wake_the_first_in_line_alone(world: Arc<dyn World>) {
+pub(super) async fn new_waiters_wake_only_the_first_waiter(service: Arc<dyn TestService>) {
     const NEWCOMERS: usize = 20;
-    let scene = Scene::new(&world);
-    let ((node, counts), observer) = (scene.counted().await, scene.observer().await);
+    let fixture = Fixture::new(&service);
+    let ((node, counts), observer) = (fixture.counting_node().await, fixture.observer().await);
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
     let mut waiting = Vec::new();
     for waiter in 0..20 {
-        waiting.push(acquiring(semaphore.clone(), 1));
-        observer.contenders_of(Kind::Semaphore, "one", waiter + 2).await;
+        waiting.push(spawn_acquire(semaphore.clone(), 1));
+        observer.wait_for_len_of(Kind::Semaphore, "one", waiter + 2).await;
     }
-    tokio::time::sleep(ARMED).await;
+    tokio::time::sleep(WATCH_SETUP_TIME).await;
     let before = counts.wake_ups();
-    let others = scene.node().await.semaphore("one", 2);
+    let others = fixture.node().await.semaphore("one", 2);
     for newcomer in 0..NEWCOMERS {
-        waiting.push(acquiring(others.clone(), 1));
-        observer.contenders_of(Kind::Semaphore, "one", newcomer + 22).await;
+        waiting.push(spawn_acquire(others.clone(), 1));
+        observer.wait_for_len_of(Kind::Semaphore, "one", newcomer + 22).await;
     }
     // Whoever else was woken would show by now.
-    tokio::time::sleep(ARMED).await;
+    tokio::time::sleep(WATCH_SETUP_TIME).await;
     let woken = counts.wake_ups() - before;
     assert!(woken <= NEWCOMERS, "one each at most: {woken}");
     held.release().await.expect("released");
     for waiter in waiting {
-        drop(granted("all are granted", waiter).await);
+        drop(expect_granted("all are granted", waiter).await);
     }
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn one_release_grants_a_run(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn one_release_grants_several_waiters_in_order(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let held = node.semaphore("one", 6).acquire_many(6).await.expect("acquired");
     let mut waiting = Vec::new();
     for (place, count) in [1, 2, 1, 1, 3, 1].into_iter().enumerate() {
         let from = if place % 2 == 0 { &node } else { &other };
-        waiting.push(acquiring(from.semaphore("one", 6), count));
-        observer.contenders_of(Kind::Semaphore, "one", place + 2).await;
+        waiting.push(spawn_acquire(from.semaphore("one", 6), count));
+        observer.wait_for_len_of(Kind::Semaphore, "one", place + 2).await;
     }
     held.release().await.expect("released");
     let mut permits = Vec::new();
     let mut rest = waiting.split_off(4);
     for waiter in waiting {
-        permits.push(granted("as many as fit are granted", waiter).await);
+        permits.push(expect_granted("as many as fit are granted", waiter).await);
     }
     assert!(permits.iter().all(|permit| permit.is_held()));
     for waiter in &mut rest {
-        still_waits("more than fit are granted", waiter).await;
+        assert_still_waiting("more than fit are granted", waiter).await;
     }
     // Two more are needed by the next in line, and then there is nothing left for the last.
     permits.remove(1).release().await.expect("released");
     let last = rest.pop().expect("two wait");
-    let large = granted("the next in line fits", rest.pop().expect("two wait")).await;
+    let large = expect_granted("the next in line fits", rest.pop().expect("two wait")).await;
     assert_eq!(large.count(), 3);
     large.release().await.expect("released");
-    drop(granted("and then the last", last).await);
+    drop(expect_granted("and then the last", last).await);
     drop(permits);
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiter_that_leaves_lets_those_behind_it_go_on(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
-    let (node, other, observer) = (scene.node().await, scene.node().await, scene.observer().await);
+pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
     let held = near.acquire().await.expect("acquired");
     // The first in line is too large; those behind it would fit.
-    let large = acquiring(far.clone(), 3);
-    observer.contenders_of(Kind::Semaphore, "one", 2).await;
-    let first = acquiring(near.clone(), 1);
-    observer.contenders_of(Kind::Semaphore, "one", 3).await;
-    let middle = acquiring(far.clone(), 3);
-    observer.contenders_of(Kind::Semaphore, "one", 4).await;
-    let last = acquiring(near.clone(), 1);
-    observer.contenders_of(Kind::Semaphore, "one", 5).await;
+    let large = spawn_acquire(far.clone(), 3);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+    let first = spawn_acquire(near.clone(), 1);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    let middle = spawn_acquire(far.clone(), 3);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
+    let last = spawn_acquire(near.clone(), 1);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 5).await;
     large.abort();
-    let first = granted("the next one fits", first).await;
+    let first = expect_granted("the next one fits", first).await;
     assert!(held.is_held() && !middle.is_finished() && !last.is_finished());
     // One that waits for its neighbour's announcement, and now stands behind another one.
     middle.abort();
-    let last = granted("the last one fits", last).await;
+    let last = expect_granted("the last one fits", last).await;
     assert!(held.is_held() && first.is_held());
     drop((held, first, last));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_silent_neighbour_only_delays(world: Arc<dyn World>) {
-    let scene = Scene::new(&world);
+pub(super) async fn a_frozen_predecessor_only_delays_the_grant(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
     // A waiter looks again within half of its TTL.
-    let builder = scene.builder().ttl(Duration::from_secs(15));
+    let builder = fixture.builder().ttl(Duration::from_secs(15));
     let node = soon("a session is opened", builder.connect()).await.expect("the service is reached");
-    let observer = scene.observer().await;
+    let observer = fixture.observer().await;
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
     // As of a process that freezes in the moment of its grant: it never says that it has its permit.
     let mode = Mode::Permits { count: 1, limit: 2, granted: false };
-    let frozen = Planted::into(observer.queue_of(Kind::Semaphore, "one"), mode).await;
-    let behind = acquiring(semaphore.clone(), 1);
-    observer.contenders_of(Kind::Semaphore, "one", 3).await;
-    tokio::time::sleep(ARMED).await;
+    let frozen = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
+    let behind = spawn_acquire(semaphore.clone(), 1);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    tokio::time::sleep(WATCH_SETUP_TIME).await;
     held.release().await.expect("released");
-    let behind = granted("it looks again by itself", behind).await;
+    let behind = expect_granted("it looks again by itself", behind).await;
     assert!(semaphore.try_acquire().await.expect("answered").is_none(), "the frozen one has a permit too");
     behind.release().await.expect("released");
     frozen.remove().await;
     drop(semaphore.try_acquire_many(2).await.expect("answered").expect("everybody is gone"));
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_neighbour_only_delays(world: Arc<dyn World>) {
-    let scene = Scene::new(&world).ending();
-    let (node, observer) = (scene.node().await, scene.observer().await);
-    let mut mortal = scene.mortal().await;
+pub(super) async fn a_dead_predecessor_only_delays_the_grant(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let mut killable = fixture.killable_node().await;
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
-    let dying = mortal.coordinator.semaphore("one", 2);
+    let dying = killable.coordinator.semaphore("one", 2);
     let dead = spawn(async move { dying.acquire_many(2).await });
-    observer.contenders_of(Kind::Semaphore, "one", 2).await;
-    let behind = acquiring(semaphore.clone(), 2);
-    observer.contenders_of(Kind::Semaphore, "one", 3).await;
-    mortal.kill();
+    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+    let behind = spawn_acquire(semaphore.clone(), 2);
+    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    killable.kill();
     let error = soon("the dead one's caller is told", dead).await.expect("no panic").expect_err("it is dead");
     assert_eq!(error.kind(), ErrorKind::DriverGone);
     held.release().await.expect("released");
-    let behind = granted("granted when the dead one's session ends", behind).await;
+    let behind = expect_granted("granted when the dead one's session ends", behind).await;
     behind.release().await.expect("released");
-    scene.nothing_is_left().await;
+    fixture.wait_until_empty().await;
 }

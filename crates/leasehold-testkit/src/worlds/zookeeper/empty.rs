@@ -3,35 +3,36 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::wire::{NO_NODE, Wire, end_session};
+use super::wire::{NO_NODE, RawClient, end_session};
 use crate::servers::ZooKeeperServer;
 
 /// The subtree that a server keeps for itself.
-const ITS_OWN: &str = "/zookeeper";
+const SYSTEM_SUBTREE: &str = "/zookeeper";
 
 /// Deletes all nodes and ends all sessions.
-pub(super) async fn empty(server: &ZooKeeperServer) -> io::Result<()> {
+pub(super) async fn reset_server(server: &ZooKeeperServer) -> io::Result<()> {
     let endpoint = server.endpoint();
     // Its own session, too, is among those that end.
-    delete_all(&mut Wire::connect(&endpoint).await?).await?;
+    delete_all(&mut RawClient::connect(&endpoint).await?).await?;
     for session in sessions(&server.four_letter("dump").await) {
         end_session(&endpoint, session).await?;
     }
     Ok(())
 }
 
-async fn delete_all(wire: &mut Wire) -> io::Result<()> {
+async fn delete_all(client: &mut RawClient) -> io::Result<()> {
     // Each above what is in it.
     let (mut unread, mut found) = (vec![String::new()], Vec::new());
     while let Some(node) = unread.pop() {
         let top = if node.is_empty() { "/" } else { &node };
-        let children = wire.children(top).await?;
-        unread
-            .extend(children.iter().map(|child| format!("{node}/{child}")).filter(|child| child != ITS_OWN));
+        let children = client.children(top).await?;
+        unread.extend(
+            children.iter().map(|child| format!("{node}/{child}")).filter(|child| child != SYSTEM_SUBTREE),
+        );
         found.push(node);
     }
     for node in found.iter().skip(1).rev() {
-        match wire.delete(node).await? {
+        match client.delete(node).await? {
             Ok(_) | Err(NO_NODE) => {}
             Err(code) => return Err(io::Error::other(format!("deleting {node}: error {code}"))),
         }
@@ -54,16 +55,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_was_there_is_gone() {
+    async fn reset_deletes_all_nodes_and_sessions() {
         let server = ZooKeeperServer::start(crate::servers::ServerOptions::default()).await;
-        let mut wire = Wire::connect(&server.endpoint()).await.unwrap();
+        let mut client = RawClient::connect(&server.endpoint()).await.unwrap();
         for path in ["/a", "/a/b", "/a/b/c", "/d"] {
-            wire.create(path, b"").await.unwrap().unwrap();
+            client.create(path, b"").await.unwrap().unwrap();
         }
         assert_eq!(sessions(&server.four_letter("dump").await).len(), 1);
-        empty(&server).await.unwrap();
+        reset_server(&server).await.unwrap();
         assert_eq!(sessions(&server.four_letter("dump").await), BTreeSet::new());
-        let mut wire = Wire::connect(&server.endpoint()).await.unwrap();
-        assert_eq!(wire.children("/").await.unwrap(), ["zookeeper"]);
+        let mut client = RawClient::connect(&server.endpoint()).await.unwrap();
+        assert_eq!(client.children("/").await.unwrap(), ["zookeeper"]);
     }
 }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend};
 
-use super::used::{Lent, Used};
-use crate::contract::World;
+use super::used::{PooledServer, ServerPool};
+use crate::contract::TestService;
 use crate::proxy::Proxy;
 use crate::servers::{ServerOptions, ZooKeeperServer};
-use empty::empty;
-use wire::{NO_NODE, NODE_EXISTS, NOT_EMPTY, Wire};
+use empty::reset_server;
+use wire::{NO_NODE, NODE_EXISTS, NOT_EMPTY, RawClient};
 
-static USED: Used<ZooKeeperServer> = Used::new();
+static POOL: ServerPool<ZooKeeperServer> = ServerPool::new();
 
 /// Ends a session of somebody else's by a second connection, with everything that is tied to it: what an administrator can do who knows how
 /// a server makes a session's password. `id` is `0x` and hexadecimal digits.
@@ -33,44 +33,45 @@ pub async fn end_zookeeper_session(endpoint: &str, id: &str) -> std::io::Result<
 }
 
 /// A ZooKeeper server of its own, behind a proxy.
-pub struct ZooKeeperWorld {
-    server: Lent<ZooKeeperServer>,
+pub struct ZooKeeperTestService {
+    server: PooledServer<ZooKeeperServer>,
     proxy: Proxy,
     connect: fn(&str) -> Arc<dyn LockBackend>,
 }
 
-impl ZooKeeperWorld {
+impl ZooKeeperTestService {
     /// Reuses a server that an earlier world of this process has left, after emptying it. If there is none, starts one, with a tick of 500 ms.
     /// `connect` makes the backend for a server at `host:port`.
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
-        let server = USED.emptied_or(empty, ZooKeeperServer::start(ServerOptions::default())).await;
+        let server =
+            POOL.reuse_or_start(reset_server, ZooKeeperServer::start(ServerOptions::default())).await;
         let proxy = Proxy::start(&server.endpoint()).await;
         Self { server, proxy, connect }
     }
 
-    async fn wire(&self) -> Wire {
-        Wire::connect(&self.server.endpoint())
+    async fn raw_client(&self) -> RawClient {
+        RawClient::connect(&self.server.endpoint())
             .await
             .unwrap_or_else(|error| panic!("the server answers: {error}"))
     }
 
     /// Creates a node and what is missing above it.
-    async fn plant(&self, wire: &mut Wire, path: &str, data: &[u8]) {
+    async fn create_with_parents(&self, client: &mut RawClient, path: &str, data: &[u8]) {
         let ends = path.match_indices('/').map(|(end, _)| end).skip(1);
         for parent in ends.map(|end| &path[..end]) {
-            self.create(wire, parent, b"").await;
+            self.create(client, parent, b"").await;
         }
-        self.create(wire, path, data).await;
+        self.create(client, path, data).await;
     }
 
-    async fn create(&self, wire: &mut Wire, path: &str, data: &[u8]) {
+    async fn create(&self, client: &mut RawClient, path: &str, data: &[u8]) {
         let created =
-            wire.create(path, data).await.unwrap_or_else(|error| panic!("creating {path}: {error}"));
+            client.create(path, data).await.unwrap_or_else(|error| panic!("creating {path}: {error}"));
         assert!(matches!(created, Ok(_) | Err(NODE_EXISTS)), "creating {path}: {created:?}");
     }
 
-    async fn delete(&self, wire: &mut Wire, path: &str) -> Result<(), i32> {
-        let deleted = wire.delete(path).await.unwrap_or_else(|error| panic!("deleting {path}: {error}"));
+    async fn delete(&self, client: &mut RawClient, path: &str) -> Result<(), i32> {
+        let deleted = client.delete(path).await.unwrap_or_else(|error| panic!("deleting {path}: {error}"));
         match deleted {
             Ok(_) | Err(NO_NODE) => Ok(()),
             Err(code) => Err(code),
@@ -78,13 +79,13 @@ impl ZooKeeperWorld {
     }
 }
 
-async fn children(wire: &mut Wire, path: &str) -> Vec<String> {
-    wire.children(path).await.unwrap_or_else(|error| panic!("listing {path}: {error}"))
+async fn children(client: &mut RawClient, path: &str) -> Vec<String> {
+    client.children(path).await.unwrap_or_else(|error| panic!("listing {path}: {error}"))
 }
 
 #[async_trait]
-impl World for ZooKeeperWorld {
-    fn service(&self) -> &'static str {
+impl TestService for ZooKeeperTestService {
+    fn name(&self) -> &'static str {
         "zookeeper"
     }
 
@@ -92,7 +93,7 @@ impl World for ZooKeeperWorld {
         (self.connect)(&self.proxy.endpoint())
     }
 
-    fn direct(&self) -> Arc<dyn LockBackend> {
+    fn direct_backend(&self) -> Arc<dyn LockBackend> {
         (self.connect)(&self.server.endpoint())
     }
 
@@ -107,14 +108,16 @@ impl World for ZooKeeperWorld {
     }
 
     async fn remove_queue(&self, path: &KeyPath) {
-        let (mut wire, directory) = (self.wire().await, format!("/{path}"));
+        let (mut client, directory) = (self.raw_client().await, format!("/{path}"));
         // Entries may come in while the queue is being removed.
         loop {
-            for child in children(&mut wire, &directory).await {
+            for child in children(&mut client, &directory).await {
                 let path = format!("{directory}/{child}");
-                self.delete(&mut wire, &path).await.unwrap_or_else(|code| panic!("deleting {path}: {code}"));
+                self.delete(&mut client, &path)
+                    .await
+                    .unwrap_or_else(|code| panic!("deleting {path}: {code}"));
             }
-            match self.delete(&mut wire, &directory).await {
+            match self.delete(&mut client, &directory).await {
                 Err(NOT_EMPTY) => {}
                 Ok(()) => return,
                 Err(code) => panic!("deleting {directory}: {code}"),
@@ -122,9 +125,9 @@ impl World for ZooKeeperWorld {
         }
     }
 
-    async fn plant_foreign(&self, path: &KeyPath) {
+    async fn insert_foreign_data(&self, path: &KeyPath) {
         let attempt = "0123456789abcdef0123456789abcdef";
-        let mut wire = self.wire().await;
+        let mut client = self.raw_client().await;
         for (name, data) in [
             ("_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000", &b"an entry of Curator's"[..]),
             ("0123456789abcdef0123456789abcdef__lock__0000000000", b"an entry of kazoo's"),
@@ -134,17 +137,17 @@ impl World for ZooKeeperWorld {
             (&format!("{attempt}-y-0000000000"), b"x"),
             (&format!("{}-x-0000000000", attempt.to_uppercase()), b"x"),
         ] {
-            self.plant(&mut wire, &format!("/{path}/{name}"), data).await;
+            self.create_with_parents(&mut client, &format!("/{path}/{name}"), data).await;
         }
     }
 
-    async fn listing(&self, prefix: &str) -> Vec<String> {
-        let mut wire = self.wire().await;
+    async fn list_keys(&self, prefix: &str) -> Vec<String> {
+        let mut client = self.raw_client().await;
         let top = prefix.rsplit_once('/').map_or("", |(top, _)| top);
         let mut unread = vec![top.to_owned()];
         let mut keys = Vec::new();
         while let Some(node) = unread.pop() {
-            for child in children(&mut wire, &format!("/{node}")).await {
+            for child in children(&mut client, &format!("/{node}")).await {
                 if child == "!sessions" {
                     continue;
                 }

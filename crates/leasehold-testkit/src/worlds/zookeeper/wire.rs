@@ -20,7 +20,7 @@ const PASSWORD_BYTES: usize = 16;
 const ALL_PERMISSIONS: i32 = 31;
 
 /// A connection with a session.
-pub(super) struct Wire {
+pub(super) struct RawClient {
     stream: TcpStream,
     last_xid: i32,
 }
@@ -28,7 +28,7 @@ pub(super) struct Wire {
 /// The reply to a request: what it brings, or the server's error code.
 pub(super) type Reply = Result<Vec<u8>, i32>;
 
-impl Wire {
+impl RawClient {
     /// Connects with a session of its own.
     pub(super) async fn connect(endpoint: &str) -> io::Result<Self> {
         let mut stream = TcpStream::connect(endpoint).await?;
@@ -37,7 +37,7 @@ impl Wire {
         Ok(Self { stream, last_xid: 0 })
     }
 
-    async fn ask(&mut self, operation: i32, body: &[u8]) -> io::Result<Reply> {
+    async fn request(&mut self, operation: i32, body: &[u8]) -> io::Result<Reply> {
         self.last_xid += 1;
         let mut request = [self.last_xid.to_be_bytes(), operation.to_be_bytes()].concat();
         request.extend(body);
@@ -61,14 +61,14 @@ impl Wire {
         append(&mut body, b"world");
         append(&mut body, b"anyone");
         body.extend(0_i32.to_be_bytes());
-        self.ask(CREATE, &body).await
+        self.request(CREATE, &body).await
     }
 
     pub(super) async fn delete(&mut self, path: &str) -> io::Result<Reply> {
         let mut body = Vec::new();
         append(&mut body, path.as_bytes());
         body.extend((-1_i32).to_be_bytes()); // whatever its version
-        self.ask(DELETE, &body).await
+        self.request(DELETE, &body).await
     }
 
     /// The names of a node's children; none if there is no such node.
@@ -76,7 +76,7 @@ impl Wire {
         let mut body = Vec::new();
         append(&mut body, path.as_bytes());
         body.push(0); // no watch
-        let list = match self.ask(GET_CHILDREN, &body).await? {
+        let list = match self.request(GET_CHILDREN, &body).await? {
             Ok(list) => list,
             Err(NO_NODE) => return Ok(Vec::new()),
             Err(code) => return Err(io::Error::other(format!("listing {path}: error {code}"))),
@@ -119,12 +119,12 @@ async fn try_to_end_session(endpoint: &str, session: i64) -> io::Result<bool> {
         Ok(closed.get(12..16).is_some_and(|code| code == [0; 4]))
     };
     match answers.await {
-        Err(error) if is_thrown_out(&error) => Ok(false),
+        Err(error) if is_disconnect(&error) => Ok(false),
         answer => answer,
     }
 }
 
-fn is_thrown_out(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
 }

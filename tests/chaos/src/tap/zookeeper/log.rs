@@ -53,7 +53,7 @@ pub(super) struct LogReader {
 
 /// What a look at a log has found.
 #[derive(Debug, Default)]
-pub(super) struct Looked {
+pub(super) struct NewTransactions {
     /// What is new.
     pub(super) transactions: Vec<Transaction>,
     /// What was there and is not any more.
@@ -66,18 +66,18 @@ impl LogReader {
     }
 
     /// What has come since the last look.
-    pub(super) fn look(&mut self) -> Looked {
-        let mut looked = Looked::default();
+    pub(super) fn read_new(&mut self) -> NewTransactions {
+        let mut looked = NewTransactions::default();
         loop {
             // Whoever begins another file has ended this one.
             let files = self.files();
-            self.read_on(&mut looked);
+            self.read_more(&mut looked);
             let next = files.into_iter().find(|number| self.at.is_none_or(|(at, _)| *number > at));
             let Some(next) = next else { return looked };
             if let Some((at, _)) = self.at {
                 let mut again =
                     Self { directory: self.directory.clone(), at: Some((at, HEADER)), seen: Vec::new() };
-                again.read_on(&mut Looked::default());
+                again.read_more(&mut NewTransactions::default());
                 // There are tens of thousands: they are not looked through for each.
                 let kept: HashSet<i64> = again.seen.into_iter().collect();
                 looked.cut_off.extend(self.seen.iter().filter(|zxid| !kept.contains(zxid)));
@@ -96,10 +96,12 @@ impl LogReader {
         numbers
     }
 
-    fn read_on(&mut self, looked: &mut Looked) {
+    fn read_more(&mut self, looked: &mut NewTransactions) {
         let Some((number, offset)) = &mut self.at else { return };
         let Ok(file) = File::open(self.directory.join(format!("log.{number:x}"))) else { return };
-        while let Some((bytes, end)) = whole(&file, *offset).or_else(|| whole_behind(&file, *offset)) {
+        while let Some((bytes, end)) =
+            complete_record_at(&file, *offset).or_else(|| next_complete_record(&file, *offset))
+        {
             *offset = end;
             if let Some(transaction) = transaction(&bytes) {
                 self.seen.push(transaction.zxid);
@@ -110,16 +112,16 @@ impl LogReader {
 }
 
 /// The next transaction behind one that never became whole.
-fn whole_behind(file: &File, offset: u64) -> Option<(Vec<u8>, u64)> {
+fn next_complete_record(file: &File, offset: u64) -> Option<(Vec<u8>, u64)> {
     let mut bytes = vec![0; BUFFER];
     let length = file.read_at(&mut bytes, offset).ok()?;
     // Of what was never written there is nothing but zeros.
     let written = bytes[..length].iter().rposition(|byte| *byte != 0)?;
-    (1..written as u64).find_map(|skipped| whole(file, offset + skipped))
+    (1..written as u64).find_map(|skipped| complete_record_at(file, offset + skipped))
 }
 
 /// The bytes of the transaction at this place, if it is whole, and where it ends.
-fn whole(file: &File, offset: u64) -> Option<(Vec<u8>, u64)> {
+fn complete_record_at(file: &File, offset: u64) -> Option<(Vec<u8>, u64)> {
     let mut head = [0; 12];
     file.read_exact_at(&mut head, offset).ok()?;
     let (checksum, length) = head.split_at(8);
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_behind_a_half_is_read() {
+    fn record_after_a_torn_record_is_read() {
         let directory = tempfile::tempdir().unwrap();
         let mut reader = LogReader::new(directory.path().to_owned());
         let mut written = [vec![0; 16], record(1), record(2)[..20].to_vec()].concat();
@@ -236,7 +238,7 @@ mod tests {
             written.extend_from_slice(more);
             // Room is made ahead of time.
             fs::write(directory.path().join("log.1"), [written.clone(), vec![0; 4096]].concat()).unwrap();
-            let transactions = reader.look().transactions;
+            let transactions = reader.read_new().transactions;
             transactions.iter().map(|transaction| transaction.zxid).collect::<Vec<_>>()
         };
         assert_eq!(look(&[]), [1]);
