@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold::Recipe;
-use leasehold::observe::{self, Alert, Alerts};
+use leasehold::observability::{self, Alert, Alerts};
 use leasehold_examples::{fresh_name, url_argument};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::task::JoinSet;
@@ -26,7 +26,7 @@ async fn main() -> Result<(), AnyError> {
     // With a server of its own: `PrometheusBuilder::new().install()`, and the exporter's default features.
     let exporter =
         PrometheusBuilder::new().set_buckets(&[0.001, 0.01, 0.1, 1.0, 10.0])?.install_recorder()?;
-    observe::describe_metrics();
+    observability::describe_metrics();
 
     let alerts_heard = Arc::new(AtomicU64::new(0));
     let heard = alerts_heard.clone();

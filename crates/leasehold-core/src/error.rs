@@ -4,8 +4,8 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::backend_error::{BackendError, BackendErrorKind};
-use crate::liveness::LossReason;
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::session_deadline::LossReason;
 
 /// What went wrong, for programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -1,121 +1,95 @@
 //! The contract, the contention engine and the recipes of leasehold.
 //!
 //! Applications use the crate `leasehold`, which re-exports what they need. This crate is for writers of backends.
+//!
+//! # Layers
+//!
+//! Each layer is a folder of `src`, except for `error.rs`. A layer imports only from the layers before it in this table.
+//!
+//! | Layer | Contents |
+//! |---|---|
+//! | `util` | clocks, random numbers, backoff, timeouts |
+//! | `contract` | [`LockBackend`], [`Session`], [`Queue`] and their values; the local deadline of a session |
+//! | `error` | the [`Error`] that applications see |
+//! | `url` | [`ServiceUrl`], [`Scheme`] and passwords |
+//! | `replica` | local copies of queues and registers, for backends that can watch |
+//! | `observability` | spans, events, metrics, alerts and statistics |
+//! | `rules` | pure functions that decide which entries of a queue hold |
+//! | `engine` | the tasks that keep a session, acquire an entry and hold it |
+//! | `client` | the [`Coordinator`], and the operations that recipes are built from |
+//! | `admin` | lists of contenders, release requests, forced releases |
+//! | `recipes` | [`Mutex`], [`RwLock`], [`Semaphore`], [`Election`] and the others |
+//! | `fencing` | token checks for the protected resource |
 
-mod acquisition;
 mod admin;
-mod backend;
-mod backend_error;
-mod barrier;
-mod budget;
-mod builder;
-mod cohort;
-mod commit;
-mod completions;
-mod contenders;
-mod coordinator;
-mod counter;
-mod diagnostics;
-mod double_barrier;
-mod election;
+mod client;
+mod contract;
 mod engine;
-mod entrance;
-mod environment;
-mod errand;
 mod error;
-mod examination;
-#[cfg(test)]
-mod fake;
 pub mod fencing;
-mod gate;
-mod group;
-mod held;
-mod hold;
-mod holder;
-mod latch;
-mod liveness;
-pub mod mirror;
-mod multi_lock;
-mod mutex;
-mod name;
-mod observation;
-pub mod observe;
-mod once;
-mod own_entry;
-mod partition;
+pub mod observability;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod properties;
-mod quorum_lock;
-mod record;
-mod register;
-mod renewal;
-mod requests;
-mod rule;
-#[cfg(test)]
-mod rule_model;
-mod rw_lock;
-mod scheme;
-mod secret;
-mod semaphore;
-mod service_url;
-mod session_keeper;
-mod shared_guard;
-mod stats;
-mod status;
-pub mod sync;
-mod token;
-mod wire;
-mod wire_path;
+mod recipes;
+pub mod replica;
+mod rules;
+mod url;
+mod util;
 
 pub use admin::{
-    Admin, ContenderInfo, ContenderState, EntryDetails, EntryId, ParseEntryIdError, QueueStream, Recipe,
-    Released,
+    Admin, ContenderInfo, ContenderState, EntryDetails, EntryId, ParseEntryIdError, QueueStream, Released,
 };
-pub use backend::{
+pub use client::builder::{CoordinatorBuilder, DEFAULT_TTL};
+pub use client::coordinator::{Coordinator, ShutdownError};
+pub use client::foreign_path::ForeignPath;
+pub use client::guard::{Guard, SharedGuard};
+pub use contract::backend::{
     Capabilities, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, Queue, RegisterWrite,
     RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome, VersionedValue,
     VisitContenders, WatchTarget, WithdrawOutcome, random_id,
 };
-pub use backend_error::{BackendError, BackendErrorKind, Idempotency};
-pub use barrier::Barrier;
-pub use builder::{CoordinatorBuilder, DEFAULT_TTL};
-pub use cohort::{Cohort, CohortMutex, CohortMutexGuard};
-pub use contenders::{
+pub use contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
+pub use contract::client_layout::{ClientLayout, ForeignQueueLayout, ParseClientLayoutError};
+pub use contract::contenders::{
     AttemptId, AttemptIds, Contender, Contenders, Mode, ParseAttemptIdError, ParseModeError,
 };
-pub use coordinator::{Coordinator, ShutdownError};
-pub use counter::Counter;
-pub use double_barrier::{DoubleBarrier, DoubleBarrierGuard};
-pub use election::{Candidate, Election, Leader, LeaderStream, Leadership};
+pub use contract::fencing_token::{FencingToken, ParseTokenError};
+pub use contract::holder_info::HolderInfo;
+pub use contract::key_path::{KeyPath, Kind, MAX_NAME_BYTES, NameError, Namespace};
+pub use contract::recipe::Recipe;
+pub use contract::renewal::{keep_renewed, renewal_timeout};
+pub use contract::server_report::{ClockSkew, Finding, ServerReport, Severity};
+pub use contract::session_deadline::{Liveness, LivenessCell, LossReason, SessionTasks, local_deadline};
 pub use engine::driver_runtime;
-pub use environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp};
+pub use engine::held::Held;
 pub use error::{Error, ErrorKind, ReleaseError};
-pub use examination::{ClockSkew, Finding, ServerReport, Severity};
-pub use gate::PollHook;
-pub use group::{
+pub use observability::stats::{Bucket, Histogram, Stats};
+pub use observability::status::{SessionState, Status};
+pub use recipes::barrier::Barrier;
+pub use recipes::cohort::{Cohort, CohortMutex, CohortMutexGuard};
+pub use recipes::counter::Counter;
+pub use recipes::double_barrier::{DoubleBarrier, DoubleBarrierGuard};
+pub use recipes::election::{Candidate, Election, Leader, LeaderStream, Leadership};
+pub use recipes::group::{
     Group, GroupEvent, Member, MemberEvents, MemberId, MemberStream, Membership, PersistentMembership,
 };
-pub use held::Held;
-pub use holder::HolderInfo;
-pub use latch::CountDownLatch;
-pub use liveness::{Liveness, LivenessCell, LossReason, SessionTasks, local_deadline};
-pub use multi_lock::{MemberHeld, MemberLost, MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError};
-pub use mutex::{Mutex, MutexGuard};
-pub use name::{KeyPath, Kind, MAX_NAME_BYTES, NameError, Namespace};
-pub use once::{Completion, Once};
-pub use partition::{OwnedItem, Partition};
-pub use quorum_lock::{QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError};
-pub use register::{Register, Updated};
-pub use renewal::{keep_renewed, renewal_timeout};
-pub use rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-pub use scheme::Scheme;
-pub use secret::Secret;
-pub use semaphore::{Semaphore, SemaphorePermit};
-pub use service_url::ServiceUrl;
-pub use shared_guard::{Guard, SharedGuard};
-pub use stats::{Bucket, Histogram, Stats};
-pub use status::{SessionState, Status};
-pub use token::{FencingToken, ParseTokenError};
-pub use wire::{ClientLayout, ForeignQueueLayout, ParseClientLayoutError};
-pub use wire_path::ForeignPath;
+pub use recipes::latch::CountDownLatch;
+pub use recipes::multi_lock::{
+    MemberHeld, MemberLost, MultiHeld, MultiLock, MultiLockGuard, MultiReleaseError,
+};
+pub use recipes::mutex::{Mutex, MutexGuard};
+pub use recipes::once::{Completion, Once};
+pub use recipes::partition::{OwnedItem, Partition};
+pub use recipes::quorum_lock::{
+    QuorumGuard, QuorumHeld, QuorumLock, QuorumLost, QuorumMember, QuorumReleaseError,
+};
+pub use recipes::register::{Register, Updated};
+pub use recipes::rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+pub use recipes::semaphore::{Semaphore, SemaphorePermit};
+pub use url::scheme::Scheme;
+pub use url::secret::Secret;
+pub use url::service_url::ServiceUrl;
+pub use util::environment::{Backoff, Clock, ManualClock, RandomSource, Timestamp};
+pub use util::poll_hook::PollHook;
+pub use util::sync;

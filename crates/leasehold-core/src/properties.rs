@@ -5,15 +5,15 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
-use crate::completions::check_completions as completions;
-use crate::contenders::{AttemptId, Mode};
-use crate::double_barrier::check_double_barrier as double_barrier;
+use crate::client::register_record::check_record as record;
+use crate::contract::contenders::{AttemptId, Mode};
+use crate::contract::fencing_token::FencingToken;
+use crate::contract::key_path::{KeyPath, Kind, Namespace};
+use crate::engine::queue_entry::check_entry_value as entry_value;
 use crate::fencing::Fence;
-use crate::latch::check_latch as latch;
-use crate::name::{KeyPath, Kind, Namespace};
-use crate::own_entry::check_entry_value as entry_value;
-use crate::record::check_record as record;
-use crate::token::FencingToken;
+use crate::recipes::double_barrier::check_double_barrier as double_barrier;
+use crate::recipes::latch::check_latch as latch;
+use crate::recipes::once::completions::check_completions as completions;
 
 /// The texts that have one spelling each.
 fn texts(bytes: &[u8]) -> bool {

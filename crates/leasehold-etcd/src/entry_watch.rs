@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use etcd_client::{GetOptions, KeyValue};
 use futures_util::StreamExt;
-use leasehold_core::mirror::WatchEvent;
+use leasehold_core::replica::WatchEvent;
 use leasehold_core::{BackendError, Backoff};
 use tokio::time::sleep;
 

@@ -52,7 +52,7 @@ pub(crate) struct KeyRange {
 }
 
 /// What a watch tells: changes, in the order of their revisions.
-type WatchEvent = leasehold_core::mirror::WatchEvent<WatchResponse>;
+type WatchEvent = leasehold_core::replica::WatchEvent<WatchResponse>;
 
 /// What comes of one watch.
 #[derive(Debug)]

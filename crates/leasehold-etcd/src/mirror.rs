@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use etcd_client::{Event, EventType, GetOptions, WatchResponse};
 use futures_util::{Stream, StreamExt};
-use leasehold_core::mirror::{
+use leasehold_core::replica::{
     EntryChange, ListedEntry, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
     ReplicaTask, WatchEvent,
 };

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use etcd_client::{Compare, Error, GetResponse, Txn, TxnOp};
-use leasehold_core::mirror::PathCache;
+use leasehold_core::replica::PathCache;
 use leasehold_core::{
     BackendError, BackendErrorKind, Backoff, Clock, KeyPath, Kind, LivenessCell, LossReason, Namespace,
     Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, Timestamp, VersionedValue,

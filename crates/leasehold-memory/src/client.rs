@@ -16,7 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::mirror::Registration;
+use leasehold_core::replica::Registration;
 use leasehold_core::{
     AttemptId, BackendError, BackendErrorKind, KeyPath, LivenessCell, LossReason, Timestamp,
 };

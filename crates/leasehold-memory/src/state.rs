@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::mirror::{Waiters, WakeList};
+use leasehold_core::replica::{Waiters, WakeList};
 use leasehold_core::{AttemptId, BackendError, KeyPath, Timestamp, VersionedValue};
 use tokio_util::sync::CancellationToken;
 

@@ -1,7 +1,7 @@
 //! What functions answer and triggers tell, read back.
 
 use bytes::Bytes;
-use leasehold_core::mirror::{EntryChange, ListedEntry, RegisterState};
+use leasehold_core::replica::{EntryChange, ListedEntry, RegisterState};
 use leasehold_core::{BackendError, Contender, Contenders, Entry};
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;

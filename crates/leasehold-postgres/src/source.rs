@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
-use leasehold_core::mirror::{
+use leasehold_core::replica::{
     EntryChange, ExpirySweeper, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
     ReplicaTask, Subscriptions, WatchEvent,
 };

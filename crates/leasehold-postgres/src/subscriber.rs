@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use leasehold_core::BackendError;
-use leasehold_core::mirror::{Subscriber, SubscriberEvent};
+use leasehold_core::replica::{Subscriber, SubscriberEvent};
 use tokio::sync::mpsc;
 
 use crate::error::{Idempotency, corrupt};

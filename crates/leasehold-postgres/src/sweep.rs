@@ -2,12 +2,12 @@
 //!
 //! PostgreSQL deletes nothing by itself. A sweep removes the expired sessions, one per transaction; triggers publish the ends of their entries like any
 //! other change. Then it asks which of the entries that are waited for do not exist any more, and in what time the next session may expire. The
-//! [`ExpirySweeper`](leasehold_core::mirror::ExpirySweeper) says when.
+//! [`ExpirySweeper`](leasehold_core::replica::ExpirySweeper) says when.
 
 use std::time::Duration;
 
 use leasehold_core::BackendError;
-use leasehold_core::mirror::{PathCache, ReplicaSource};
+use leasehold_core::replica::{PathCache, ReplicaSource};
 
 use crate::error::{Idempotency, corrupt};
 use crate::link::{Call, Connection, text, texts};

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
-use leasehold_core::mirror::{
+use leasehold_core::replica::{
     EntryChange, ExpirySweeper, PathCache, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState,
     ReplicaSource, ReplicaTask, Subscriptions, WatchEvent,
 };

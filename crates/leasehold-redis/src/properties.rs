@@ -2,7 +2,7 @@
 //!
 //! Each check takes any bytes, returns whether the decoder accepts them, and panics if it accepts what it should not.
 
-use leasehold_core::mirror::{EntryChange, ListedEntry};
+use leasehold_core::replica::{EntryChange, ListedEntry};
 
 use crate::answers::matches_client_parser;
 use crate::records;

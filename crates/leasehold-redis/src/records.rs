@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_core::mirror::{EntryChange, ListedEntry};
+use leasehold_core::replica::{EntryChange, ListedEntry};
 use leasehold_core::{Contender, Contenders, Entry};
 
 /// A number of the namespace's counter.

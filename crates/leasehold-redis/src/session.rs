@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::mirror::{ExpirySweeper, PathCache, Subscriptions};
+use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions};
 use leasehold_core::{
     BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue, RegisterWrite,
     RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed, renewal_timeout,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use leasehold_core::BackendError;
-use leasehold_core::mirror::{Subscriber, SubscriberEvent};
+use leasehold_core::replica::{Subscriber, SubscriberEvent};
 use redis::Value;
 use redis::aio::{PubSubSink, PubSubStream};
 use tokio::time::{Instant, sleep_until, timeout};

@@ -3,12 +3,12 @@
 //! Redis does not tell when a key expires. A sweep is one script, or one for each [`MAX_BATCH_SIZE`] entries. It removes the expired sessions, which
 //! publishes the ends of their entries like any other. It answers which of the entries that are waited for do not exist any more, and in what time the next
 //! session may expire. Every session that waits behind a dead one sweeps; the first one removes it. The
-//! [`ExpirySweeper`](leasehold_core::mirror::ExpirySweeper) says when.
+//! [`ExpirySweeper`](leasehold_core::replica::ExpirySweeper) says when.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
-use leasehold_core::mirror::{PathCache, ReplicaSource};
+use leasehold_core::replica::{PathCache, ReplicaSource};
 use leasehold_core::{AttemptId, BackendError};
 
 use crate::error::{Idempotency, corrupt};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use leasehold_core::mirror::PathCache;
+use leasehold_core::replica::PathCache;
 use leasehold_core::{
     BackendError, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue, RegisterWrite,
     RegisterWriteOutcome, Session, VersionedValue,

@@ -63,7 +63,7 @@ pub use connector::Connector;
 #[doc(inline)]
 pub use leasehold_core::fencing;
 #[doc(inline)]
-pub use leasehold_core::observe;
+pub use leasehold_core::observability;
 pub use leasehold_core::{
     Admin, BackendError, BackendErrorKind, Bucket, Candidate, Capabilities, ClientLayout, ClockSkew, Cohort,
     CohortMutex, CohortMutexGuard, ContenderInfo, ContenderState, Coordinator, CoordinatorBuilder,

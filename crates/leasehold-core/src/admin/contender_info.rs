@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use super::standing::ContenderState;
-use crate::backend::Entry;
-use crate::contenders::{AttemptId, Mode};
-use crate::holder::HolderInfo;
-use crate::own_entry::ValueFormat;
-use crate::token::FencingToken;
+use super::contender_state::ContenderState;
+use crate::contract::backend::Entry;
+use crate::contract::contenders::{AttemptId, Mode};
+use crate::contract::fencing_token::FencingToken;
+use crate::contract::holder_info::HolderInfo;
+use crate::engine::queue_entry::ValueFormat;
 
 /// Names one entry of a queue, and so one acquisition: never another one, whatever becomes of it.
 ///
@@ -156,8 +156,8 @@ impl fmt::Display for DisplayMode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contenders::AttemptIds;
-    use crate::own_entry::EntryValue;
+    use crate::contract::contenders::AttemptIds;
+    use crate::engine::queue_entry::EntryValue;
 
     #[test]
     fn display_names_the_holder_and_escapes_line_breaks() {

@@ -1,23 +1,22 @@
 //! Administration: who holds and who waits, asking for a release, breaking a lock.
 
 mod contender_info;
+mod contender_state;
 mod queue_admin;
 mod queue_stream;
-mod recipe;
-mod standing;
 
 use std::fmt;
 use std::time::Duration;
 
 pub use contender_info::{ContenderInfo, EntryDetails, EntryId, ParseEntryIdError};
+pub use contender_state::ContenderState;
 pub use queue_admin::Released;
 pub use queue_stream::QueueStream;
-pub use recipe::Recipe;
-pub use standing::ContenderState;
 
-use crate::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::{Coordinator, Resource};
+use crate::contract::client_layout::ClientLayout;
+use crate::contract::recipe::Recipe;
 use crate::error::{Error, ErrorKind};
-use crate::wire::ClientLayout;
 
 /// How long [`Admin::force_release`] waits for the holder to release, by default.
 pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
@@ -248,12 +247,12 @@ impl fmt::Debug for Admin {
 
 /// Refuses a name of the asker that is too long to be kept beside an entry.
 fn check_requester(resource: &Resource, operation: &'static str, requester: &str) -> Result<(), Error> {
-    if requester.len() <= crate::name::MAX_NAME_BYTES {
+    if requester.len() <= crate::contract::key_path::MAX_NAME_BYTES {
         return Ok(());
     }
     let detail = format!(
         "who asks may have at most {} bytes, this one has {}",
-        crate::name::MAX_NAME_BYTES,
+        crate::contract::key_path::MAX_NAME_BYTES,
         requester.len()
     );
     Err(resource.error(ErrorKind::InvalidArgument, operation, &detail))

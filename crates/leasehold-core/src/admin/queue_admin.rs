@@ -11,7 +11,7 @@
 //! request never meets the entry of whoever holds next.
 //!
 //! *A mark* (asked, broken) is merged into the entry's value by compare-and-set: read, add, publish if the version is still that one, again if it
-//! is not. The mode is published as it was read, so it never changes. The holder merges likewise (see [`crate::hold`]): neither overwrites what
+//! is not. The mode is published as it was read, so it never changes. The holder merges likewise (see [`crate::engine::hold_task`]): neither overwrites what
 //! the other wrote. A holder that publishes without a pause can keep a mark out for as long; the task gives up
 //! after the request time-out, and [`MIN_FLAG_ATTEMPTS`] tries.
 //!
@@ -34,19 +34,19 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::check_requester;
 use super::contender_info::{ContenderInfo, EntryId};
-use super::recipe::Recipe;
-use super::standing::{ContenderState, contender_states};
-use crate::backend::{
+use super::contender_state::{ContenderState, contender_states};
+use crate::client::coordinator::Resource;
+use crate::client::requests::{RequestError, request_idempotent};
+use crate::contract::backend::{
     EnqueueStatus, Entry, Queue, UpdateEntry, UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
 };
-use crate::backend_error::{BackendError, BackendErrorKind};
-use crate::contenders::AttemptId;
-use crate::coordinator::Resource;
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::contenders::AttemptId;
+use crate::contract::key_path::KeyPath;
+use crate::contract::recipe::Recipe;
 use crate::engine::Engine;
+use crate::engine::queue_entry::{EntryValue, ValueFormat, transient_backoff};
 use crate::error::{Error, ErrorKind};
-use crate::name::KeyPath;
-use crate::own_entry::{EntryValue, ValueFormat, transient_backoff};
-use crate::requests::{RequestError, request_idempotent};
 
 const ASK: &str = "ask_to_release";
 const FORCE: &str = "force_release";

@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! A [`QueueStream`] is the receiving end of an observation (see [`crate::observation`]), which reads and waits on the driver. Standings follow
+//! A [`QueueStream`] is the receiving end of an observation (see [`crate::client::queue_watcher`]), which reads and waits on the driver. Standings follow
 //! from the entries by the recipe's rule at the moment that a state is taken. Dropping the stream ends the observation; the stream
 //! keeps the coordinator, so that the session lives as long as somebody watches.
 
@@ -15,12 +15,12 @@ use std::task::{Context, Poll, ready};
 use futures_util::Stream;
 
 use super::contender_info::ContenderInfo;
-use super::recipe::Recipe;
-use super::standing::contender_states;
-use crate::coordinator::{Coordinator, Resource};
+use super::contender_state::contender_states;
+use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::queue_watcher::{QueueStates, WatchScope, watch_queue};
+use crate::contract::recipe::Recipe;
+use crate::engine::queue_entry::ValueFormat;
 use crate::error::Error;
-use crate::observation::{QueueStates, WatchScope, watch_queue};
-use crate::own_entry::ValueFormat;
 
 /// Who is in a queue, from now on; see [`Admin::observe`](crate::Admin::observe).
 #[must_use = "a stream does nothing unless it is polled"]

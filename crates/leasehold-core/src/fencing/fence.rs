@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::token::FencingToken;
+use crate::contract::fencing_token::FencingToken;
 
 /// What a protected resource remembers of the tokens it has seen, and the decision which ones pass.
 ///

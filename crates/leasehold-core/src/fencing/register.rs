@@ -8,9 +8,9 @@
 
 use std::fmt;
 
+use crate::contract::fencing_token::FencingToken;
 use crate::fencing::{Fence, StaleToken};
-use crate::sync::Mutex;
-use crate::token::FencingToken;
+use crate::util::sync::Mutex;
 
 /// A value in memory that is accessed with fencing tokens only: what a service embeds that owns the data.
 ///

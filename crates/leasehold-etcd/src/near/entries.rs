@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use leasehold_core::mirror::{Waiters, WakeList};
+use leasehold_core::replica::{Waiters, WakeList};
 use leasehold_core::{AttemptId, BackendError, Contender, Mode};
 use tokio::time::Instant;
 

@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use leasehold_core::mirror::{Registration, WakeList};
+use leasehold_core::replica::{Registration, WakeList};
 use leasehold_core::sync::Mutex;
 use leasehold_core::{AttemptId, BackendError, Contender, Contenders, Mode, VisitContenders};
 use tokio::sync::futures::OwnedNotified;

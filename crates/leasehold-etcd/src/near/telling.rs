@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{Compare, CompareOp, EventType, Txn, TxnOp};
 use futures_util::StreamExt;
-use leasehold_core::mirror::WatchEvent;
+use leasehold_core::replica::WatchEvent;
 use leasehold_core::{AttemptId, BackendError};
 use tokio::time::{Instant, sleep_until};
 

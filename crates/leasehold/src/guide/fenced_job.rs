@@ -8,7 +8,7 @@ use std::env;
 use std::process::{self, Command};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold::observe::{self, Alerts};
+use leasehold::observability::{self, Alerts};
 use leasehold::{FencingToken, Held};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::signal::unix::{SignalKind, signal};
@@ -23,7 +23,7 @@ const EVERY: u64 = 2;
 async fn main() -> Result<(), AnyError> {
     let port = env::var("METRICS_PORT")?.parse::<u16>()?;
     PrometheusBuilder::new().with_http_listener(([127, 0, 0, 1], port)).install()?;
-    observe::describe_metrics();
+    observability::describe_metrics();
     let mut sigterm = signal(SignalKind::terminate())?;
 
     let alerts = Alerts::new(|alert| println!("alert: {alert}"));

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use leasehold::LossReason;
-use leasehold::observe::{Alert, Alerts};
+use leasehold::observability::{Alert, Alerts};
 
 use crate::world::{TTL, TestService, run_until_idle};
 

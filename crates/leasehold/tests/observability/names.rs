@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::recording::Trace;
 use crate::world::{TestService, run_until_idle};
 
-const TABLE: &str = include_str!("../../../leasehold-core/src/observe/names.md");
+const TABLE: &str = include_str!("../../../leasehold-core/src/observability/names.md");
 
 /// The first cells of the tables.
 fn documented() -> BTreeSet<&'static str> {
@@ -60,7 +60,7 @@ pub(crate) fn check(trace: &Trace, series: &[String]) {
 #[test]
 fn every_metric_is_described_and_documented() {
     let metrics = crate::recording::RecordedMetrics::default();
-    metrics::with_local_recorder(&metrics, leasehold::observe::describe_metrics);
+    metrics::with_local_recorder(&metrics, leasehold::observability::describe_metrics);
     let described: BTreeSet<_> = metrics.described().into_iter().collect();
     let documented = documented().into_iter().filter(|name| name.starts_with("leasehold_"));
     assert_eq!(described, documented.map(str::to_owned).collect());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::memory::{MemoryBackend, MemoryService};
-use leasehold::observe::Alerts;
+use leasehold::observability::Alerts;
 use leasehold::{Coordinator, Namespace};
 use leasehold_core::{KeyPath, Kind};
 use metrics::LocalRecorderGuard;

@@ -1,0 +1,39 @@
+//! Asks the servers for their reports.
+
+use std::sync::Arc;
+
+use crate::client::coordinator::Coordinator;
+use crate::client::requests::AbortOnDrop;
+use crate::contract::server_report::ServerReport;
+use crate::contract::session_deadline::LossReason;
+use crate::error::{Error, ErrorKind};
+
+impl Coordinator {
+    /// Asks the servers what they are, within the request time-out, for people who look for what is wrong; nothing if the backend cannot ask.
+    /// A server that does not answer has a finding that says so.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unavailable`] if nobody could be asked; [`ErrorKind::PermissionDenied`], … if the service refuses;
+    /// [`ErrorKind::Closed`] if the coordinator is shut down.
+    ///
+    /// # Cancel safety
+    /// Dropping it changes nothing.
+    pub async fn server_reports(&self) -> Result<Vec<ServerReport>, Error> {
+        const OPERATION: &str = "examine";
+        let engine = self.engine();
+        let error =
+            |kind, detail: &str| Err(Error::new(kind, OPERATION, detail).with_backend(engine.backend_name));
+        if engine.draining.is_cancelled() {
+            return error(ErrorKind::Closed, "the coordinator is shut down");
+        }
+        let (backend, limit) = (engine.backend.clone(), engine.request_timeout);
+        let asking = engine.driver.spawn(async move { backend.server_reports(limit).await });
+        match AbortOnDrop(asking).await {
+            Some(Ok(reports)) => Ok(reports),
+            Some(Err(failed)) => {
+                Err(Error::from_backend(OPERATION, Arc::new(failed)).with_backend(engine.backend_name))
+            }
+            None => error(ErrorKind::DriverGone, &LossReason::DriverGone.to_string()),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! A lock at a path of another program's.
+
+use std::sync::Arc;
+
+use crate::client::coordinator::{Coordinator, Resource};
+use crate::contract::client_layout::{ClientLayout, ForeignQueueLayout};
+use crate::contract::key_path::KeyPath;
+use crate::contract::recipe::Recipe;
+use crate::error::{Error, ErrorKind};
+
+const OPERATION: &str = "at";
+
+/// A verbatim path and the client whose layout is used there; made by [`Coordinator::at`].
+///
+/// Its methods give the same recipes as the coordinator's own, with all that they promise of guards, tokens, deadlines and losses, but
+/// over entries that the other client reads and writes, too. What is not the other client's way is refused: the
+/// entries do not say which process made them, and a holder cannot be [asked to release](crate::Mutex::ask_to_release).
+///
+/// One path is for one profile and one recipe. The path's own keeper decides which, and has to see to it that nobody uses another.
+#[derive(Debug, Clone)]
+pub struct ForeignPath {
+    coordinator: Coordinator,
+    layout: ClientLayout,
+    path: Arc<str>,
+}
+
+impl ForeignPath {
+    pub(crate) fn resource(&self, recipe: Recipe, limit: Option<u32>) -> Result<Resource, Error> {
+        let Self { coordinator, layout, path } = self;
+        if !coordinator.capabilities().supports_layout(*layout, recipe) {
+            let detail = format!("the profile {layout} has no {recipe} on {}", coordinator.backend_name());
+            let error = Error::new(ErrorKind::Unsupported, OPERATION, detail);
+            return Err(error.with_name(path.clone()).with_backend(coordinator.backend_name()));
+        }
+        self.resource_with_layout(ForeignQueueLayout {
+            limit,
+            ..ForeignQueueLayout::new(*layout, recipe.kind())
+        })
+    }
+
+    /// Returns the lock under which the other client's contenders enter the queue, if the layout has one.
+    pub(crate) fn gate_lock(&self, recipe: Recipe) -> Result<Option<Resource>, Error> {
+        if !self.layout.has_gate_lock(recipe.kind()) {
+            return Ok(None);
+        }
+        self.resource_with_layout(ForeignQueueLayout::new(self.layout, recipe.kind()).for_gate_lock())
+            .map(Some)
+    }
+
+    fn resource_with_layout(&self, layout: ForeignQueueLayout) -> Result<Resource, Error> {
+        let Self { coordinator, path, .. } = self;
+        let key = KeyPath::verbatim(coordinator.namespace(), layout, path).map_err(|cause| {
+            let error = Error::new(ErrorKind::InvalidName, OPERATION, cause.to_string());
+            error.with_name(path.clone()).with_backend(coordinator.backend_name()).with_source(cause)
+        })?;
+        Ok(Resource::at_path(coordinator.clone(), path.clone(), key))
+    }
+}
+
+impl Coordinator {
+    /// A path in the layout of another client, to share a lock with programs that use that client. The path is taken as it is: the
+    /// namespace is not put before it. It costs nothing; what cannot be used is reported when a recipe is asked for.
+    ///
+    /// What a backend speaks stands in [`Capabilities::client_layouts`](crate::Capabilities::client_layouts).
+    ///
+    /// ```
+    /// # extern crate leasehold_core as leasehold;
+    /// use leasehold::{Coordinator, Error, ClientLayout};
+    ///
+    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
+    /// // The same lock as that of `etcdctl lock /app/backup`.
+    /// let guard = coordinator.at(ClientLayout::EtcdV3, "/app/backup").mutex()?.lock().await?;
+    /// // Its token's order is the revision that the other client calls its own.
+    /// println!("under token {}", guard.fencing_token());
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn at(&self, layout: ClientLayout, path: impl AsRef<str>) -> ForeignPath {
+        ForeignPath { coordinator: self.clone(), layout, path: path.as_ref().into() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::admin::Released;
+    use crate::engine::fake_backend::{FakeBackend, set_raw_value};
+
+    #[tokio::test]
+    async fn unsupported_recipe_error_names_layout_recipe_and_backend() {
+        let coordinator = FakeBackend::new().coordinator().await;
+        let at = |layout, path| coordinator.at(layout, path);
+        let refused = at(ClientLayout::EtcdV3, "/app/lock").rw_lock().unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::Unsupported);
+        let line = r#"at "/app/lock" on fake: the profile etcd-v3 has no read/write lock on fake"#;
+        assert_eq!(refused.to_string(), line);
+        let refused = at(ClientLayout::Kazoo, "/a").mutex().unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::Unsupported);
+        let refused = at(ClientLayout::EtcdV3, "leasehold/x").mutex().unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::InvalidName);
+        assert!(at(ClientLayout::EtcdV3, "/app/lock").mutex().is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entry_at_a_foreign_path_contains_only_the_payload() {
+        let fake = FakeBackend::new();
+        let coordinator = fake.coordinator().await;
+        let at = coordinator.at(ClientLayout::EtcdV3, "/app/lock");
+        let guard = at.mutex().unwrap().lock().await.unwrap();
+        assert_eq!(fake.first_entry().unwrap().value, Bytes::new());
+        guard.release().await.unwrap();
+
+        let election = at.election().unwrap();
+        // It looks like an entry of ours that is being broken, and is what the application says.
+        let proclaimed = "host=a&pid=1&since=1&purpose=&broken=b";
+        let leadership = election.campaign(proclaimed).await.unwrap();
+        assert_eq!(fake.first_entry().unwrap().value, proclaimed);
+        let leader = election.leader().await.unwrap().unwrap();
+        assert_eq!(leader.value(), proclaimed.as_bytes());
+        assert_eq!(leader.fencing_token(), leadership.fencing_token());
+        leadership.proclaim("b").await.unwrap();
+        assert_eq!(fake.first_entry().unwrap().value, "b");
+        // Another one writes into it, after which the own entry is watched.
+        fake.write(set_raw_value(b"host=a&pid=1&since=1&purpose=&broken=b"));
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        assert!(leadership.is_held());
+        leadership.proclaim("c").await.unwrap();
+        assert_eq!(fake.first_entry().unwrap().value, "c");
+    }
+
+    #[tokio::test]
+    async fn admin_lists_and_force_releases_a_foreign_path() {
+        let fake = FakeBackend::new();
+        let coordinator = fake.coordinator().await;
+        let at = coordinator.at(ClientLayout::EtcdV3, "/app/lock");
+        let mutex = at.mutex().unwrap();
+        let guard = mutex.lock().await.unwrap();
+        let admin = coordinator.admin().with_layout(ClientLayout::EtcdV3);
+        let [contender] = &admin.contenders(Recipe::Mutex, "/app/lock").await.unwrap()[..] else { panic!() };
+        assert!(contender.holds() && contender.details.is_none());
+        let unsupported = |error: Error| assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
+        unsupported(mutex.ask_to_release("ops").await.unwrap_err());
+        unsupported(admin.names(Recipe::Mutex, "").await.unwrap_err());
+        unsupported(admin.contenders(Recipe::Semaphore, "/app/lock").await.unwrap_err());
+        assert_eq!(mutex.force_release("ops").await.unwrap(), Released::ByForce);
+        assert!(fake.first_entry().is_none());
+        drop(guard);
+    }
+}

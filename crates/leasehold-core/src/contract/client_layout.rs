@@ -1,0 +1,151 @@
+//! The layouts of other programs' clients.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::contract::key_path::Kind;
+
+/// Another client's way to lay out a lock in a service.
+///
+/// The libraries of this list know nothing of ours. A lock that is shared with one of them lies at the path that the other program uses,
+/// in the form that it expects: see [`Coordinator::at`](crate::Coordinator::at).
+///
+/// ```
+/// # extern crate leasehold_core as leasehold;
+/// use leasehold::ClientLayout;
+/// assert_eq!("etcd-v3".parse(), Ok(ClientLayout::EtcdV3));
+/// assert_eq!(ClientLayout::Kazoo.to_string(), "kazoo");
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ClientLayout {
+    /// etcd's own: Go's package `concurrency`, `etcdctl lock` and `elect`, and the server's lock and election calls.
+    EtcdV3,
+    /// ZooKeeper: Apache Curator's recipes.
+    Curator,
+    /// ZooKeeper: kazoo's recipes.
+    Kazoo,
+}
+
+impl ClientLayout {
+    /// All of them.
+    pub const ALL: [ClientLayout; 3] = [ClientLayout::EtcdV3, ClientLayout::Curator, ClientLayout::Kazoo];
+
+    fn text(self) -> &'static str {
+        match self {
+            ClientLayout::EtcdV3 => "etcd-v3",
+            ClientLayout::Curator => "curator",
+            ClientLayout::Kazoo => "kazoo",
+        }
+    }
+
+    /// Whether that client's contenders for it enter the queue under a lock, one at a time.
+    pub(crate) fn has_gate_lock(self, kind: Kind) -> bool {
+        match self {
+            ClientLayout::EtcdV3 => false,
+            ClientLayout::Curator | ClientLayout::Kazoo => kind == Kind::Semaphore,
+        }
+    }
+
+    /// Why no lock of that client is at this path, if so.
+    pub(crate) fn invalid_path_reason(self, path: &str) -> Option<&'static str> {
+        match self {
+            // Any key may be the prefix.
+            ClientLayout::EtcdV3 => None,
+            ClientLayout::Curator | ClientLayout::Kazoo => {
+                let Some(below) = path.strip_prefix('/') else {
+                    return Some("a path of ZooKeeper begins with a slash");
+                };
+                if below.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
+                    return Some("a path of ZooKeeper has no segment that is empty, \".\" or \"..\"");
+                }
+                let is_its_own = below.split('/').next() == Some("zookeeper");
+                is_its_own.then_some("what is below /zookeeper is ZooKeeper's own")
+            }
+        }
+    }
+}
+
+impl fmt::Display for ClientLayout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.text())
+    }
+}
+
+/// The text is not that of a [`ClientLayout`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a wire profile is etcd-v3, curator or kazoo")]
+pub struct ParseClientLayoutError;
+
+impl FromStr for ClientLayout {
+    type Err = ParseClientLayoutError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::ALL.into_iter().find(|client| client.text() == text).ok_or(ParseClientLayoutError)
+    }
+}
+
+/// How a queue at a verbatim path is laid out: what [`KeyPath::foreign_layout`](crate::KeyPath::foreign_layout) tells a backend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct ForeignQueueLayout {
+    /// Whose layout.
+    pub client: ClientLayout,
+    /// What of it: the queue of a mutex is another one than that of a semaphore at the same path.
+    pub kind: Kind,
+    /// How many permits a semaphore has; the other client's entries do not say.
+    pub limit: Option<u32>,
+    /// Whether it is the lock under which that client's contenders enter the queue one by one, and not the queue itself.
+    pub is_gate_lock: bool,
+}
+
+impl ForeignQueueLayout {
+    /// The layout of a queue without permits.
+    pub const fn new(client: ClientLayout, kind: Kind) -> Self {
+        Self { client, kind, limit: None, is_gate_lock: false }
+    }
+
+    /// The same for a semaphore with so many permits.
+    #[must_use]
+    pub const fn with_limit(mut self, limit: u32) -> Self {
+        self.limit = Some(limit);
+        self
+    }
+
+    /// The lock at that queue's entrance.
+    #[must_use]
+    pub const fn for_gate_lock(mut self) -> Self {
+        self.is_gate_lock = true;
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_reads_back_and_nothing_else_is_accepted() {
+        for client in ClientLayout::ALL {
+            assert_eq!(client.to_string().parse(), Ok(client));
+        }
+        for bad in ["", "etcd", "Curator", "kazoo "] {
+            assert_eq!(bad.parse::<ClientLayout>(), Err(ParseClientLayoutError), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn zookeeper_paths_are_validated_and_etcd_accepts_any_prefix() {
+        for client in [ClientLayout::Curator, ClientLayout::Kazoo] {
+            for good in ["/a", "/a/b", "/a b/ä", "/a/zookeeper", "/zookeepers"] {
+                assert_eq!(client.invalid_path_reason(good), None, "{good}");
+            }
+            for bad in ["a", "/", "/a/", "//a", "/a//b", "/a/./b", "/..", "/zookeeper", "/zookeeper/a"] {
+                assert!(client.invalid_path_reason(bad).is_some(), "{bad}");
+            }
+        }
+        for good in ["a", "/", "/a/", "//a", ".."] {
+            assert_eq!(ClientLayout::EtcdV3.invalid_path_reason(good), None, "{good}");
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! The traits that a backend implements, and the values that pass through them.
+//!
+//! Start with [`backend`], which has the numbered clauses.
+
+pub(crate) mod backend;
+pub(crate) mod backend_error;
+pub(crate) mod client_layout;
+pub(crate) mod contenders;
+pub(crate) mod fencing_token;
+pub(crate) mod holder_info;
+pub(crate) mod key_path;
+pub(crate) mod recipe;
+pub(crate) mod renewal;
+pub(crate) mod server_report;
+pub(crate) mod session_deadline;

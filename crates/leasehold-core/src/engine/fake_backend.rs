@@ -1,0 +1,294 @@
+//! A service for the engine's own tests: one queue, and a script of what happens to the changes of its entries.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::client::coordinator::Coordinator;
+use crate::contract::backend::{
+    Capabilities, EnqueueOutcome, EnqueueStatus, Entry, LockBackend, NewEntry, Queue, RegisterWrite,
+    RegisterWriteOutcome, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome, VersionedValue,
+    VisitContenders, WatchTarget, WithdrawOutcome,
+};
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::client_layout::ClientLayout;
+use crate::contract::contenders::{AttemptId, Contender, Contenders};
+use crate::contract::key_path::{KeyPath, Kind};
+use crate::contract::session_deadline::LivenessCell;
+use crate::util::environment::Clock;
+use crate::util::sync::Mutex;
+
+/// Longer than any test, so that there are no renewals.
+const TTL: Duration = Duration::from_secs(1 << 20);
+
+/// What somebody else writes.
+type ForeignWrite = Box<dyn FnOnce(&mut Entry) + Send>;
+
+/// What happens to a publication.
+pub(crate) enum UpdateFault {
+    /// It fails like that and is not applied.
+    Fail(BackendErrorKind),
+    /// It is applied, and its answer is lost.
+    LoseReply,
+    /// It is applied and its answer lost, and then somebody else writes.
+    LoseReplyThen(ForeignWrite),
+    /// Somebody else writes before it arrives.
+    ForeignWriteFirst(ForeignWrite),
+    /// It is never answered.
+    Stall,
+}
+
+#[derive(Clone)]
+pub(crate) struct FakeBackend(Arc<Inner>);
+
+struct Inner {
+    state: Mutex<FakeState>,
+    /// Sent to after each change.
+    changed: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct FakeState {
+    order: u64,
+    /// Of the queue's membership.
+    revision: u64,
+    entries: Vec<Entry>,
+    script: VecDeque<UpdateFault>,
+}
+
+impl FakeBackend {
+    pub(crate) fn new() -> Self {
+        Self(Arc::new(Inner { state: Mutex::default(), changed: watch::Sender::new(()) }))
+    }
+
+    pub(crate) async fn coordinator(&self) -> Coordinator {
+        let builder = Coordinator::builder(self.clone()).ttl(TTL).runtime(Handle::current());
+        builder.connect().await.unwrap()
+    }
+
+    /// What happens to the next publications, one after the other.
+    pub(crate) fn script(&self, script: impl IntoIterator<Item = UpdateFault>) {
+        self.0.state.lock().script.extend(script);
+    }
+
+    pub(crate) fn first_entry(&self) -> Option<Entry> {
+        self.0.state.lock().entries.first().cloned()
+    }
+
+    /// Somebody else writes into the first entry.
+    pub(crate) fn write(&self, write: impl FnOnce(&mut Entry)) {
+        self.0.state.lock().write(None, write);
+        self.0.changed.send_replace(());
+    }
+}
+
+impl FakeState {
+    /// Changes the entry of an attempt, or the first one.
+    fn write(&mut self, attempt: Option<AttemptId>, write: impl FnOnce(&mut Entry)) {
+        self.order += 1;
+        let order = self.order;
+        let mut entries = self.entries.iter_mut();
+        if let Some(entry) = entries.find(|entry| attempt.is_none_or(|attempt| entry.attempt == attempt)) {
+            write(entry);
+            entry.version = order;
+        }
+    }
+
+    fn update_entry(&mut self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        let Some(entry) = self.entries.iter().find(|entry| entry.attempt == change.attempt) else {
+            return Err(BackendError::new(BackendErrorKind::NoEntry, "there is no entry"));
+        };
+        if change.if_version.is_some_and(|version| version != entry.version) {
+            return Ok(UpdateEntryOutcome::VersionDiffers);
+        }
+        self.write(Some(change.attempt), |entry| (entry.mode, entry.value) = (change.mode, change.value));
+        Ok(UpdateEntryOutcome::Done { version: self.order })
+    }
+
+    fn contenders(&self) -> Contenders {
+        let as_contender =
+            |entry: &Entry| Contender { attempt: entry.attempt, position: entry.order, mode: entry.mode };
+        let mut contenders: Contenders = self.entries.iter().map(as_contender).collect();
+        contenders.set_revision(self.revision);
+        contenders
+    }
+}
+
+impl std::fmt::Debug for FakeBackend {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Fake")
+    }
+}
+
+fn unsupported<T>() -> Result<T, BackendError> {
+    Err(BackendError::new(BackendErrorKind::Unsupported, "not in this test"))
+}
+
+#[async_trait]
+impl LockBackend for FakeBackend {
+    fn name(&self) -> &'static str {
+        "fake"
+    }
+
+    fn endpoint(&self) -> String {
+        "fake".into()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let mut promised = Capabilities::full(TTL, usize::MAX);
+        promised.client_layouts =
+            &[(ClientLayout::EtcdV3, Kind::Lock), (ClientLayout::EtcdV3, Kind::Election)];
+        promised
+    }
+
+    fn clock(&self) -> Clock {
+        Clock::tokio()
+    }
+
+    async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        let (clock, now) = (options.clock.clone(), options.clock.now());
+        let liveness = Arc::new(LivenessCell::new(clock, now, TTL));
+        Ok(Arc::new(FakeSession { fake: self.clone(), liveness }))
+    }
+}
+
+struct FakeSession {
+    fake: FakeBackend,
+    liveness: Arc<LivenessCell>,
+}
+
+#[async_trait]
+impl Session for FakeSession {
+    fn id(&self) -> String {
+        "fake".into()
+    }
+
+    fn ttl(&self) -> Duration {
+        TTL
+    }
+
+    fn liveness(&self) -> &Arc<LivenessCell> {
+        &self.liveness
+    }
+
+    fn queue(&self, _path: &KeyPath) -> Arc<dyn Queue> {
+        Arc::new(self.fake.clone())
+    }
+
+    async fn queues(&self, _kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+        unsupported()
+    }
+
+    async fn read(&self, _register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        unsupported()
+    }
+
+    async fn write(
+        &self,
+        _register: &KeyPath,
+        _write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        unsupported()
+    }
+
+    async fn register_changed(&self, _register: &KeyPath, _seen: u64) -> Result<(), BackendError> {
+        unsupported()
+    }
+
+    async fn close(&self) {}
+}
+
+#[async_trait]
+impl Queue for FakeBackend {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+        let mut state = self.0.state.lock();
+        state.order += 1;
+        state.revision += 1;
+        let (order, NewEntry { attempt, mode, value, .. }) = (state.order, entry);
+        state.entries.push(Entry { attempt, order, mode, value, version: order });
+        self.0.changed.send_replace(());
+        Ok(EnqueueOutcome::Placed { order, contenders: Some(state.contenders()) })
+    }
+
+    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        visit(&self.0.state.lock().contenders());
+        Ok(())
+    }
+
+    async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
+        let mut changes = self.0.changed.subscribe();
+        loop {
+            changes.borrow_and_update();
+            let same = match target {
+                WatchTarget::Entry { attempt, mode, version } => {
+                    self.entry(attempt).await?.is_some_and(|entry| {
+                        entry.mode == mode && version.is_none_or(|version| version == entry.version)
+                    })
+                }
+                WatchTarget::Queue { revision } => self.0.state.lock().revision == revision,
+            };
+            if !same {
+                return Ok(());
+            }
+            // The sender is in `self`.
+            let _ = changes.changed().await;
+        }
+    }
+
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        _enqueue_status: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        let mut state = self.0.state.lock();
+        state.revision += 1;
+        let before = state.entries.len();
+        state.entries.retain(|entry| entry.attempt != attempt);
+        let removed = state.entries.len() < before;
+        self.0.changed.send_replace(());
+        Ok(if removed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
+    }
+
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        let attempt = Some(change.attempt);
+        let next = self.0.state.lock().script.pop_front();
+        let lost = || Err(BackendError::new(BackendErrorKind::Indeterminate, "the reply was lost"));
+        let published = match next {
+            None => self.0.state.lock().update_entry(change),
+            Some(UpdateFault::Fail(kind)) => return Err(BackendError::new(kind, "as the script says")),
+            Some(UpdateFault::LoseReply) => self.0.state.lock().update_entry(change).and_then(|_| lost()),
+            Some(UpdateFault::LoseReplyThen(write)) => {
+                let mut state = self.0.state.lock();
+                let published = state.update_entry(change);
+                state.write(attempt, write);
+                published.and_then(|_| lost())
+            }
+            Some(UpdateFault::ForeignWriteFirst(write)) => {
+                let mut state = self.0.state.lock();
+                state.write(attempt, write);
+                state.update_entry(change)
+            }
+            Some(UpdateFault::Stall) => std::future::pending().await,
+        };
+        self.0.changed.send_replace(());
+        published
+    }
+
+    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        Ok(self.0.state.lock().entries.iter().find(|entry| entry.attempt == attempt).cloned())
+    }
+
+    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
+        Ok(self.0.state.lock().entries.clone())
+    }
+}
+
+/// Writes a value as it is.
+pub(crate) fn set_raw_value(value: &'static [u8]) -> impl FnOnce(&mut Entry) + Send {
+    move |entry| entry.value = Bytes::from_static(value)
+}

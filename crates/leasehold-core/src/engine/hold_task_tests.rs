@@ -1,0 +1,264 @@
+//! Changes of a held entry, and what others write into it meanwhile.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::{EntryPatch, HoldLimits};
+use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
+use crate::contract::backend::Entry;
+use crate::contract::backend_error::BackendErrorKind;
+use crate::contract::contenders::Mode;
+use crate::contract::key_path::Kind;
+use crate::contract::session_deadline::LossReason;
+use crate::engine::fake_backend::{FakeBackend, UpdateFault, set_raw_value};
+use crate::engine::queue_entry::EntryValue;
+use crate::error::{Error, ErrorKind};
+use crate::rules::FifoRule;
+use crate::util::acquire_timeout::AcquireTimeout;
+
+async fn hold(fake: &FakeBackend, mode: Mode, limits: HoldLimits) -> HeldGuard {
+    let resource = Resource::new(fake.coordinator().await, Kind::Lock, "one");
+    let options =
+        AcquireOptions { limits, ..AcquireOptions::new("lock", &FifoRule, mode, AcquireTimeout::Never) };
+    resource.acquire_without_timeout(options).await.unwrap()
+}
+
+async fn held(fake: &FakeBackend) -> HeldGuard {
+    hold(fake, Mode::Exclusive, HoldLimits::default()).await
+}
+
+async fn set_payload(guard: &HeldGuard, payload: impl Into<Bytes>) -> Result<(), Error> {
+    guard.change("proclaim", EntryPatch { payload: Some(payload.into()), ..EntryPatch::default() }).await
+}
+
+fn edit_value(change: impl FnOnce(&mut EntryValue) + Send + 'static) -> Box<dyn FnOnce(&mut Entry) + Send> {
+    Box::new(|entry| {
+        let mut value = EntryValue::decode(&entry.value).unwrap();
+        change(&mut value);
+        entry.value = value.encode();
+    })
+}
+
+fn request_release() -> Box<dyn FnOnce(&mut Entry) + Send> {
+    edit_value(|value| value.release_requested_by = Some("somebody".into()))
+}
+
+fn stored_value(fake: &FakeBackend) -> EntryValue {
+    EntryValue::decode(&fake.first_entry().unwrap().value).unwrap()
+}
+
+/// On paused time a sleep ends when everything else is idle.
+async fn run_until_idle() {
+    tokio::time::sleep(Duration::from_secs(2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn release_flag_written_before_a_change_is_kept() {
+    let fake = FakeBackend::new();
+    let guard = held(&fake).await;
+    fake.script([UpdateFault::ForeignWriteFirst(request_release())]);
+    set_payload(&guard, "a").await.unwrap();
+    assert_eq!(
+        (&stored_value(&fake).payload[..], stored_value(&fake).release_requested_by.as_deref()),
+        (&b"a"[..], Some("somebody"))
+    );
+    assert_eq!(guard.held().asked_to_release().await, "somebody");
+    set_payload(&guard, "b").await.unwrap();
+    assert_eq!(
+        (&stored_value(&fake).payload[..], stored_value(&fake).release_requested_by.as_deref()),
+        (&b"b"[..], Some("somebody"))
+    );
+    assert!(guard.held().is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_whose_reply_is_lost_is_made_once() {
+    let fake = FakeBackend::new();
+    let guard = held(&fake).await;
+    let before = fake.first_entry().unwrap().version;
+    fake.script([UpdateFault::LoseReply]);
+    set_payload(&guard, "a").await.unwrap();
+    assert_eq!(
+        (&stored_value(&fake).payload[..], fake.first_entry().unwrap().version),
+        (&b"a"[..], before + 1)
+    );
+    // And with a mark on top of it, which makes the entry differ from what was written.
+    fake.script([UpdateFault::LoseReplyThen(request_release())]);
+    set_payload(&guard, "b").await.unwrap();
+    assert_eq!(
+        (&stored_value(&fake).payload[..], stored_value(&fake).release_requested_by.as_deref()),
+        (&b"b"[..], Some("somebody"))
+    );
+    fake.script([UpdateFault::LoseReply]);
+    let shared = EntryPatch { mode: Some(Mode::Shared), payload: Some("c".into()) };
+    guard.change("downgrade", shared).await.unwrap();
+    assert_eq!(
+        (fake.first_entry().unwrap().mode, &stored_value(&fake).payload[..]),
+        (Mode::Shared, &b"c"[..])
+    );
+    fake.script([UpdateFault::LoseReplyThen(edit_value(|value| value.payload = "not the holder's".into()))]);
+    let exclusive = EntryPatch { mode: Some(Mode::Exclusive), payload: None };
+    guard.change("upgrade", exclusive).await.unwrap();
+    assert_eq!(fake.first_entry().unwrap().mode, Mode::Exclusive);
+    run_until_idle().await;
+    assert!(guard.held().is_held());
+    guard.release().await.unwrap();
+    assert_eq!(fake.first_entry(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_is_tried_until_it_is_made_or_refused() {
+    let fake = FakeBackend::new();
+    let guard = held(&fake).await;
+    let transient = [BackendErrorKind::Unavailable, BackendErrorKind::Indeterminate].map(UpdateFault::Fail);
+    fake.script(transient);
+    set_payload(&guard, "a").await.unwrap();
+    assert_eq!(&stored_value(&fake).payload[..], b"a");
+    for kind in [BackendErrorKind::TooLarge, BackendErrorKind::PermissionDenied] {
+        fake.script([UpdateFault::Fail(kind)]);
+        let error = set_payload(&guard, "b").await.unwrap_err();
+        assert!(matches!(error.kind(), ErrorKind::TooLarge | ErrorKind::PermissionDenied), "{error}");
+        assert_eq!(error.to_string(), "proclaim \"one\" on fake: as the script says");
+        assert!(guard.held().is_held() && stored_value(&fake).payload == "a");
+    }
+    set_payload(&guard, "c").await.unwrap();
+    assert_eq!(&stored_value(&fake).payload[..], b"c");
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_after_force_release_returns_lost() {
+    for found_by_change in [false, true] {
+        let fake = FakeBackend::new();
+        let guard = held(&fake).await;
+        let broken = edit_value(|value| value.force_released_by = Some("somebody".into()));
+        if found_by_change {
+            fake.script([UpdateFault::ForeignWriteFirst(broken)]);
+        } else {
+            fake.write(broken);
+            assert_eq!(guard.held().lost().await, LossReason::ForceReleased);
+        }
+        let error = set_payload(&guard, "a").await.unwrap_err();
+        assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(LossReason::ForceReleased)));
+        assert!(!guard.held().is_held());
+        run_until_idle().await;
+        assert_eq!(fake.first_entry(), None, "it has given up its entry");
+        assert!(guard.release().await.unwrap_err().is_lost());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn max_hold_ends_the_hold_during_a_stalled_change() {
+    let fake = FakeBackend::new();
+    let limits = HoldLimits { min: Duration::ZERO, max: Some(Duration::from_secs(7)) };
+    let guard = hold(&fake, Mode::Exclusive, limits).await;
+    fake.script([UpdateFault::Stall]);
+    let start = Instant::now();
+    let (first, second) = tokio::join!(set_payload(&guard, "a"), set_payload(&guard, "b"));
+    assert!(start.elapsed() <= Duration::from_millis(7_002), "{:?}", start.elapsed());
+    for error in [first.unwrap_err(), second.unwrap_err()] {
+        assert_eq!(error.loss_reason(), Some(LossReason::MaxHoldPassed), "{error}");
+    }
+    run_until_idle().await;
+    assert_eq!(fake.first_entry(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_comes_after_the_changes_before_it() {
+    let fake = FakeBackend::new();
+    let guard = held(&fake).await;
+    fake.script([UpdateFault::Fail(BackendErrorKind::Unavailable)]);
+    {
+        let saying = set_payload(&guard, "a");
+        tokio::pin!(saying);
+        assert!(futures_util::poll!(saying.as_mut()).is_pending());
+    }
+    guard.release().await.unwrap();
+    assert_eq!(fake.first_entry(), None);
+}
+
+/// The hold is over for another reason before the task comes to the release: the release is answered all the same.
+#[tokio::test(start_paused = true)]
+async fn release_succeeds_behind_a_stalled_change() {
+    let fake = FakeBackend::new();
+    let limits = HoldLimits { min: Duration::ZERO, max: Some(Duration::from_secs(7)) };
+    let guard = hold(&fake, Mode::Exclusive, limits).await;
+    fake.script([UpdateFault::Stall]);
+    {
+        let saying = set_payload(&guard, "a");
+        tokio::pin!(saying);
+        assert!(futures_util::poll!(saying.as_mut()).is_pending());
+    }
+    let held = guard.held().clone();
+    guard.release().await.unwrap();
+    assert_eq!((held.lost().await, fake.first_entry()), (LossReason::Released, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn entry_changed_to_another_mode_is_a_loss() {
+    let permits = |count, granted| Mode::Permits { count, limit: 5, granted };
+    for (mode, written, lost) in [
+        (Mode::Exclusive, Mode::Shared, true),
+        (Mode::Shared, Mode::Exclusive, true),
+        (permits(2, false), permits(1, false), true),
+        (permits(2, false), permits(2, true), false),
+    ] {
+        let fake = FakeBackend::new();
+        let guard = hold(&fake, mode, HoldLimits::default()).await;
+        fake.write(move |entry| entry.mode = written);
+        run_until_idle().await;
+        assert_eq!(!guard.held().is_held(), lost, "{mode} turned into {written}");
+        if lost {
+            assert_eq!(guard.held().lost().await, LossReason::EntryRemoved);
+            assert_eq!(fake.first_entry(), None, "what it claims now is nobody's");
+        } else {
+            set_payload(&guard, "a").await.unwrap();
+            assert_eq!(fake.first_entry().unwrap().mode, written, "a change leaves it");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn foreign_value_is_no_loss_and_is_replaced() {
+    let fake = FakeBackend::new();
+    let guard = held(&fake).await;
+    fake.write(set_raw_value(b"\xff\n"));
+    run_until_idle().await;
+    assert!(guard.held().is_held());
+    set_payload(&guard, "a").await.unwrap();
+    assert_eq!(&stored_value(&fake).payload[..], b"a");
+}
+
+/// The holder and others write in every order that the runtime comes up with.
+#[tokio::test(start_paused = true)]
+async fn concurrent_writers_of_one_entry_lose_no_update() {
+    for round in 0..200_u64 {
+        let fake = FakeBackend::new();
+        let guard = held(&fake).await;
+        let mutex = fake.coordinator().await.mutex("one");
+        let pause = |step: u64| tokio::time::sleep(Duration::from_millis((round * 7 + step * 13) % 5));
+        if round % 3 == 0 {
+            fake.script([UpdateFault::LoseReply, UpdateFault::LoseReply]);
+        }
+        let holder = async {
+            for step in 0..10_u64 {
+                set_payload(&guard, step.to_string()).await.unwrap();
+                pause(step).await;
+            }
+        };
+        let asker = async {
+            pause(round / 5).await;
+            mutex.ask_to_release("somebody").await.unwrap()
+        };
+        let ((), asked) = tokio::join!(holder, asker);
+        assert!(asked);
+        assert_eq!(
+            (&stored_value(&fake).payload[..], stored_value(&fake).release_requested_by.as_deref()),
+            (&b"9"[..], Some("somebody"))
+        );
+        assert_eq!(guard.held().asked_to_release().await, "somebody");
+        guard.release().await.unwrap();
+        assert_eq!(fake.first_entry(), None);
+    }
+}

@@ -1,0 +1,246 @@
+//! What the tasks of one coordinator share, and the driver: the thread or runtime that they run on.
+
+pub(crate) mod acquisition;
+#[cfg(test)]
+pub(crate) mod fake_backend;
+pub(crate) mod held;
+pub(crate) mod hold_task;
+mod inline_task;
+pub(crate) mod queue_entry;
+pub(crate) mod session_manager;
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use futures_util::future::FutureExt;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::contract::backend::{LockBackend, Session, SessionOptions};
+use crate::contract::backend_error::BackendError;
+use crate::contract::contenders::AttemptIds;
+use crate::contract::holder_info::HolderInfo;
+use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
+use crate::engine::inline_task::{InlineTask, RecentTasks};
+use crate::error::{Error, ErrorKind};
+use crate::observability::status::{SessionState, Status};
+use crate::observability::{AlertSink, Alerts};
+use crate::util::environment::RandomSource;
+use crate::util::poll_hook::PollHook;
+use crate::util::sync::Mutex;
+
+/// What the tasks of one coordinator share. It holds no handle of the coordinator, so that it does not keep it alive.
+pub(crate) struct Engine {
+    pub(crate) backend: Arc<dyn LockBackend>,
+    pub(crate) backend_name: &'static str,
+    /// See [`Capabilities::direct_requests`](crate::Capabilities::direct_requests).
+    pub(crate) direct_requests: bool,
+    pub(crate) options: SessionOptions,
+    pub(crate) holder: Arc<HolderInfo>,
+    pub(crate) epoch: u32,
+    pub(crate) request_timeout: Duration,
+    pub(crate) driver: Driver,
+    pub(crate) random_source: RandomSource,
+    pub(crate) alerts: Option<Alerts>,
+    pub(crate) current_session: watch::Receiver<CurrentSession>,
+    pub(crate) status: watch::Sender<Status>,
+    /// Every acquisition from its enqueue to the confirmed end of its entry, and every request beside them.
+    pub(crate) acquisitions: TaskTracker,
+    /// Nothing new is accepted, and holders are asked to stop.
+    pub(crate) draining: CancellationToken,
+    /// What is still there is given up without a withdrawal.
+    pub(crate) abandon: CancellationToken,
+}
+
+/// A session in use.
+pub(crate) struct LiveSession {
+    pub(crate) session: Arc<dyn Session>,
+    pub(crate) attempts: AttemptIds,
+    pub(crate) random_source: RandomSource,
+}
+
+impl LiveSession {
+    pub(crate) fn liveness(&self) -> &Arc<LivenessCell> {
+        self.session.liveness()
+    }
+
+    /// Notes that the service says that the session is over, and answers why: the backend may have told more of it before.
+    pub(crate) fn mark_ended(&self) -> LossReason {
+        self.liveness().end(LossReason::SessionEnded);
+        match self.liveness().current() {
+            Liveness::Lost(reason) => reason,
+            Liveness::Live { .. } | Liveness::Suspect { .. } => LossReason::SessionEnded,
+        }
+    }
+}
+
+/// What acquisitions see of the keeper.
+#[derive(Clone, Default)]
+pub(crate) struct CurrentSession {
+    pub(crate) live: Option<Arc<LiveSession>>,
+    /// Why there is none, if the last try to open one failed.
+    pub(crate) error: Option<Arc<BackendError>>,
+}
+
+/// Why there is no session to be had.
+pub(crate) enum NoSession {
+    /// Opening one failed for a reason that waiting does not cure.
+    Refused(Arc<BackendError>),
+    /// The coordinator is shut down.
+    Closed,
+    /// The keeper is gone with its runtime, and so is whoever asks, soon.
+    DriverGone,
+}
+
+impl Engine {
+    /// Starts a task that a shutdown waits for.
+    pub(crate) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        self.driver.spawn(self.acquisitions.track_future(task))
+    }
+
+    /// Begins a task that a shutdown waits for, for somebody who attends to it.
+    pub(crate) fn start_inline(&self, task: impl Future<Output = ()> + Send + 'static) -> Arc<InlineTask> {
+        let task = self.acquisitions.track_future(task);
+        match self.direct_requests {
+            true => InlineTask::start(&self.driver, task),
+            false => InlineTask::spawn_on_driver(&self.driver, task),
+        }
+    }
+
+    /// The session, once there is one that lives.
+    pub(crate) async fn live_session(&self) -> Result<Arc<LiveSession>, NoSession> {
+        let mut sessions = self.current_session.clone();
+        loop {
+            {
+                let current = sessions.borrow_and_update();
+                match (&current.live, &current.error) {
+                    (Some(live), _) if live.liveness().is_alive() => return Ok(live.clone()),
+                    (None, Some(error)) if !error.is_transient() => {
+                        return Err(NoSession::Refused(error.clone()));
+                    }
+                    _ => {}
+                }
+            }
+            if sessions.changed().await.is_err() {
+                // A keeper that ends by itself has drained before.
+                let is_closed = self.draining.is_cancelled();
+                return Err(if is_closed { NoSession::Closed } else { NoSession::DriverGone });
+            }
+        }
+    }
+
+    /// Why there is no session at the moment, where that is known.
+    pub(crate) fn connection_error(&self) -> Option<Arc<BackendError>> {
+        self.current_session.borrow().error.clone()
+    }
+
+    pub(crate) fn alert_sink(&self) -> AlertSink {
+        AlertSink { alerts: self.alerts.clone(), runtime: self.driver.handle.clone() }
+    }
+
+    pub(crate) fn set_state(&self, state: SessionState) {
+        self.status.send_if_modified(|status| std::mem::replace(&mut status.state, state) != state);
+    }
+}
+
+impl fmt::Debug for Engine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Engine")
+            .field("backend", &self.backend)
+            .field("namespace", &self.options.namespace)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The runtime of the library's own thread, for what a backend offers beside its sessions and has to keep up while the
+/// application blocks its own runtime.
+///
+/// # Errors
+/// [`ErrorKind::DriverGone`] if the thread cannot be started.
+pub fn driver_runtime() -> Result<Handle, Error> {
+    Ok(Driver::global()?.handle)
+}
+
+/// The runtime that a coordinator's sessions are driven on.
+#[derive(Debug, Clone)]
+pub(crate) struct Driver {
+    handle: Handle,
+    poll_hook: Option<PollHook>,
+    recent_tasks: Arc<RecentTasks>,
+}
+
+impl Driver {
+    /// The library's own thread.
+    pub(crate) fn global() -> Result<Self, Error> {
+        static OWN: Mutex<Option<Driver>> = Mutex::new(None);
+        let mut own = OWN.lock();
+        Ok(match &*own {
+            Some(driver) => driver.clone(),
+            None => own.insert(Self::on_runtime(start_thread().map_err(thread_start_error)?)).clone(),
+        })
+    }
+
+    /// A runtime of the application's.
+    pub(crate) fn on_runtime(handle: Handle) -> Self {
+        Self { handle, poll_hook: None, recent_tasks: Arc::default() }
+    }
+
+    /// The same, whose tasks pass that gate.
+    pub(crate) fn with_poll_hook(self, poll_hook: PollHook) -> Self {
+        Self { poll_hook: Some(poll_hook), ..self }
+    }
+
+    /// Starts a task.
+    ///
+    /// Boxed: what a runtime does with its tasks is compiled for each type of them, in every program that uses this crate.
+    pub(crate) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        let task = task.boxed();
+        match &self.poll_hook {
+            Some(poll_hook) => self.handle.spawn(poll_hook.clone().wrap(task)),
+            None => self.handle.spawn(task),
+        }
+    }
+
+    pub(crate) fn poll_hook(&self) -> Option<&PollHook> {
+        self.poll_hook.as_ref()
+    }
+
+    pub(crate) fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// The errands that began lately.
+    pub(crate) fn recent_tasks(&self) -> &Arc<RecentTasks> {
+        &self.recent_tasks
+    }
+}
+
+fn thread_start_error(error: io::Error) -> Error {
+    Error::new(ErrorKind::DriverGone, "connect", format!("the driver's thread could not be started: {error}"))
+        .with_source(error)
+}
+
+fn start_thread() -> io::Result<Handle> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    std::thread::Builder::new()
+        .name("leasehold-driver".into())
+        .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+    Ok(handle)
+}
+
+#[cfg(test)]
+mod tests;

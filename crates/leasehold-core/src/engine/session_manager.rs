@@ -1,0 +1,233 @@
+//! Keeps a coordinator in a session.
+//!
+//! # Implementation
+//!
+//! One task a coordinator, on the driver: opens a session, publishes it in a `watch` channel (the slot), follows its
+//! liveness (which also enforces the local deadline), and when it is lost opens the next one, with a backoff. It is
+//! the only writer of slot and status. A session whose deadline passed while the service was not reached may still exist there. It is closed
+//! at once, and once more when the next one is open and before that is published: so no acquisition waits behind an entry of this process's dead session.
+//! The task ends
+//!
+//! - when the first session cannot be opened and the caller wanted to know at once (`first` is answered),
+//! - on a shutdown command: it drains, then closes the session,
+//! - when the command channel closes, that is when the last handle of the coordinator and the last guard are gone: as by a
+//!   shutdown, since nothing can be held any more, but for withdrawals that are still under way.
+//!
+//! Nobody awaits the task, so it is never dropped at an await but with its runtime; then the slot's sender goes, and waiters
+//! see that there will be no session any more. Whoever asked for a shutdown is told by its channel, as in [`crate::engine::hold_task`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_channel::mpsc;
+use futures_util::stream::StreamExt;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::contenders::AttemptIds;
+use crate::contract::session_deadline::{Liveness, LossReason};
+use crate::engine::{CurrentSession, Engine, LiveSession};
+use crate::observability::status::SessionState;
+use crate::observability::{self, SessionObserver};
+use crate::util::environment::Backoff;
+
+/// Asks the keeper to shut down; it answers how many acquisitions had not ended when `grace` was over.
+pub(crate) struct Shutdown {
+    pub(crate) grace: Duration,
+    pub(crate) done: oneshot::Sender<usize>,
+}
+
+pub(crate) struct SessionManager {
+    engine: Arc<Engine>,
+    current_session: watch::Sender<CurrentSession>,
+    commands: mpsc::UnboundedReceiver<Shutdown>,
+}
+
+enum StopReason {
+    SessionLost(LossReason),
+    Command(Option<Shutdown>),
+}
+
+impl SessionManager {
+    pub(crate) fn new(
+        engine: Arc<Engine>,
+        current_session: watch::Sender<CurrentSession>,
+        commands: mpsc::UnboundedReceiver<Shutdown>,
+    ) -> Self {
+        Self { engine, current_session, commands }
+    }
+
+    /// Runs until the coordinator is closed. With `first`, it answers there how the first try to open a session went, and
+    /// gives up if it failed.
+    pub(crate) async fn run(mut self, mut first: Option<oneshot::Sender<Result<(), Arc<BackendError>>>>) {
+        let mut backoff = self.backoff();
+        let mut expired: Option<Arc<LiveSession>> = None;
+        loop {
+            let opened = tokio::select! {
+                opened = open(&self.engine) => opened,
+                command = self.commands.next() => return self.shut_down(command, None).await,
+            };
+            match opened {
+                Ok(live) => {
+                    backoff = self.backoff();
+                    if let Some(expired) = expired.take() {
+                        tokio::select! {
+                            _ = timeout(self.engine.request_timeout, expired.session.close()) => {}
+                            command = self.commands.next() => return self.shut_down(command, Some(live)).await,
+                        }
+                    }
+                    self.publish_session(&live);
+                    if let Some(first) = first.take() {
+                        let _ = first.send(Ok(()));
+                    }
+                    match self.monitor_session(&live).await {
+                        StopReason::SessionLost(reason) => {
+                            expired = (reason == LossReason::DeadlinePassed).then(|| live.clone());
+                            self.discard(live);
+                        }
+                        StopReason::Command(command) => return self.shut_down(command, Some(live)).await,
+                    }
+                }
+                Err(error) => {
+                    let error = Arc::new(error.with_connect_remedy());
+                    observability::session_refused(self.engine.backend_name, &error);
+                    if let Some(first) = first.take() {
+                        self.engine.set_state(SessionState::Closed);
+                        let _ = first.send(Err(error));
+                        return;
+                    }
+                    self.engine.status.send_modify(|s| s.last_error = Some(error.to_string()));
+                    self.current_session.send_replace(CurrentSession { live: None, error: Some(error) });
+                    tokio::select! {
+                        () = sleep(backoff.next_delay()) => {}
+                        command = self.commands.next() => return self.shut_down(command, None).await,
+                    }
+                }
+            }
+        }
+    }
+
+    fn backoff(&self) -> Backoff {
+        Backoff::with_random_source(
+            Duration::from_millis(50),
+            Duration::from_secs(5),
+            self.engine.random_source.clone(),
+        )
+    }
+
+    fn publish_session(&self, live: &Arc<LiveSession>) {
+        self.engine.status.send_modify(|status| {
+            status.state = SessionState::Live;
+            status.session = Some(live.session.id());
+            status.ttl = Some(live.session.ttl());
+        });
+        self.current_session.send_replace(CurrentSession { live: Some(live.clone()), error: None });
+    }
+
+    /// Follows the session until it is lost or a command comes.
+    async fn monitor_session(&mut self, live: &Arc<LiveSession>) -> StopReason {
+        let liveness = live.liveness().clone();
+        let mut observer =
+            SessionObserver::new(self.engine.backend_name, live.session.clone(), self.engine.alert_sink());
+        let mut states = liveness.subscribe();
+        let lost = liveness.lost();
+        tokio::pin!(lost);
+        loop {
+            tokio::select! {
+                reason = &mut lost => {
+                    observer.on_lost(reason);
+                    self.engine.status.send_modify(|status| {
+                        status.state = SessionState::Connecting;
+                        status.session = None;
+                        status.last_error = Some(reason.to_string());
+                    });
+                    return StopReason::SessionLost(reason);
+                }
+                // The cell, which `liveness` keeps alive, is the sender: this fails never.
+                Ok(()) = states.changed() => {
+                    let seen = *states.borrow_and_update();
+                    observer.on_liveness_changed(seen);
+                    let state = match seen {
+                        Liveness::Live { .. } => SessionState::Live,
+                        Liveness::Suspect { .. } => SessionState::Suspect,
+                        Liveness::Lost(_) => continue,
+                    };
+                    self.engine.set_state(state);
+                }
+                command = self.commands.next() => return StopReason::Command(command),
+            }
+        }
+    }
+
+    /// Ends a session that is lost here: the service may still keep it, and what it held is free the sooner it knows.
+    fn discard(&self, live: Arc<LiveSession>) {
+        self.current_session.send_replace(CurrentSession::default());
+        let bound = self.engine.request_timeout;
+        self.engine.driver.spawn(async move { timeout(bound, live.session.close()).await });
+    }
+
+    /// Drains, closes the session, and answers every command that has come.
+    async fn shut_down(mut self, command: Option<Shutdown>, live: Option<Arc<LiveSession>>) {
+        let engine = self.engine.clone();
+        engine.set_state(SessionState::Draining);
+        engine.draining.cancel();
+        engine.acquisitions.close();
+        // Without a command nothing is held; what may be left are withdrawals, which end with the session at the latest.
+        let grace = command.as_ref().map_or(engine.request_timeout, |c| c.grace);
+        let drained = timeout(grace, self.drain(live.as_deref())).await.is_ok();
+        // Whoever has come since everything had ended is turned away, and is nothing that is left.
+        let left = if drained { 0 } else { engine.acquisitions.len() };
+        engine.abandon.cancel();
+        if let Some(live) = live {
+            observability::session_closed(engine.backend_name, &*live.session);
+            self.current_session.send_replace(CurrentSession::default());
+            if drained || command.is_none() {
+                let _ = timeout(engine.request_timeout, live.session.close()).await;
+            } else {
+                // Work may still go on under a lock of this session. Its holder has been told; it has a TTL to hear of it.
+                engine.driver.spawn(async move {
+                    sleep(live.session.ttl()).await;
+                    live.session.close().await;
+                });
+            }
+        }
+        engine.set_state(SessionState::Closed);
+        self.commands.close();
+        let mut next = command;
+        while let Some(command) = next {
+            let _ = command.done.send(left);
+            next = self.commands.next().await;
+        }
+    }
+
+    /// Waits until no acquisition is left. The deadline is enforced meanwhile: a guard may still be held.
+    async fn drain(&self, live: Option<&LiveSession>) {
+        let acquisitions = &self.engine.acquisitions;
+        match live {
+            Some(live) => {
+                tokio::select! {
+                    () = acquisitions.wait() => {}
+                    _ = live.liveness().lost() => acquisitions.wait().await,
+                }
+            }
+            None => acquisitions.wait().await,
+        }
+    }
+}
+
+async fn open(engine: &Engine) -> Result<Arc<LiveSession>, BackendError> {
+    let attempts = AttemptIds::with_random_source(&engine.random_source).map_err(|error| {
+        BackendError::new(BackendErrorKind::Unavailable, "the system gives no randomness").with_source(error)
+    })?;
+    let opened = engine.backend.open_session(engine.options.clone()).await;
+    let session = opened.map_err(|error| match error.kind() {
+        // A process that was paused, or a service that was slow, for longer than the TTL. The next one may live.
+        BackendErrorKind::SessionLost => {
+            let message = "the session ended while it was opened";
+            BackendError::new(BackendErrorKind::Unavailable, message).with_source(error)
+        }
+        _ => error,
+    })?;
+    Ok(Arc::new(LiveSession { session, attempts, random_source: engine.random_source.clone() }))
+}

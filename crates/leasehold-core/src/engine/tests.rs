@@ -1,0 +1,76 @@
+//! Who waits for an answer while the driver's runtime ends hears that there is none, whoever is first.
+
+use std::pin::Pin;
+use std::sync::Barrier;
+use std::thread;
+use std::time::Duration;
+
+use futures_util::future::FutureExt;
+use tokio::runtime::Builder;
+use tokio::time::sleep;
+
+use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
+use crate::contract::contenders::Mode;
+use crate::contract::key_path::Kind;
+use crate::engine::fake_backend::FakeBackend;
+use crate::engine::hold_task::EntryPatch;
+use crate::rules::AlwaysGranted;
+use crate::util::acquire_timeout::AcquireTimeout;
+
+/// How many ask in a round, since each of them may meet the drop of the task that is to answer.
+const CALLERS: usize = 4;
+
+/// Lets all ask while the runtime is dropped that their tasks are on.
+fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl Fn(T) -> F) {
+    let is_unanswered = |asked: &mut Pin<Box<F>>| asked.now_or_never().is_none();
+    for round in 0..500 {
+        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let mut asked: Vec<_> = runtime.block_on(async {
+            let mut asked = Vec::new();
+            for _ in 0..CALLERS {
+                asked.push(Box::pin(ask(prepare().await)));
+            }
+            // The driver has the tasks then.
+            sleep(Duration::from_secs(1)).await;
+            asked
+        });
+        let together = Barrier::new(2);
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                together.wait();
+                drop(runtime);
+            });
+            together.wait();
+            asked.retain_mut(is_unanswered);
+        });
+        asked.retain_mut(is_unanswered);
+        assert_eq!(asked.len(), 0, "unanswered in round {round}");
+    }
+}
+
+async fn held() -> HeldGuard {
+    let resource = Resource::new(FakeBackend::new().coordinator().await, Kind::Group, "one");
+    let join = AcquireOptions::new("join", &AlwaysGranted, Mode::Shared, AcquireTimeout::Never);
+    resource.acquire_without_timeout(join).await.unwrap()
+}
+
+#[test]
+fn release_returns_when_the_driver_is_dropped() {
+    assert_all_calls_return(held, HeldGuard::release);
+}
+
+#[test]
+fn entry_change_returns_when_the_driver_is_dropped() {
+    assert_all_calls_return(held, |guard| async move {
+        guard.change("proclaim", EntryPatch { payload: Some("a".into()), ..EntryPatch::default() }).await
+    });
+}
+
+#[test]
+fn shutdown_returns_when_the_driver_is_dropped() {
+    let connected = async || FakeBackend::new().coordinator().await;
+    assert_all_calls_return(
+        connected,
+        |coordinator| async move { coordinator.shutdown(Duration::ZERO).await },
+    );
+}

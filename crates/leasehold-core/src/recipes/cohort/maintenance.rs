@@ -1,0 +1,138 @@
+//! The task that sees to the entry of a cohort.
+//!
+//! # Implementation
+//!
+//! See [`crate::recipes::cohort`]. It runs on the driver from the first who waits for an entry until there is neither an entry nor anybody who
+//! waits. It is woken by the end of the entry's hold, whoever has ended it, and by the bell; then it looks at the state, and concludes
+//! nothing from the waking itself.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::queue_watch;
+use super::shared::{CohortShared, WeakShared};
+use super::state::MaintenanceAction;
+use crate::client::coordinator::{AcquireOptions, HeldGuard};
+use crate::contract::session_deadline::LossReason;
+use crate::error::{Error, ErrorKind};
+use crate::util::acquire_timeout::AcquireTimeout;
+
+/// Starts the keeper.
+pub(super) fn start(shared: &Arc<CohortShared>) {
+    let maintenance = CohortMaintenance { shared: Arc::downgrade(shared), has_ended: false };
+    // On a runtime that is gone it is dropped at once, which tells those who wait.
+    shared.mutex.resource().coordinator().engine().driver.spawn(maintenance.run());
+}
+
+struct CohortMaintenance {
+    shared: WeakShared,
+    has_ended: bool,
+}
+
+impl CohortMaintenance {
+    async fn run(mut self) {
+        // Whether those who wait were told of the shutdown.
+        let mut shutdown_handled = false;
+        while let Some(shared) = self.shared.upgrade() {
+            let task = shared.state.lock().next_maintenance_action();
+            match task {
+                MaintenanceAction::Acquire { only_if_free } => acquire(&shared, only_if_free).await,
+                MaintenanceAction::Release(entry, turn) => {
+                    if let Some(turn) = turn {
+                        // It takes over the reason, and is counted.
+                        turn.is_held();
+                    }
+                    // Awaited, so that who tries to lock next does not meet it. A release that nobody confirms goes on.
+                    let _ = entry.release().await;
+                }
+                MaintenanceAction::Hold { entry, rest } => {
+                    let engine = shared.mutex.resource().coordinator().engine().clone();
+                    let wake_maintenance = shared.wake_maintenance.clone();
+                    // From here on the members may go, and the entry with them.
+                    drop(shared);
+                    tokio::select! {
+                        biased;
+                        _ = entry.lost() => {}
+                        () = wake_maintenance.notified() => {}
+                        () = engine.draining.cancelled(), if !shutdown_handled => {
+                            shutdown_handled = true;
+                            self.shut_down();
+                        }
+                        seen = queue_watch::watch_contention(&engine, &entry, rest) => {
+                            if let (Some(seen), Some(shared)) = (seen, self.shared.upgrade()) {
+                                shared.state.lock().record_contention(&entry, &seen);
+                            }
+                        }
+                    }
+                }
+                MaintenanceAction::Exit => {
+                    self.has_ended = true;
+                    return;
+                }
+            }
+        }
+        self.has_ended = true;
+    }
+
+    /// The coordinator drains: nobody gets a turn any more.
+    fn shut_down(&self) {
+        let Some(shared) = self.shared.upgrade() else { return };
+        let waiters = shared.state.lock().take_waiters(false);
+        let resource = shared.mutex.resource();
+        CohortShared::notify_waiters(waiters, || {
+            Err(resource.error(ErrorKind::Closed, "lock", "the coordinator is shut down"))
+        });
+    }
+}
+
+impl Drop for CohortMaintenance {
+    fn drop(&mut self) {
+        if self.has_ended {
+            return;
+        }
+        if let Some(shared) = self.shared.upgrade() {
+            let waiters = shared.state.lock().on_maintenance_dropped();
+            let resource = shared.mutex.resource();
+            let detail = LossReason::DriverGone.to_string();
+            CohortShared::notify_waiters(waiters, || {
+                Err(resource.error(ErrorKind::DriverGone, "lock", &detail))
+            });
+        }
+    }
+}
+
+/// Acquires an entry for those who wait, as long as somebody does.
+async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
+    let (operation, timeout) =
+        if only_if_free { ("try_lock", AcquireTimeout::Immediate) } else { ("lock", AcquireTimeout::Never) };
+    shared.others_ahead.store(false, Ordering::Relaxed);
+    let request = shared.mutex.acquire_options(operation, timeout);
+    let request = AcquireOptions { waiting_flag: Some(shared.others_ahead.clone()), ..request };
+    let mut acquired = pin!(shared.mutex.resource().acquire_internal(request));
+    let acquired: Result<Option<HeldGuard>, Error> = loop {
+        tokio::select! {
+            biased;
+            acquired = &mut acquired => break acquired,
+            () = shared.wake_maintenance.notified() => {
+                if !shared.state.lock().is_wanted(only_if_free) {
+                    // Dropped, it leaves nothing. Who came since is asked for anew.
+                    return;
+                }
+            }
+        }
+    };
+    let (dismissed, answer) = match acquired {
+        Ok(Some(entry)) => {
+            if let Some(entry) = shared.on_granted(entry, only_if_free) {
+                // Awaited for those who came since.
+                let _ = entry.release().await;
+            }
+            return;
+        }
+        // Only who does not wait is told that others are there.
+        Ok(None) => (shared.state.lock().take_waiters(true), Ok(())),
+        Err(error) => (shared.state.lock().take_waiters(only_if_free), Err(error)),
+    };
+    CohortShared::notify_waiters(dismissed, || answer.clone().map(|()| None));
+}

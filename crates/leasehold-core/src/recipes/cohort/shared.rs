@@ -1,0 +1,233 @@
+//! The tasks of one cohort: how one of them gets a turn, and passes it on.
+//!
+//! # Implementation
+//!
+//! The argument stands in [`crate::recipes::cohort`]. Nothing is woken, dropped or sent under the lock of the state.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep_until};
+
+use super::config::Cohort;
+use super::guard::Turn;
+use super::maintenance;
+use super::state::{Arrival, CohortState, HandoffAction, TurnResult, Waiter};
+use crate::client::coordinator::HeldGuard;
+use crate::client::requests::AbortOnDrop;
+use crate::contract::session_deadline::LossReason;
+use crate::engine::held::Held;
+use crate::error::{Error, ErrorKind};
+use crate::observability::stats::{AcquireOutcome, StatsRecorder};
+use crate::recipes::mutex::Mutex;
+use crate::util::acquire_timeout::AcquireTimeout;
+use crate::util::sync::Mutex as Lock;
+
+/// What the members of a cohort share.
+pub(super) struct CohortShared {
+    pub(super) mutex: Mutex,
+    /// Why nothing can be locked.
+    invalid_reason: Option<&'static str>,
+    pub(super) stats: Arc<StatsRecorder>,
+    pub(super) state: Lock<CohortState>,
+    /// Wakes the keeper.
+    pub(super) wake_maintenance: Arc<Notify>,
+    /// Whether others are ahead of the entry that is asked for.
+    pub(super) others_ahead: Arc<AtomicBool>,
+}
+
+impl CohortShared {
+    pub(super) fn new(mutex: Mutex, cohort: Cohort) -> Self {
+        let stats = Arc::<StatsRecorder>::default();
+        Self {
+            invalid_reason: cohort.invalid_reason(mutex.limits()),
+            state: Lock::new(CohortState::new(cohort, stats.clone())),
+            mutex,
+            stats,
+            wake_maintenance: Arc::default(),
+            others_ahead: Arc::default(),
+        }
+    }
+
+    /// Waits for a turn; `None` if others had the lock for as long as the patience went.
+    pub(super) async fn acquire(
+        self: &Arc<Self>,
+        operation: &'static str,
+        timeout: AcquireTimeout,
+    ) -> Result<Option<Turn>, Error> {
+        let mut call =
+            CallRecorder { stats: &self.stats, since: Instant::now(), outcome: AcquireOutcome::Cancelled };
+        let acquired = self.wait_for_turn(operation, timeout, call.since).await;
+        call.outcome = match &acquired {
+            Ok(Some(_)) => AcquireOutcome::Acquired(call.since.elapsed()),
+            Ok(None) if timeout == AcquireTimeout::Immediate => AcquireOutcome::Contended,
+            Ok(None) => AcquireOutcome::TimedOut,
+            Err(_) => AcquireOutcome::Failed,
+        };
+        acquired
+    }
+
+    async fn wait_for_turn(
+        self: &Arc<Self>,
+        operation: &'static str,
+        timeout: AcquireTimeout,
+        since: Instant,
+    ) -> Result<Option<Turn>, Error> {
+        let error = |kind, detail: &str| self.mutex.resource().error(kind, operation, detail);
+        if let Some(reason) = self.invalid_reason {
+            return Err(error(ErrorKind::InvalidArgument, reason));
+        }
+        let only_if_free = timeout == AcquireTimeout::Immediate;
+        let mut place = WaiterGuard { shared: self, ticket: None };
+        let mut timer = None;
+        loop {
+            let mut answer = None;
+            let arrival = self.state.lock().arrive(place.ticket, only_if_free, || {
+                let (sender, receiver) = oneshot::channel();
+                answer = Some(receiver);
+                sender
+            });
+            let (ticket, start, wake) = match arrival {
+                Arrival::Turn(held) => return Ok(Some(Turn::new(held, self.clone()))),
+                Arrival::Busy => return Ok(None),
+                Arrival::Closed => return Err(error(ErrorKind::Closed, "the coordinator is shut down")),
+                Arrival::Queued { place, start, wake } => (place, start, wake),
+            };
+            place.ticket = Some(ticket);
+            if start {
+                maintenance::start(self);
+            } else if wake {
+                self.wake_maintenance.notify_one();
+            }
+            let gone = || error(ErrorKind::DriverGone, &LossReason::DriverGone.to_string());
+            let Some(mut answer) = answer else { return Err(gone()) };
+            if timer.is_none() {
+                timer = self.start_timer(since, timeout);
+            }
+            let answered = tokio::select! {
+                biased;
+                answered = &mut answer => answered,
+                () = wait_for_timer(&mut timer) => return self.timeout_result(operation),
+            };
+            match answered {
+                // It was lost on its way: then again, on the same place.
+                Ok(Ok(Some(turn))) if !turn.held().is_held() => {}
+                Ok(answer) => {
+                    place.ticket = None;
+                    return answer.map_err(|error| error.with_operation(operation));
+                }
+                Err(_) => return Err(gone()),
+            }
+        }
+    }
+
+    /// Passes when the patience is over, by the driver's clock: the caller may have no runtime.
+    fn start_timer(&self, since: Instant, timeout: AcquireTimeout) -> Option<AbortOnDrop<()>> {
+        let AcquireTimeout::After(timeout) = timeout else { return None };
+        let deadline = since.checked_add(timeout)?;
+        let driver = &self.mutex.resource().coordinator().engine().driver;
+        Some(AbortOnDrop(driver.spawn(sleep_until(deadline))))
+    }
+
+    fn timeout_result(&self, operation: &'static str) -> Result<Option<Turn>, Error> {
+        if self.state.lock().is_held() || self.others_ahead.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let resource = self.mutex.resource();
+        Err(match resource.coordinator().engine().connection_error() {
+            Some(error) => resource.add_context(Error::from_backend(operation, error)),
+            None => resource.error(ErrorKind::Unavailable, operation, "the service did not answer in time"),
+        })
+    }
+
+    /// A turn is over: passes the entry on. Answers the entry if it is to be given up, which its drop does.
+    pub(super) fn on_turn_ended(self: &Arc<Self>, turn: &Held) -> Option<HeldGuard> {
+        let settled = turn.state().end_writes();
+        let next = self.state.lock().on_turn_ended(turn.fencing_token(), settled);
+        self.run_action(next)
+    }
+
+    /// The service has granted an entry. Answers it if nobody wants it.
+    pub(super) fn on_granted(self: &Arc<Self>, entry: HeldGuard, only_if_free: bool) -> Option<HeldGuard> {
+        let next = self.state.lock().on_granted(entry, only_if_free);
+        self.run_action(next)
+    }
+
+    fn run_action(self: &Arc<Self>, mut next: HandoffAction) -> Option<HeldGuard> {
+        loop {
+            match next {
+                HandoffAction::Nothing => return None,
+                HandoffAction::Release(entry) => return Some(entry),
+                HandoffAction::WatchQueue => {
+                    self.wake_maintenance.notify_one();
+                    return None;
+                }
+                HandoffAction::GrantTurn(waiter, held) => {
+                    let turn = Turn::new(held, self.clone());
+                    match waiter.reply.send(Ok(Some(turn))) {
+                        // Gone at this moment. In a loop, since many may go at once.
+                        Err(Ok(Some(turn))) => {
+                            let held = turn.into_unused_hold();
+                            next = self.state.lock().on_turn_ended(held.fencing_token(), true);
+                        }
+                        _ => return None,
+                    }
+                }
+            }
+        }
+    }
+
+    /// Tells them something else than a turn.
+    pub(super) fn notify_waiters(waiters: Vec<Waiter>, answer: impl Fn() -> TurnResult) {
+        for waiter in waiters {
+            // Whoever has asked may be gone.
+            let _ = waiter.reply.send(answer());
+        }
+    }
+}
+
+/// Resolves when the time has passed, if there is an end of it.
+async fn wait_for_timer(timer: &mut Option<AbortOnDrop<()>>) {
+    if let Some(running) = timer {
+        if running.await.is_some() {
+            return;
+        }
+        // The driver is gone, of which whoever waits is told.
+        *timer = None;
+    }
+    std::future::pending().await
+}
+
+/// A place among those who wait, until it is dropped.
+struct WaiterGuard<'a> {
+    shared: &'a CohortShared,
+    ticket: Option<u64>,
+}
+
+impl Drop for WaiterGuard<'_> {
+    fn drop(&mut self) {
+        let Some(ticket) = self.ticket else { return };
+        let (waiter, wake) = self.shared.state.lock().remove_waiter(ticket);
+        drop(waiter);
+        if wake {
+            self.shared.wake_maintenance.notify_one();
+        }
+    }
+}
+
+/// Counts a call when it ends, however it does.
+struct CallRecorder<'a> {
+    stats: &'a StatsRecorder,
+    since: Instant,
+    outcome: AcquireOutcome,
+}
+
+impl Drop for CallRecorder<'_> {
+    fn drop(&mut self) {
+        self.stats.record_acquisition(self.outcome);
+    }
+}
+
+/// As the keeper knows them: so that it keeps neither the entry nor the coordinator for members that are gone.
+pub(super) type WeakShared = Weak<CohortShared>;

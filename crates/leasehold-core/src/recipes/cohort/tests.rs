@@ -1,0 +1,242 @@
+//! Turns, limits and lingering, on paused time.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Cohort, CohortMutex};
+use crate::client::coordinator::Coordinator;
+use crate::contract::session_deadline::LossReason;
+use crate::engine::fake_backend::FakeBackend;
+use crate::error::ErrorKind;
+
+const MAX_TIME: Duration = Duration::from_millis(100);
+
+async fn setup(cohort: Cohort) -> (FakeBackend, Coordinator, CohortMutex) {
+    let fake = FakeBackend::new();
+    let coordinator = fake.coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(cohort);
+    (fake, coordinator, mutex)
+}
+
+fn lingering() -> Cohort {
+    Cohort::new().max_time(MAX_TIME).linger(Duration::from_secs(10))
+}
+
+/// On paused time a sleep ends when everything else is idle.
+async fn run_until_idle() {
+    sleep(Duration::from_millis(1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn turns_share_an_entry_until_there_are_too_many() {
+    let (fake, _, mutex) = setup(lingering().max_turns(3)).await;
+    let mut tokens = Vec::new();
+    for _ in 0..7 {
+        tokens.push(mutex.lock().await.unwrap().fencing_token());
+    }
+    assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "{tokens:?}");
+    let turns: Vec<_> = tokens.iter().map(|token| token.sub_order()).collect();
+    assert_eq!(turns, [0, 1, 2, 0, 1, 2, 0]);
+    assert_eq!((mutex.stats().acquisitions(), mutex.mutex().stats().acquisitions()), (7, 3));
+    assert_eq!(mutex.stats().holds.count(), 7);
+    drop(mutex);
+    run_until_idle().await;
+    assert!(fake.first_entry().is_none(), "it does not linger for members that are gone");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_tasks_have_their_turns_in_order() {
+    let (_fake, _, mutex) = setup(Cohort::new()).await;
+    let first = mutex.lock().await.unwrap();
+    let (sender, mut order) = tokio::sync::mpsc::unbounded_channel();
+    for number in 0..10 {
+        let (mutex, sender) = (mutex.clone(), sender.clone());
+        tokio::spawn(async move {
+            let guard = mutex.lock().await.unwrap();
+            sender.send((number, guard.fencing_token())).unwrap();
+        });
+        run_until_idle().await;
+    }
+    let entry = first.fencing_token().order();
+    first.release().await.unwrap();
+    for number in 0..10 {
+        let (requester, token) = order.recv().await.unwrap();
+        assert_eq!((requester, token.order(), token.sub_order()), (number, entry, number + 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_cohort_config_or_name_is_refused() {
+    let (fake, coordinator, _) = setup(Cohort::new()).await;
+    let mutex = coordinator.mutex("one");
+    for refused in [
+        mutex.cohort(Cohort::new().max_turns(0)),
+        mutex.cohort(Cohort::new().max_time(Duration::ZERO)),
+        mutex.clone().min_hold(Duration::from_secs(1)).cohort(Cohort::new()),
+        mutex.clone().max_hold(MAX_TIME).cohort(lingering()),
+    ] {
+        assert_eq!(refused.lock().await.unwrap_err().kind(), ErrorKind::InvalidArgument);
+    }
+    let error = coordinator.mutex("").cohort(Cohort::new()).try_lock().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::InvalidName);
+    assert!(fake.first_entry().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn ended_turn_stays_ended_during_the_next_turn() {
+    let (_fake, _, mutex) = setup(lingering()).await;
+    let first = mutex.lock().await.unwrap();
+    let (held, lost) = (first.held(), first.lost());
+    drop(first);
+    let second = mutex.lock().await.unwrap();
+    assert!(!held.is_held() && second.is_held());
+    assert_eq!((lost.await, held.lost().await), (LossReason::Released, LossReason::Released));
+    assert!(held.cancellation_token().is_cancelled() && !second.cancellation_token().is_cancelled());
+    assert_eq!(held.while_held(async {}).await.unwrap_err().loss_reason(), Some(LossReason::Released));
+    second.release().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_with_an_open_write_is_not_passed_on() {
+    let (_fake, _, mutex) = setup(lingering()).await;
+    let first = mutex.lock().await.unwrap();
+    let held = first.held();
+    // One that is known to be done, and one that is not when the turn is over.
+    held.state().begin_write().unwrap().resolve();
+    let open = held.state().begin_write().unwrap();
+    first.release().await.unwrap();
+    assert!(held.state().begin_write().is_none(), "nor does another one begin");
+    let second = mutex.lock().await.unwrap();
+    assert!(second.fencing_token().order() > held.fencing_token().order());
+    open.resolve();
+    // Dropped, nobody will ever know.
+    drop(second.state().begin_write().unwrap());
+    let before = second.fencing_token();
+    drop(second);
+    let third = mutex.lock().await.unwrap();
+    assert!(third.fencing_token().order() > before.order());
+    third.state().begin_write().unwrap().resolve();
+    let before = third.fencing_token();
+    drop(third);
+    assert_eq!(mutex.lock().await.unwrap().fencing_token().order(), before.order());
+}
+
+#[tokio::test(start_paused = true)]
+async fn uncontended_entry_lingers_for_the_configured_time() {
+    let (fake, _, mutex) = setup(lingering()).await;
+    let first = mutex.lock().await.unwrap().fencing_token();
+    // Far beyond the time of the turns.
+    sleep(Duration::from_secs(9)).await;
+    let again = mutex.lock().await.unwrap().fencing_token();
+    assert_eq!((again.order(), again.sub_order()), (first.order(), 1));
+    let since = Instant::now();
+    sleep(Duration::from_millis(9_900)).await;
+    assert!(fake.first_entry().is_some());
+    while fake.first_entry().is_some() {
+        run_until_idle().await;
+    }
+    assert!(since.elapsed() < Duration::from_millis(10_100), "{:?}", since.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn turns_end_when_their_time_is_over() {
+    let (_fake, _, mutex) = setup(lingering()).await;
+    let first = mutex.lock().await.unwrap();
+    let second = tokio::spawn({
+        let mutex = mutex.clone();
+        async move { mutex.lock().await.unwrap().fencing_token() }
+    });
+    sleep(MAX_TIME).await;
+    assert!(first.is_held(), "the turn itself is not cut");
+    let before = first.fencing_token();
+    drop(first);
+    assert!(second.await.unwrap().order() > before.order(), "somebody else may have waited");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_outside_the_cohort_ends_the_lingering() {
+    let (_fake, coordinator, mutex) = setup(lingering()).await;
+    let other = coordinator.mutex("one");
+    for _ in 0..3 {
+        mutex.lock().await.unwrap().release().await.unwrap();
+        run_until_idle().await;
+        let before = Instant::now();
+        other.lock().await.unwrap().release().await.unwrap();
+        assert!(before.elapsed() < Duration::from_millis(20), "{:?}", before.elapsed());
+    }
+    drop(mutex.lock().await.unwrap());
+    assert!(other.try_lock().await.unwrap().is_none(), "a try does not wait, and changes nothing");
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropping_a_lost_guard_does_not_end_the_next_turn() {
+    let fake = FakeBackend::new();
+    let mutex = fake.coordinator().await.mutex("one").max_hold(MAX_TIME * 2).cohort(lingering());
+    let first = mutex.lock().await.unwrap();
+    let next = tokio::spawn({
+        let mutex = mutex.clone();
+        async move { mutex.lock().await.unwrap() }
+    });
+    assert_eq!(first.lost().await, LossReason::MaxHoldPassed);
+    let next = next.await.unwrap();
+    assert!(next.is_held() && next.fencing_token().order() > first.fencing_token().order());
+    drop(first);
+    assert!(next.is_held() && mutex.try_lock().await.unwrap().is_none());
+    assert_eq!(mutex.stats().losses, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeout_of_one_waiter_does_not_affect_other_waiters() {
+    let (_fake, _, mutex) = setup(Cohort::new().max_time(Duration::from_secs(100))).await;
+    let first = mutex.lock().await.unwrap();
+    assert!(mutex.try_lock().await.unwrap().is_none());
+    let waiting = tokio::spawn({
+        let mutex = mutex.clone();
+        async move { mutex.lock().await.unwrap().fencing_token() }
+    });
+    let before = Instant::now();
+    assert!(mutex.try_lock_for(Duration::from_secs(5)).await.unwrap().is_none());
+    assert_eq!(before.elapsed().as_secs(), 5);
+    assert!(timeout(Duration::from_secs(1), mutex.lock()).await.is_err());
+    let token = first.fencing_token();
+    drop(first);
+    assert_eq!(waiting.await.unwrap().order(), token.order());
+    let stats = mutex.stats();
+    assert_eq!((stats.contended, stats.timed_out, stats.cancelled, stats.acquisitions()), (1, 1, 1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_lock_does_not_inherit_a_cancelled_wait() {
+    let (_fake, coordinator, mutex) = setup(Cohort::new()).await;
+    let held = coordinator.mutex("one").lock().await.unwrap();
+    assert!(timeout(Duration::from_secs(1), mutex.lock()).await.is_err());
+    // The keeper has not heard yet that he is gone.
+    let tried = timeout(Duration::from_secs(1), mutex.try_lock()).await;
+    assert!(tried.expect("it waits for nobody").unwrap().is_none());
+    held.release().await.unwrap();
+    run_until_idle().await;
+    assert!(mutex.try_lock().await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_ends_the_waits_and_the_lingering() {
+    let (fake, coordinator, mutex) = setup(lingering()).await;
+    let first = mutex.lock().await.unwrap();
+    let waiting = tokio::spawn({
+        let mutex = mutex.clone();
+        async move { mutex.lock().await.map(|_| ()).unwrap_err().kind() }
+    });
+    run_until_idle().await;
+    let shutdown = tokio::spawn({
+        let coordinator = coordinator.clone();
+        async move { coordinator.shutdown(Duration::from_secs(10)).await }
+    });
+    assert_eq!(waiting.await.unwrap(), ErrorKind::Closed);
+    assert!(first.is_held() && first.cancellation_token().is_cancelled());
+    assert_eq!(mutex.lock().await.unwrap_err().kind(), ErrorKind::Closed);
+    drop(first);
+    shutdown.await.unwrap().unwrap();
+    assert!(fake.first_entry().is_none());
+    assert_eq!(mutex.lock().await.unwrap_err().kind(), ErrorKind::Closed);
+}

@@ -1,0 +1,282 @@
+//! The two passages of a party, in and out, as steps that look, decide and wait. The argument for them is at the
+//! head of
+//! [`crate::recipes::double_barrier`].
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+
+use super::round::{Round, RoundPhase};
+use crate::client::requests::Condition;
+use crate::contract::backend::{Queue, RegisterWrite, RegisterWriteOutcome, WatchTarget};
+use crate::contract::backend_error::BackendError;
+use crate::contract::contenders::{AttemptId, Mode};
+use crate::contract::key_path::KeyPath;
+use crate::engine::LiveSession;
+
+/// Why a passage failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum BarrierFailure {
+    PeerLost,
+    /// Others count this many parties.
+    Mismatch(u32),
+    /// The party's own entry is gone.
+    Lost,
+}
+
+/// The mode of a party that has come.
+pub(super) fn entering_mode(parties: u32) -> Mode {
+    Mode::Permits { count: 1, limit: parties, granted: false }
+}
+
+/// The mode of a party that has left: the flag is its word for it.
+pub(super) fn leaving_mode(parties: u32) -> Mode {
+    Mode::Permits { count: 1, limit: parties, granted: true }
+}
+
+/// The barrier as one party sees it.
+#[derive(Clone)]
+pub(super) struct PartyView {
+    pub(super) queue: KeyPath,
+    pub(super) register: KeyPath,
+    pub(super) attempt: AttemptId,
+    pub(super) parties: u32,
+    /// The register and its version, until it is known to have changed.
+    cached_round: Option<(u64, Round)>,
+}
+
+/// The queue as it was looked at.
+struct PartySnapshot {
+    revision: u64,
+    entries: Vec<(AttemptId, Mode)>,
+}
+
+impl PartySnapshot {
+    async fn read_cached(queue: &dyn Queue) -> Result<Self, BackendError> {
+        let mut snapshot = Self { revision: 0, entries: Vec::new() };
+        let visit = &mut |contenders: &crate::contract::contenders::Contenders| {
+            snapshot.revision = contenders.revision();
+            snapshot.entries =
+                contenders.iter().map(|contender| (contender.attempt, contender.mode)).collect();
+        };
+        queue.contenders(visit).await?;
+        Ok(snapshot)
+    }
+
+    /// A reading that is newer than anything this session was told before.
+    async fn read_fresh(queue: &dyn Queue) -> Result<Self, BackendError> {
+        let entries = queue.entries().await?;
+        Ok(Self { revision: 0, entries: entries.iter().map(|entry| (entry.attempt, entry.mode)).collect() })
+    }
+
+    fn contains(&self, attempt: AttemptId) -> bool {
+        self.entries.iter().any(|(present, _)| *present == attempt)
+    }
+
+    /// Where those stand that come after the last of the round.
+    fn index_after_round(&self, round: &Round) -> usize {
+        self.entries.iter().rposition(|(party, _)| round.includes(*party)).map_or(0, |last| last + 1)
+    }
+
+    fn with_mode(&self, mode: Mode) -> impl Iterator<Item = AttemptId> + '_ {
+        self.entries.iter().filter(move |(_, has)| *has == mode).map(|(attempt, _)| *attempt)
+    }
+}
+
+/// What came of a conditional write of the register.
+enum RoundWriteOutcome {
+    Done,
+    /// The register is another by now.
+    Outdated,
+    /// The party's entry is gone.
+    NotHeld,
+}
+
+impl PartyView {
+    pub(super) fn new(queue: KeyPath, register: KeyPath, attempt: AttemptId, parties: u32) -> Self {
+        Self { queue, register, attempt, parties, cached_round: None }
+    }
+
+    /// The round; read before the queue is looked at.
+    async fn round(&mut self, live: &LiveSession) -> Result<(u64, Round), BackendError> {
+        if let Some(known) = &self.cached_round {
+            return Ok(known.clone());
+        }
+        let register = live.session.read(&self.register).await?;
+        let version = register.as_ref().map_or(0, |register| register.version);
+        let known = (version, Round::read(register.as_ref())?);
+        self.cached_round = Some(known.clone());
+        Ok(known)
+    }
+
+    /// Replaces the round, if it is still the one of `version` and the party's entry exists.
+    async fn write(
+        &mut self,
+        live: &LiveSession,
+        version: u64,
+        round: Round,
+    ) -> Result<RoundWriteOutcome, BackendError> {
+        self.cached_round = None;
+        let write = RegisterWrite {
+            value: round.encode(),
+            if_version: Some(version),
+            if_held: Some((self.queue.clone(), self.attempt)),
+        };
+        Ok(match live.session.write(&self.register, write).await? {
+            RegisterWriteOutcome::Written { version } => {
+                self.cached_round = Some((version, round));
+                RoundWriteOutcome::Done
+            }
+            RegisterWriteOutcome::VersionDiffers => RoundWriteOutcome::Outdated,
+            RegisterWriteOutcome::NotHeld => RoundWriteOutcome::NotHeld,
+        })
+    }
+
+    /// Waits until queue or register have changed.
+    async fn changed(
+        &mut self,
+        live: &LiveSession,
+        queue: &dyn Queue,
+        revision: u64,
+        version: u64,
+    ) -> Result<(), BackendError> {
+        tokio::select! {
+            changed = queue.changed(WatchTarget::Queue { revision }) => changed,
+            changed = live.session.register_changed(&self.register, version) => {
+                self.cached_round = None;
+                changed
+            }
+        }
+    }
+}
+
+/// The way in. Its output is the round that the party is inside of.
+pub(super) struct Enter {
+    view: PartyView,
+    /// Who was seen to wait beside this party, while the round of that number was the newest.
+    seen_waiting: (u64, BTreeSet<AttemptId>),
+}
+
+impl Enter {
+    pub(super) fn new(view: PartyView) -> Self {
+        Self { view, seen_waiting: (0, BTreeSet::new()) }
+    }
+}
+
+#[async_trait]
+impl Condition for Enter {
+    type Output = Result<Round, BarrierFailure>;
+
+    async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
+        let view = &mut self.view;
+        let (version, round) = view.round(live).await?;
+        if round.includes(view.attempt) {
+            return Ok(Some(match round.phase {
+                RoundPhase::Open => Ok(round),
+                RoundPhase::Done | RoundPhase::Broken => Err(BarrierFailure::PeerLost),
+            }));
+        }
+        let queue = live.session.queue(&view.queue);
+        let snapshot = PartySnapshot::read_cached(&*queue).await?;
+        if !snapshot.contains(view.attempt) {
+            return Ok(Some(Err(BarrierFailure::Lost)));
+        }
+        if let Some((_, Mode::Permits { limit, .. })) = snapshot.entries.first()
+            && *limit != view.parties
+        {
+            return Ok(Some(Err(BarrierFailure::Mismatch(*limit))));
+        }
+        if self.seen_waiting.0 != round.number {
+            self.seen_waiting = (round.number, BTreeSet::new());
+        }
+        let mode = entering_mode(view.parties);
+        // Whoever waits stands behind those of the round that is not over.
+        let first_waiting = snapshot.index_after_round(&round);
+        self.seen_waiting.1.extend(
+            snapshot.entries[first_waiting..].iter().filter(|(_, has)| *has == mode).map(|(party, _)| *party),
+        );
+        if first_waiting == 0 {
+            let peer_lost =
+                |snapshot: &PartySnapshot| self.seen_waiting.1.iter().any(|party| !snapshot.contains(*party));
+            if peer_lost(&snapshot) {
+                let fresh = PartySnapshot::read_fresh(&*queue).await?;
+                if peer_lost(&fresh) {
+                    let parties = fresh.with_mode(mode).collect();
+                    let broken = Round { number: round.number + 1, phase: RoundPhase::Broken, parties };
+                    return Ok(match view.write(live, version, broken).await? {
+                        RoundWriteOutcome::Done => Some(Err(BarrierFailure::PeerLost)),
+                        RoundWriteOutcome::Outdated => None,
+                        RoundWriteOutcome::NotHeld => Some(Err(BarrierFailure::Lost)),
+                    });
+                }
+            }
+            let parties: Vec<_> = snapshot.with_mode(mode).take(view.parties as usize).collect();
+            if parties.len() == view.parties as usize {
+                let open = Round { number: round.number + 1, phase: RoundPhase::Open, parties };
+                return Ok(match view.write(live, version, open).await? {
+                    // The next step reads whether this party is one of them.
+                    RoundWriteOutcome::Done | RoundWriteOutcome::Outdated => None,
+                    RoundWriteOutcome::NotHeld => Some(Err(BarrierFailure::Lost)),
+                });
+            }
+        }
+        view.changed(live, &*queue, snapshot.revision, version).await?;
+        Ok(None)
+    }
+}
+
+/// The way out, of a party that has said that it leaves.
+pub(super) struct Leave {
+    view: PartyView,
+    round: Round,
+    /// Who has been seen to have left.
+    left: BTreeSet<AttemptId>,
+}
+
+impl Leave {
+    pub(super) fn new(view: PartyView, round: Round) -> Self {
+        Self { view, round, left: BTreeSet::new() }
+    }
+
+    /// Notes who has left, and answers whether somebody has gone without.
+    fn record_departures(&mut self, snapshot: &PartySnapshot) -> bool {
+        let parties = &self.round.parties;
+        self.left.extend(
+            snapshot.with_mode(leaving_mode(self.view.parties)).filter(|party| parties.contains(party)),
+        );
+        parties.iter().any(|party| !snapshot.contains(*party) && !self.left.contains(party))
+    }
+}
+
+#[async_trait]
+impl Condition for Leave {
+    type Output = Result<(), BarrierFailure>;
+
+    async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
+        let (version, round) = self.view.round(live).await?;
+        if round.number != self.round.number || round.phase != RoundPhase::Open {
+            let done = round.number == self.round.number && round.phase == RoundPhase::Done;
+            return Ok(Some(if done { Ok(()) } else { Err(BarrierFailure::PeerLost) }));
+        }
+        let queue = live.session.queue(&self.view.queue);
+        let snapshot = PartySnapshot::read_cached(&*queue).await?;
+        let mut peer_lost = self.record_departures(&snapshot);
+        if peer_lost {
+            // What shows the queue may be late. The register is older than this reading, so who is not in it has
+            // come and gone.
+            peer_lost = self.record_departures(&PartySnapshot::read_fresh(&*queue).await?);
+        }
+        let all_left = self.left.len() == self.round.parties.len();
+        if !all_left && !peer_lost {
+            self.view.changed(live, &*queue, snapshot.revision, version).await?;
+            return Ok(None);
+        }
+        let phase = if all_left { RoundPhase::Done } else { RoundPhase::Broken };
+        let outcome = if all_left { Ok(()) } else { Err(BarrierFailure::PeerLost) };
+        Ok(match self.view.write(live, version, Round { phase, ..round }).await? {
+            RoundWriteOutcome::Done => Some(outcome),
+            RoundWriteOutcome::Outdated => None,
+            RoundWriteOutcome::NotHeld => Some(Err(BarrierFailure::Lost)),
+        })
+    }
+}

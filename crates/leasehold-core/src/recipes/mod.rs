@@ -1,0 +1,17 @@
+//! The locks and the other recipes. `README.md` in this folder says how to add one.
+
+pub(crate) mod barrier;
+pub(crate) mod cohort;
+pub(crate) mod counter;
+pub(crate) mod double_barrier;
+pub(crate) mod election;
+pub(crate) mod group;
+pub(crate) mod latch;
+pub(crate) mod multi_lock;
+pub(crate) mod mutex;
+pub(crate) mod once;
+pub(crate) mod partition;
+pub(crate) mod quorum_lock;
+pub(crate) mod register;
+pub(crate) mod rw_lock;
+pub(crate) mod semaphore;

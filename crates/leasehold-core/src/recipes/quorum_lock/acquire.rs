@@ -1,0 +1,312 @@
+//! Asking the members: all at once, or in order.
+//!
+//! # Implementation
+//!
+//! What an acquisition has and knows so far: guards, questions that are not answered yet, and the last answer of each member,
+//! which outlives the guards so that whoever runs out of time can be told why. Its task owns it; a new round begins with
+//! nothing held and nothing known.
+
+use std::collections::VecDeque;
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::QuorumLock;
+use super::guard::{QuorumGuard, release};
+use crate::client::coordinator::HeldGuard;
+use crate::engine::held::any_lost;
+use crate::error::{Error, ErrorKind};
+use crate::util::acquire_timeout::AcquireTimeout;
+use crate::util::environment::Backoff;
+
+/// What is told to whoever has asked for the lock.
+type Reply = oneshot::Sender<Result<Option<QuorumGuard>, Error>>;
+
+/// Acquires, for as long as somebody waits for it.
+pub(super) async fn acquire_and_reply(
+    lock: QuorumLock,
+    operation: &'static str,
+    acquire_timeout: AcquireTimeout,
+    mut reply: Reply,
+) {
+    let mut acquisition = QuorumAcquire::new(&lock, operation);
+    let response = tokio::select! {
+        biased;
+        () = reply.closed() => return,
+        response = acquisition.acquire(acquire_timeout) => response,
+    };
+    // A guard that nobody receives is dropped here, which gives up the lock.
+    let _ = reply.send(response);
+}
+
+/// What a member is asked, and which one.
+pub(super) struct MemberRequest {
+    pub(super) index: usize,
+    response: BoxFuture<'static, Result<Option<HeldGuard>, Error>>,
+}
+
+impl MemberRequest {
+    /// To one of the lock's members.
+    pub(super) fn new(
+        lock: &QuorumLock,
+        index: usize,
+        operation: &'static str,
+        acquire_timeout: AcquireTimeout,
+    ) -> Self {
+        let mutex = lock.members[index].mutex.clone();
+        let response = async move { mutex.acquire_internal(operation, acquire_timeout).await }.boxed();
+        Self { index, response }
+    }
+}
+
+impl Future for MemberRequest {
+    type Output = (usize, Result<Option<HeldGuard>, Error>);
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.response.poll_unpin(context).map(|response| (self.index, response))
+    }
+}
+
+/// What a member said last.
+enum MemberResponse {
+    None,
+    Granted,
+    Busy,
+    Failed(Error),
+}
+
+impl MemberResponse {
+    /// Whether the member is there, whatever it said.
+    fn is_reachable(&self) -> bool {
+        matches!(self, MemberResponse::Granted | MemberResponse::Busy)
+    }
+}
+
+struct QuorumAcquire<'a> {
+    lock: &'a QuorumLock,
+    operation: &'static str,
+    responses: Vec<MemberResponse>,
+    acquired: Vec<(usize, HeldGuard)>,
+    pending: FuturesUnordered<MemberRequest>,
+}
+
+impl<'a> QuorumAcquire<'a> {
+    fn new(lock: &'a QuorumLock, operation: &'static str) -> Self {
+        let responses = lock.members.iter().map(|_| MemberResponse::None).collect();
+        Self { lock, operation, responses, acquired: Vec::new(), pending: FuturesUnordered::new() }
+    }
+
+    async fn acquire(&mut self, acquire_timeout: AcquireTimeout) -> Result<Option<QuorumGuard>, Error> {
+        match acquire_timeout {
+            AcquireTimeout::Immediate => self.try_once().await,
+            AcquireTimeout::Never => self.retry_until_acquired().await.map(Some),
+            AcquireTimeout::After(acquire_timeout) => {
+                match timeout(acquire_timeout, self.retry_until_acquired()).await {
+                    Ok(locked) => locked.map(Some),
+                    Err(_) => self.check_availability().map(|()| None),
+                }
+            }
+        }
+    }
+
+    async fn try_once(&mut self) -> Result<Option<QuorumGuard>, Error> {
+        self.try_all_members(true).await;
+        if let Some(guard) = self.take_guard() {
+            return Ok(Some(guard));
+        }
+        self.roll_back().await;
+        self.check_availability().map(|()| None)
+    }
+
+    async fn retry_until_acquired(&mut self) -> Result<QuorumGuard, Error> {
+        let first = || Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+        let mut backoff = first();
+        loop {
+            self.try_all_members(false).await;
+            if let Some(guard) = self.take_guard() {
+                return Ok(guard);
+            }
+            self.check_permanent_failures()?;
+            if self.count(MemberResponse::is_reachable) >= self.lock.majority() {
+                self.acquire_in_order().await;
+                if let Some(guard) = self.take_guard() {
+                    return Ok(guard);
+                }
+                backoff = first();
+            }
+            self.roll_back_in_background();
+            sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// Asks all members in parallel for what is free, until a majority is held, or all have answered, or the time for that is
+    /// over. `in_haste`: or until no majority can come of it.
+    async fn try_all_members(&mut self, fail_fast: bool) {
+        self.responses.fill_with(|| MemberResponse::None);
+        self.pending = (0..self.responses.len())
+            .map(|index| MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Immediate))
+            .collect();
+        let deadline = Instant::now().checked_add(self.lock.member_timeout);
+        loop {
+            let next = self.pending.next();
+            let asked = match deadline {
+                Some(deadline) => timeout_at(deadline, next).await.unwrap_or_default(),
+                None => next.await,
+            };
+            let Some((index, response)) = asked else { return };
+            self.responses[index] = match response {
+                Ok(Some(guard)) => {
+                    self.acquired.push((index, guard));
+                    MemberResponse::Granted
+                }
+                Ok(None) => MemberResponse::Busy,
+                Err(error) => MemberResponse::Failed(error),
+            };
+            if self.has_majority() || (fail_fast && self.busy_count() > self.tolerated_failures()) {
+                return;
+            }
+        }
+    }
+
+    /// Takes the members that have answered one after the other, waiting for each, until a majority is held or none can come of
+    /// it any more.
+    ///
+    /// What was taken all at once is given back first, in the background: the own entries are merely the first ones to wait for.
+    async fn acquire_in_order(&mut self) {
+        self.roll_back_in_background();
+        let mut order: VecDeque<_> =
+            (0..self.responses.len()).filter(|index| self.responses[*index].is_reachable()).collect();
+        while let Some(index) = order.pop_front() {
+            let granted = MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Never);
+            let unresponsive = self.lock.members[index].wait_unresponsive(self.lock.member_timeout);
+            tokio::pin!(granted, unresponsive);
+            let granted = loop {
+                if !self.can_have_majority(order.len() + 1) {
+                    return;
+                }
+                tokio::select! {
+                    biased;
+                    (_, granted) = &mut granted => break granted,
+                    () = &mut unresponsive => {
+                        self.responses[index] = MemberResponse::None;
+                        break Ok(None);
+                    }
+                    // What is lost is not taken anew, which would break the order.
+                    () = any_lost(self.acquired.iter().map(|(_, guard)| guard.held())) => {}
+                }
+            };
+            match granted {
+                Ok(Some(guard)) => self.acquired.push((index, guard)),
+                Ok(None) => {}
+                Err(error) => self.responses[index] = MemberResponse::Failed(error),
+            }
+            if self.has_majority() {
+                return;
+            }
+        }
+    }
+
+    /// The guard, if a majority is held.
+    fn take_guard(&mut self) -> Option<QuorumGuard> {
+        if !self.has_majority() {
+            return None;
+        }
+        let guard = QuorumGuard::new(
+            self.lock,
+            std::mem::take(&mut self.acquired),
+            std::mem::take(&mut self.pending),
+        );
+        // One more may have been lost in between.
+        guard.is_held().then_some(guard)
+    }
+
+    /// Gives back what was taken, and waits for that as long as a member may take to answer.
+    async fn roll_back(&mut self) {
+        self.pending.clear();
+        let acquired =
+            self.acquired.drain(..).map(|(index, guard)| (self.lock.members[index].label.clone(), guard));
+        // What is not confirmed by then goes on in the background.
+        let _ = timeout(self.lock.member_timeout, release(acquired.collect(), 0, Duration::MAX)).await;
+    }
+
+    /// Gives back what was taken, in the background.
+    fn roll_back_in_background(&mut self) {
+        self.pending.clear();
+        self.acquired.clear();
+    }
+
+    /// # Errors
+    /// If so many members fail for good that the others are no majority: what one of them says.
+    fn check_permanent_failures(&self) -> Result<(), Error> {
+        let lasting = |response: &MemberResponse| matches!(response, MemberResponse::Failed(error) if !error.is_retryable());
+        if self.count(lasting) <= self.tolerated_failures() {
+            return Ok(());
+        }
+        let failed = self.responses.iter().zip(&*self.lock.members).find(|(response, _)| lasting(response));
+        match failed {
+            Some((MemberResponse::Failed(error), member)) => Err(error.clone().with_member(&member.label)),
+            _ => Ok(()),
+        }
+    }
+
+    /// # Errors
+    /// If it was for members that did not answer; not, if it was for others that had them.
+    fn check_availability(&self) -> Result<(), Error> {
+        self.check_permanent_failures()?;
+        let (answered, busy) = (self.count(MemberResponse::is_reachable), self.busy_count());
+        if busy > self.tolerated_failures() || (busy > 0 && answered >= self.lock.majority()) {
+            return Ok(());
+        }
+        let members = self.lock.members.len();
+        let mut detail =
+            format!("{answered} of {members} members answered, {} are needed", self.lock.majority());
+        let mut source = None;
+        for (response, member) in self.responses.iter().zip(&*self.lock.members) {
+            match response {
+                MemberResponse::Failed(error) => {
+                    detail.push_str(&format!("; member {:?}: {}", member.label, error.detail()));
+                    source.get_or_insert(error);
+                }
+                MemberResponse::None => {
+                    detail.push_str(&format!("; member {:?} did not answer in time", member.label))
+                }
+                MemberResponse::Granted | MemberResponse::Busy => {}
+            }
+        }
+        let error =
+            Error::new(ErrorKind::Unavailable, self.operation, detail).with_name(self.lock.name.clone());
+        Err(match source {
+            Some(source) => error.with_source(source.clone()),
+            None => error,
+        })
+    }
+
+    fn busy_count(&self) -> usize {
+        self.count(|response| matches!(response, MemberResponse::Busy))
+    }
+
+    /// How many members can be lost.
+    fn tolerated_failures(&self) -> usize {
+        self.responses.len() - self.lock.majority()
+    }
+
+    fn count(&self, which: impl Fn(&MemberResponse) -> bool) -> usize {
+        self.responses.iter().filter(|response| which(response)).count()
+    }
+
+    fn has_majority(&mut self) -> bool {
+        self.can_have_majority(0)
+    }
+
+    /// Whether so many are held, once those are left out that are lost by now, with so many more.
+    fn can_have_majority(&mut self, more: usize) -> bool {
+        self.acquired.retain(|(_, guard)| guard.held().is_held());
+        self.acquired.len() + more >= self.lock.majority()
+    }
+}

@@ -1,0 +1,133 @@
+//! A timer for what a service does not tell: sessions that expire, and entries that were deleted by hand.
+//!
+//! # Implementation
+//!
+//! 1. One task per session calls the backend's `sweep`: when the next session may have expired, and at least three times per TTL.
+//! 2. `due` only moves nearer between two sweeps. A backend that loads a queue says when a session in it may expire.
+//! 3. A sweep that failed is repeated soon.
+//! 4. The task is dropped at an await only with its session or its runtime. It owns nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
+
+use super::{PathCache, ReplicaSource, ReplicaTask};
+use crate::contract::backend_error::BackendError;
+use crate::util::environment::Backoff;
+use crate::util::sync::Mutex;
+
+/// Services count in milliseconds, and may round down.
+const MARGIN: Duration = Duration::from_millis(5);
+
+/// The shortest time between two sweeps: a session that is about to expire may be found alive a few times.
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Calls a backend's sweep in time, for a service that does not tell when a session has expired.
+#[derive(Debug)]
+pub struct ExpirySweeper {
+    due: Mutex<Instant>,
+    rescheduled: Notify,
+}
+
+impl Default for ExpirySweeper {
+    fn default() -> Self {
+        Self { due: Mutex::new(Instant::now()), rescheduled: Notify::new() }
+    }
+}
+
+impl ExpirySweeper {
+    /// Says that a session may expire within `time`; `None` if none may.
+    pub fn sweep_within(&self, time: Option<Duration>) {
+        // A time beyond all clocks needs no sweep of its own.
+        let Some(at) = time.and_then(|time| Instant::now().checked_add(time + MARGIN)) else { return };
+        let mut due = self.due.lock();
+        if at < *due {
+            *due = at;
+            self.rescheduled.notify_one();
+        }
+    }
+
+    /// Calls `sweep` until the future is dropped. `sweep` removes the expired sessions, and returns in what time the next one may expire.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the sweep that is under way.
+    pub async fn run<S>(&self, ttl: Duration, sweep: impl Fn() -> S)
+    where
+        S: Future<Output = Result<Option<Duration>, BackendError>>,
+    {
+        let period = (ttl / 3).max(MIN_SWEEP_INTERVAL);
+        let new_backoff = || Backoff::new(MIN_SWEEP_INTERVAL * 2, period.max(MIN_SWEEP_INTERVAL * 2));
+        let mut backoff = new_backoff();
+        loop {
+            self.wait_until_due(period).await;
+            let next = match sweep().await {
+                Ok(next) => {
+                    backoff = new_backoff();
+                    next.map_or(period, |next| next.clamp(MIN_SWEEP_INTERVAL, period))
+                }
+                Err(_) => backoff.next_delay(),
+            };
+            self.sweep_within(Some(next));
+        }
+    }
+
+    /// Waits until a sweep is due. The next one is due a period later, if nothing moves it nearer.
+    async fn wait_until_due(&self, period: Duration) {
+        loop {
+            let rescheduled = self.rescheduled.notified();
+            let at = {
+                let mut due = self.due.lock();
+                let now = Instant::now();
+                if *due <= now {
+                    *due = now + period;
+                    return;
+                }
+                *due
+            };
+            tokio::select! {
+                () = sleep_until(at) => {}
+                () = rescheduled => {}
+            }
+        }
+    }
+}
+
+impl<S: ReplicaSource> PathCache<ReplicaTask<S>> {
+    /// Returns the mirrors that are kept up to date at the moment.
+    pub fn running(&self) -> Vec<Arc<ReplicaTask<S>>> {
+        self.all().into_iter().filter(|task| task.is_running()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::contract::backend_error::BackendErrorKind;
+
+    /// Returns when the sweeps were made, in milliseconds from the start.
+    async fn sweeps(next: impl Fn(u32) -> Result<Option<Duration>, BackendError>) -> Vec<u128> {
+        let (sweeper, start) = (ExpirySweeper::default(), Instant::now());
+        let (count, times) = (AtomicU32::new(0), Mutex::new(Vec::new()));
+        let sweeping = sweeper.run(Duration::from_secs(3), || {
+            times.lock().push(start.elapsed().as_millis());
+            std::future::ready(next(count.fetch_add(1, Ordering::Relaxed)))
+        });
+        let _ = timeout(Duration::from_millis(2500), sweeping).await;
+        times.into_inner()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sweep_is_made_each_third_of_the_ttl_and_when_a_session_may_expire() {
+        assert_eq!(sweeps(|_| Ok(None)).await.len(), 3);
+        let times = sweeps(|nth| Ok((nth == 0).then_some(Duration::from_millis(100)))).await;
+        assert!((100..120).contains(&times[1]), "{times:?}");
+        let refused = |_| Err(BackendError::new(BackendErrorKind::Unavailable, "down"));
+        assert!(sweeps(refused).await.len() > 4, "a failed sweep is repeated soon");
+    }
+}

@@ -1,0 +1,198 @@
+use std::collections::VecDeque;
+
+use futures_util::{Stream, stream};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::*;
+use crate::contract::backend_error::BackendErrorKind;
+use crate::replica::register::{RegisterReplica, RegisterState};
+
+type Event = WatchEvent<Vec<RegisterState>>;
+
+/// A register of a service that tells what the test says.
+#[derive(Default)]
+struct ScriptedSource {
+    /// The open watches; a closed one has no receiver.
+    watches: Mutex<Vec<mpsc::UnboundedSender<Event>>>,
+    loads: Mutex<VecDeque<Result<RegisterState, BackendError>>>,
+}
+
+impl ScriptedSource {
+    /// Tells the watch that was opened last.
+    fn send_event(&self, event: Event) {
+        self.watches.lock().last().expect("a watch").send(event).expect("it is open");
+    }
+
+    /// How many watches were opened, and how many of them are.
+    fn watches(&self) -> (usize, usize) {
+        let watches = self.watches.lock();
+        (watches.len(), watches.iter().filter(|watch| !watch.is_closed()).count())
+    }
+}
+
+impl ReplicaSource for ScriptedSource {
+    type Replica = RegisterReplica;
+
+    fn watch(&self) -> impl Stream<Item = Event> + Send {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.watches.lock().push(sender);
+        stream::unfold(receiver, async |mut events| Some((events.recv().await?, events)))
+    }
+
+    async fn load(&self) -> Result<RegisterState, BackendError> {
+        self.loads.lock().pop_front().expect("a load that the test expects")
+    }
+}
+
+fn scripted(
+    loads: impl IntoIterator<Item = Result<u64, BackendErrorKind>>,
+) -> Arc<ReplicaTask<ScriptedSource>> {
+    let load = |load: Result<u64, BackendErrorKind>| match load {
+        Ok(version) => Ok(RegisterState { version, revision: version }),
+        Err(kind) => Err(BackendError::new(kind, "as the test says")),
+    };
+    let source = ScriptedSource {
+        loads: Mutex::new(loads.into_iter().map(load).collect()),
+        ..ScriptedSource::default()
+    };
+    Arc::new(ReplicaTask::new(source, CancellationToken::new()))
+}
+
+/// Lets the task run until it waits.
+async fn run_until_idle() {
+    sleep(Duration::from_millis(1)).await;
+}
+
+async fn changed(task: &Arc<ReplicaTask<ScriptedSource>>, seen: u64) -> Result<u64, BackendErrorKind> {
+    let changed = task.handle().changed(seen).await;
+    changed.map_err(|error| error.kind())
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_resync_reloads_and_later_changes_apply() {
+    let task = scripted([Ok(1), Ok(5)]);
+    let handle = task.handle();
+    run_until_idle().await;
+    task.source().send_event(WatchEvent::Changed(vec![RegisterState { version: 9, revision: 9 }]));
+    task.source().send_event(WatchEvent::Resync);
+    assert_eq!(handle.changed(0).await.unwrap(), 1, "what came before the opening is not counted");
+    task.source().send_event(WatchEvent::Changed(vec![RegisterState { version: 2, revision: 2 }]));
+    assert_eq!(handle.changed(1).await.unwrap(), 2);
+    task.source().send_event(WatchEvent::Resync);
+    assert_eq!(handle.changed(2).await.unwrap(), 5);
+    assert_eq!(task.source().watches(), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn load_is_retried_only_after_transient_errors() {
+    let task = scripted([
+        Err(BackendErrorKind::Unavailable),
+        Err(BackendErrorKind::Indeterminate),
+        Ok(1),
+        Err(BackendErrorKind::PermissionDenied),
+        Ok(2),
+    ]);
+    let _using = task.handle();
+    run_until_idle().await;
+    task.source().send_event(WatchEvent::Resync);
+    assert_eq!(changed(&task, 0).await, Ok(1));
+    task.source().send_event(WatchEvent::Resync);
+    assert_eq!(changed(&task, 1).await, Err(BackendErrorKind::PermissionDenied));
+    assert!(!task.is_running());
+    // The next one tries anew.
+    let again = task.handle();
+    run_until_idle().await;
+    task.source().send_event(WatchEvent::Resync);
+    assert_eq!(again.changed(1).await.unwrap(), 2);
+    assert_eq!(task.source().watches(), (2, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn denied_watch_and_session_end_fail_the_waiters() {
+    let task = scripted([]);
+    let waiting = tokio::spawn({
+        let task = task.clone();
+        async move { changed(&task, 0).await }
+    });
+    run_until_idle().await;
+    let refusal = BackendError::new(BackendErrorKind::PermissionDenied, "no");
+    task.source().send_event(WatchEvent::Denied(refusal));
+    assert_eq!(waiting.await.unwrap(), Err(BackendErrorKind::PermissionDenied));
+    // The stream's end and the session's are one.
+    let ended = tokio::spawn({
+        let task = task.clone();
+        async move { changed(&task, 0).await }
+    });
+    run_until_idle().await;
+    task.source().watches.lock().clear();
+    assert_eq!(ended.await.unwrap(), Err(BackendErrorKind::SessionLost));
+    task.closing.cancel();
+    assert_eq!(changed(&task, 0).await, Err(BackendErrorKind::SessionLost));
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_lingers_after_its_last_user() {
+    let task = scripted([Ok(1), Ok(2)]);
+    let (one, other) = (task.handle(), task.handle());
+    run_until_idle().await;
+    task.source().send_event(WatchEvent::Resync);
+    assert_eq!(one.changed(0).await.unwrap(), 1);
+    drop(one);
+    sleep(LINGER * 3).await;
+    assert!(task.is_running(), "one is left");
+    drop(other);
+    sleep(LINGER - Duration::from_millis(10)).await;
+    assert_eq!(changed(&task, 0).await, Ok(1), "it is still there");
+    sleep(LINGER - Duration::from_millis(10)).await;
+    assert_eq!(task.source().watches(), (1, 1));
+    sleep(LINGER).await;
+    assert_eq!((task.is_running(), task.source().watches()), (false, (1, 0)));
+    // What was known is not shown to those who come later.
+    let late = task.handle();
+    assert!(timeout(Duration::from_secs(1), late.changed(0)).await.is_err());
+    task.source().send_event(WatchEvent::Resync);
+    assert_eq!(late.changed(1).await.unwrap(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_request_ends_the_task_only_if_unused() {
+    let task = scripted([Ok(1), Ok(2)]);
+    let user = task.handle();
+    run_until_idle().await;
+    task.source().send_event(WatchEvent::Resync);
+    assert_eq!(user.changed(0).await.unwrap(), 1);
+    task.stop_if_unused();
+    run_until_idle().await;
+    assert!(task.is_running(), "it has a user");
+    drop(user);
+    task.stop_if_unused();
+    assert_eq!(changed(&task, 0).await, Ok(1), "somebody came before the task has seen it");
+    run_until_idle().await;
+    assert!(task.is_running());
+    task.stop_if_unused();
+    run_until_idle().await;
+    assert_eq!((task.is_running(), task.source().watches()), (false, (1, 0)));
+    let late = task.handle();
+    run_until_idle().await;
+    task.source().send_event(WatchEvent::Resync);
+    assert_eq!(late.changed(1).await.unwrap(), 2);
+}
+
+/// Users come and go at the very times at which the task gives up: whoever uses it finds it followed.
+#[tokio::test(start_paused = true)]
+async fn user_arriving_while_the_task_stops_is_served() {
+    let task = scripted((0..1_000).map(|_| Ok(1)));
+    for round in 0..400_u32 {
+        let handle = task.handle();
+        // The task, an old or a new one, has a watch: each opening loads.
+        run_until_idle().await;
+        task.source().send_event(WatchEvent::Resync);
+        let served = timeout(Duration::from_secs(1), handle.changed(0)).await;
+        assert_eq!(served.expect("it is followed").unwrap(), 1);
+        drop(handle);
+        sleep(LINGER + Duration::from_millis(u64::from(round % 5)) - Duration::from_millis(2)).await;
+    }
+    let (opened, open) = task.source().watches();
+    assert!(opened > 1 && open <= 1, "{opened} watches were opened and {open} are left");
+}

@@ -1,0 +1,16 @@
+//! The grant rule of groups and double barriers.
+
+use super::{Decision, GrantRule};
+use crate::contract::contenders::{AttemptId, Contenders};
+
+/// Grants every entry of the queue.
+pub(crate) struct AlwaysGranted;
+
+impl GrantRule for AlwaysGranted {
+    fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision {
+        match queue.get(me) {
+            Some(_) => Decision::GRANTED,
+            None => Decision::NotQueued,
+        }
+    }
+}
