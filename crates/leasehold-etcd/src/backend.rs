@@ -12,14 +12,14 @@ use leasehold_core::{
 };
 use tokio::time::timeout;
 
-use crate::batch::TxnBatcher;
 use crate::config::{DEFAULT_REPLICA_LIMIT, EtcdConfig};
-use crate::examination;
-use crate::keys::MAX_VALUE_BYTES;
-use crate::link::{ClientSource, Connection};
+use crate::connection::txn_batcher::TxnBatcher;
+use crate::connection::{ClientSource, Connection};
+use crate::diagnostics;
+use crate::queue::key_pool::KeyPool;
+use crate::queue::keys::MAX_VALUE_BYTES;
+use crate::session::key::SessionKey;
 use crate::session::{EtcdSession, Lease, SessionContext};
-use crate::session_key::SessionKey;
-use crate::slots::KeyPool;
 
 /// What etcd grants at least where its election time-out is the default of 1 s. It grants more than was asked for, rather
 /// than refuse.
@@ -93,7 +93,7 @@ impl LockBackend for EtcdBackend {
     }
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        Ok(examination::server_reports(&self.source, limit).await)
+        Ok(diagnostics::server_reports(&self.source, limit).await)
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

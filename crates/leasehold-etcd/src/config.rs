@@ -8,7 +8,7 @@ use leasehold_core::{BackendError, BackendErrorKind, Secret};
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
 
-use crate::connection::User;
+use crate::connection::endpoint::User;
 
 /// How often HTTP/2 pings look after a silent connection. etcd answers pings that come more often than
 /// every 5 s with a disconnection.
@@ -145,7 +145,7 @@ impl EtcdConfig {
             .with_connect_timeout(connect_timeout.min(request_timeout) / 2)
     }
 
-    /// The user that requests are made for. [`ServerConnection`](crate::connection::ServerConnection) authenticates it.
+    /// The user that requests are made for. [`ServerConnection`](crate::connection::endpoint::ServerConnection) authenticates it.
     pub(crate) fn request_user(&self) -> User {
         match &self.user {
             Some((name, password)) => User::Named(name.clone(), password.clone()),

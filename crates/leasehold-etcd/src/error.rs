@@ -11,7 +11,7 @@ pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
 use tonic::{Code, ConnectError, Status};
 
-use crate::connection::RequestFailure;
+use crate::connection::endpoint::RequestFailure;
 
 /// What an error of the client says about the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -77,32 +77,17 @@
 //! The client crate compiles etcd's protocol files, which takes `protoc` (Debian: `protobuf-compiler`).
 
 mod backend;
-mod batch;
 mod config;
 mod connection;
-mod enqueue;
-mod entry_watch;
+mod diagnostics;
 mod error;
-mod examination;
-mod hub;
-mod keys;
-mod link;
-mod listing;
-mod mirror;
-mod near;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod properties;
 mod queue;
 mod register;
-mod removal;
 mod scheme;
-#[cfg(feature = "tls")]
-mod secured;
 mod session;
-mod session_key;
-mod slots;
-mod turn;
 
 pub use backend::EtcdBackend;
 pub use config::EtcdConfig;

@@ -4,7 +4,8 @@
 
 use leasehold_core::{KeyPath, Kind, Namespace};
 
-use crate::{keys, turn};
+use crate::queue::head_notify::notification;
+use crate::queue::keys;
 
 fn queue() -> KeyPath {
     KeyPath::new(&Namespace::default(), Kind::Lock, "a").expect("a name")
@@ -43,8 +44,8 @@ fn listed_key(bytes: &[u8]) -> bool {
 
 /// What a session is told of its turn.
 fn head_notification(bytes: &[u8]) -> bool {
-    let Some(notification) = turn::decode(bytes) else { return false };
-    assert_eq!(turn::encode(notification.head, &notification.successors), bytes);
+    let Some(notification) = notification::decode(bytes) else { return false };
+    assert_eq!(notification::encode(notification.head, &notification.successors), bytes);
     true
 }
 
@@ -61,7 +62,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::slots::KeySlot;
+    use crate::queue::key_pool::KeySlot;
 
     fn modes() -> impl Strategy<Value = Mode> {
         let permits = (1..=u32::MAX, any::<bool>()).prop_flat_map(|(limit, granted)| {

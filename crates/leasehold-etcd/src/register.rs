@@ -3,9 +3,9 @@
 use etcd_client::{Compare, CompareOp, GetOptions, TxnOp, TxnOpResponse};
 use leasehold_core::{BackendError, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue};
 
+use crate::connection::Connection;
 use crate::error::{Idempotency, corrupt};
-use crate::keys::{self, Layout, MAX_VALUE_BYTES};
-use crate::link::Connection;
+use crate::queue::keys::{self, Layout, MAX_VALUE_BYTES};
 use crate::queue::{EntryKey, locate_entry};
 use crate::session::SessionContext;
 

@@ -9,13 +9,13 @@ use leasehold_core::{
     BackendError, Capabilities, Clock, LivenessCell, LockBackend, PollHook, Session, SessionOptions,
 };
 
-use crate::client::{CallContext, Connection};
+use crate::connection::fault::Operation;
+use crate::connection::network::Network;
+use crate::connection::{CallContext, Connection};
 use crate::error::unavailable;
-use crate::fault::Operation;
-use crate::link::Network;
-use crate::service::SharedService;
+use crate::service::shared::SharedService;
+use crate::service::state::ServiceState;
 use crate::session::{MemorySession, RenewalTask};
-use crate::state::ServiceState;
 
 /// The smallest TTL that the service grants; of a smaller one the local deadline's margin would leave too little.
 pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);

@@ -2,7 +2,7 @@
 
 use leasehold_core::{BackendError, BackendErrorKind};
 
-use crate::fault::Operation;
+use crate::connection::fault::Operation;
 
 /// The service was not reached, or refused before it did anything.
 pub(crate) fn unavailable(operation: Operation) -> BackendError {

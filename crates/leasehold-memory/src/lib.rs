@@ -49,23 +49,15 @@
 //! ```
 
 mod backend;
-mod change;
-mod client;
+mod connection;
 mod error;
-mod fault;
-mod link;
-mod memory_service;
-mod past;
 mod queue;
-mod queue_table;
-mod register_table;
 mod scheme;
 mod service;
 mod session;
-mod state;
 
 pub use backend::MemoryBackend;
-pub use change::{EntryEvent, EntryEventKind, RemovalReason};
-pub use fault::{Call, Fault, Operation};
-pub use memory_service::MemoryService;
+pub use connection::fault::{Call, Fault, Operation};
 pub use scheme::MemoryScheme;
+pub use service::MemoryService;
+pub use service::events::{EntryEvent, EntryEventKind, RemovalReason};

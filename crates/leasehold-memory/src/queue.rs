@@ -9,10 +9,10 @@ use leasehold_core::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{CallContext, Connection, Staleness};
-use crate::fault::Operation;
-use crate::queue_table::QueueRecord;
-use crate::state::{ServiceState, Topic};
+use crate::connection::fault::Operation;
+use crate::connection::{CallContext, Connection, Staleness};
+use crate::service::queue_table::QueueRecord;
+use crate::service::state::{ServiceState, Topic};
 
 pub(crate) struct MemoryQueue {
     connection: Connection,

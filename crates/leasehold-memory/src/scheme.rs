@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::{BackendError, BackendErrorKind, LockBackend, Scheme, ServiceUrl};
 
-use crate::memory_service::MemoryService;
+use crate::service::MemoryService;
 
 /// The scheme `memory://NAME`: a service in this process; equal names meet, and no name is a name too.
 #[derive(Debug, Clone, Copy, Default)]

@@ -27,13 +27,13 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::change::RemovalReason;
-use crate::client::{CallContext, Connection};
-use crate::fault::Operation;
-use crate::link::NetworkState;
+use crate::connection::fault::Operation;
+use crate::connection::network::NetworkState;
+use crate::connection::{CallContext, Connection};
 use crate::queue::MemoryQueue;
-use crate::service::SharedService;
-use crate::state::Topic;
+use crate::service::events::RemovalReason;
+use crate::service::shared::SharedService;
+use crate::service::state::Topic;
 
 /// Timers stop while the machine is suspended and the clock does not, so no sleep is longer.
 const MAX_SLEEP: Duration = Duration::from_secs(1);

@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use tokio_postgres::Config;
 
 use crate::config::PostgresConfig;
+use crate::connection::{self, Call, Connection, Destination, text};
 use crate::error::Idempotency;
 use crate::layout;
-use crate::link::{self, Call, Connection, Destination, text};
 use crate::session::{MAX_VALUE_BYTES, PostgresSession, SessionContext};
 
 /// Less is shorter than a busy server's commit.
@@ -72,7 +72,7 @@ async fn open(connection: &Connection, options: &SessionOptions) -> Result<(Stri
     // The functions count in milliseconds; what is less is not believed either.
     let (id, millis) = (random_id()?, options.ttl.as_millis() as i64);
     let (what, statement) = ("opening of a session", "SELECT leasehold.open($1, $2)");
-    let args = &[text(&id), link::int(&millis)];
+    let args = &[text(&id), connection::int(&millis)];
     connection
         .run_within(options.connect_timeout, &Call { what, effect: Idempotency::ReadOnly, statement, args })
         .await?;

@@ -2,9 +2,9 @@
 
 use leasehold_core::{BackendError, BackendErrorKind};
 
+use crate::connection::{Call, Connection};
 use crate::error::{Idempotency, corrupt};
-use crate::link::{Call, Connection};
-use crate::records::column;
+use crate::queue::codec::column;
 
 /// The version that this client knows.
 const VERSION: i32 = 1;

@@ -31,17 +31,13 @@
 
 mod backend;
 mod config;
+mod connection;
 mod error;
 mod layout;
-mod link;
 mod queue;
-mod records;
 mod register;
 mod scheme;
 mod session;
-mod source;
-mod subscriber;
-mod sweep;
 
 pub use backend::PostgresBackend;
 pub use config::PostgresConfig;

@@ -6,9 +6,9 @@ use leasehold_core::{
 };
 use tokio::time::Instant;
 
+use crate::connection::{self, Call, bytes, text};
 use crate::error::{Idempotency, corrupt};
-use crate::link::{self, Call, bytes, text};
-use crate::records::{self, column, number};
+use crate::queue::codec::{self, column, number};
 use crate::session::{MAX_VALUE_BYTES, SessionContext};
 
 pub(crate) async fn read(
@@ -35,7 +35,7 @@ pub(crate) async fn write(
     BackendError::check_size(WHAT, &write.value, MAX_VALUE_BYTES)?;
     let statement = "SELECT outcome, written FROM leasehold.write($1, $2, $3, $4, $5, $6, $7)";
     let (path, value, op) = (register.as_str(), write.value.as_ref(), random_id()?);
-    let if_version = write.if_version.map(records::encode_version);
+    let if_version = write.if_version.map(codec::encode_version);
     let held = write.if_held.map(|(queue, attempt)| (queue.as_str().to_owned(), attempt.to_string()));
     let (queue, attempt) = held.unzip();
     let args = &[
@@ -43,7 +43,7 @@ pub(crate) async fn write(
         text(&path),
         bytes(&value),
         text(&op),
-        link::int(&if_version),
+        connection::int(&if_version),
         text(&queue),
         text(&attempt),
     ];

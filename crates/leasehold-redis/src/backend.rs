@@ -12,15 +12,15 @@ use leasehold_core::{
 use tokio::time::timeout;
 
 use crate::config::RedisConfig;
-use crate::departed::RecentWithdrawals;
-use crate::dial::Dialer;
+use crate::connection::dialer::Dialer;
+use crate::connection::topology::Topology;
+use crate::connection::{Call, Connection};
 use crate::error::{Idempotency, corrupt};
-use crate::keys::{Keyspace, MAX_VALUE_BYTES};
-use crate::link::{Call, Connection};
-use crate::report::ServerSettings;
+use crate::queue::keys::{Keyspace, MAX_VALUE_BYTES};
+use crate::server_settings::ServerSettings;
+use crate::session::recent_withdrawals::RecentWithdrawals;
 use crate::session::{RedisSession, SessionContext};
-use crate::topology::Topology;
-use crate::{examination, scripts};
+use crate::{diagnostics, scripts};
 
 /// Of a smaller one, the local deadline's margin and a round trip would leave too little.
 pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
@@ -118,7 +118,7 @@ impl LockBackend for RedisBackend {
         let asked = SystemTime::now();
         let reports = self.inspect(limit).await?;
         let answered = SystemTime::now();
-        Ok(reports.iter().map(|report| examination::server_report(report, asked, answered)).collect())
+        Ok(reports.iter().map(|report| diagnostics::server_report(report, asked, answered)).collect())
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

@@ -7,7 +7,7 @@ use leasehold_core::{BackendError, BackendErrorKind, Secret};
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
 
-use crate::endpoint;
+use crate::connection::address;
 
 /// Where Redis is, who we are there, and what is accepted of it.
 ///
@@ -212,9 +212,9 @@ impl RedisConfig {
         if endpoints.is_empty() {
             return invalid("there is no endpoint to ask where the primary is");
         }
-        endpoints.iter().try_for_each(|one| endpoint::check(what, one))?;
+        endpoints.iter().try_for_each(|one| address::check(what, one))?;
         for one in self.address_map.iter().flat_map(|(advertised, actual)| [advertised, actual]) {
-            endpoint::check("Redis", one)?;
+            address::check("Redis", one)?;
         }
         let sentinel_user = match &self.servers {
             Servers::Sentinel { user, .. } => user.as_ref(),

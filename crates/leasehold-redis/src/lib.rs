@@ -131,39 +131,28 @@
 //! [`SingleKeyClient`] are something else than all that: locks that are one key each, as redis-py's `Lock` makes them, for an
 //! application whose other half is written in Python. They have no session, no queue and no fencing token.
 
-mod answers;
 mod backend;
 mod config;
-mod departed;
-mod dial;
-mod endpoint;
+mod connection;
+mod diagnostics;
 mod error;
-mod examination;
-mod keys;
-mod link;
-mod mirror;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod properties;
 mod queue;
-mod records;
 mod register;
-mod report;
 mod scheme;
 mod scripts;
+mod server_settings;
 mod session;
-mod shared_key;
-mod subscriber;
-mod sweep;
-mod topology;
-mod wire;
+mod single_key;
 
 pub use backend::RedisBackend;
 pub use config::RedisConfig;
 #[cfg(feature = "tls")]
 pub use leasehold_tls::{Tls, TlsErrorKind};
-pub use report::ServerSettings;
 pub use scheme::RedisScheme;
-pub use shared_key::{
+pub use server_settings::ServerSettings;
+pub use single_key::{
     SingleKeyClient, SingleKeyClientBuilder, SingleKeyGuard, SingleKeyHolder, SingleKeyLock,
 };

@@ -4,13 +4,13 @@
 
 use leasehold_core::replica::{EntryChange, ListedEntry};
 
-use crate::answers::matches_client_parser;
-use crate::records;
-use crate::report::ServerSettings;
+use crate::connection::resp_parser::matches_client_parser;
+use crate::queue::codec;
+use crate::server_settings::ServerSettings;
 
 /// A message of a queue's channel.
 fn change(message: &[u8]) -> bool {
-    let Some(change) = records::parse_change(message) else { return false };
+    let Some(change) = codec::parse_change(message) else { return false };
     let text = std::str::from_utf8(message).expect("ours are text");
     // Numbers may have any width.
     let words: Vec<&str> = text.split(' ').collect();
@@ -50,7 +50,7 @@ fn assert_numbers<const N: usize>(numbers: [(&str, u64); N]) {
 
 /// A number, as a channel tells a register's version or as a script answers one.
 fn number(bytes: &[u8]) -> bool {
-    let Some(number) = records::parse_number(bytes) else { return false };
+    let Some(number) = codec::parse_number(bytes) else { return false };
     assert_numbers([(std::str::from_utf8(bytes).expect("digits"), number)]);
     true
 }
@@ -58,11 +58,11 @@ fn number(bytes: &[u8]) -> bool {
 /// What a script answers: fields, here with a NUL between any two.
 fn rows(bytes: &[u8]) -> bool {
     let fields: Vec<Vec<u8>> = bytes.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
-    let (rows, entries) = (records::parse_listing(&fields), records::parse_entries(&fields));
+    let (rows, entries) = (codec::parse_listing(&fields), codec::parse_entries(&fields));
     if let Some(rows) = &rows {
         assert!(fields.len().is_multiple_of(4) && rows.len() <= fields.len() / 4);
         let newest = rows.iter().map(|row| row.version).max().unwrap_or(0);
-        assert_eq!(records::contenders(rows).revision(), newest);
+        assert_eq!(codec::contenders(rows).revision(), newest);
     }
     if let Some(entries) = &entries {
         assert!(fields.len().is_multiple_of(5) && entries.len() <= fields.len() / 5);
@@ -109,7 +109,7 @@ mod tests {
             change(format!("- {text} {:032x}", 7).as_bytes());
             let is_unsigned = text.bytes().all(|byte| byte.is_ascii_digit());
             let expected = text.parse().ok().filter(|_| is_unsigned);
-            prop_assert_eq!(records::parse_number(text.as_bytes()), expected);
+            prop_assert_eq!(codec::parse_number(text.as_bytes()), expected);
         }
 
         #[test]
@@ -118,15 +118,15 @@ mod tests {
             for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count, limit, granted }] {
                 let message = format!("+ {version:016} {attempt} {position:016} {mode}");
                 let row = ListedEntry { contender: Contender { attempt, position, mode }, version };
-                prop_assert_eq!(records::parse_change(message.as_bytes()), Some(EntryChange::Put(row)));
+                prop_assert_eq!(codec::parse_change(message.as_bytes()), Some(EntryChange::Put(row)));
                 let numbers = [position, version].map(|number| format!("{number:016}"));
                 let [position, version] = numbers;
                 let fields = [attempt.to_string(), position, version, mode.to_string()];
-                prop_assert_eq!(records::parse_listing(&fields.map(String::into_bytes)), Some(vec![row]));
+                prop_assert_eq!(codec::parse_listing(&fields.map(String::into_bytes)), Some(vec![row]));
             }
             let message = format!("- {version:016} {attempt}");
             let removed = EntryChange::Removed { attempt, revision: version };
-            prop_assert_eq!(records::parse_change(message.as_bytes()), Some(removed));
+            prop_assert_eq!(codec::parse_change(message.as_bytes()), Some(removed));
         }
     }
 

@@ -4,11 +4,12 @@ use leasehold_core::{
     BackendError, BackendErrorKind, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue,
 };
 
+use crate::connection::Call;
 use crate::error::{Idempotency, corrupt};
-use crate::keys::MAX_VALUE_BYTES;
-use crate::link::Call;
+use crate::queue::codec;
+use crate::queue::keys::MAX_VALUE_BYTES;
+use crate::scripts;
 use crate::session::SessionContext;
-use crate::{records, scripts};
 
 pub(crate) async fn read(
     context: &SessionContext,
@@ -20,7 +21,7 @@ pub(crate) async fn read(
     let [version, value] = <[_; 2]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
     match (version, value) {
         (Some(version), Some(value)) => {
-            let version = records::parse_number(&version).ok_or_else(|| foreign_key_error(WHAT, &key))?;
+            let version = codec::parse_number(&version).ok_or_else(|| foreign_key_error(WHAT, &key))?;
             Ok(Some(VersionedValue { value: value.into(), version }))
         }
         (None, None) => Ok(None),
@@ -46,7 +47,7 @@ pub(crate) async fn write(
     let mut keys = keyspace.script_keys();
     keys.push(&key);
     let held = write.if_held.map(|(queue, attempt)| (keyspace.name(&queue), attempt.to_string()));
-    let if_version = write.if_version.map(records::encode_version).unwrap_or_default();
+    let if_version = write.if_version.map(codec::encode_version).unwrap_or_default();
     let mut args = context.args(&[name.as_bytes(), &write.value, if_version.as_bytes()]);
     if let Some((queue, attempt)) = &held {
         args.extend([queue.as_bytes(), attempt.as_bytes()]);
@@ -61,7 +62,7 @@ pub(crate) async fn write(
     let reply = context.run(&call).await?;
     match reply.first().map(Vec::as_slice) {
         Some(b"written") => {
-            let version = reply.get(1).and_then(|version| records::parse_number(version));
+            let version = reply.get(1).and_then(|version| codec::parse_number(version));
             Ok(RegisterWriteOutcome::Written { version: version.ok_or_else(|| corrupt(WHAT))? })
         }
         Some(b"differs") => Ok(RegisterWriteOutcome::VersionDiffers),

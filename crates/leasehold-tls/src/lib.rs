@@ -13,13 +13,13 @@
 //!
 //! All files are PEM, and read once, when the backend is made.
 
-mod fault;
-mod handshake;
+mod client;
+mod error;
 mod pem;
 mod tls;
 
-pub use fault::TlsErrorKind;
-pub use handshake::TlsClient;
+pub use client::TlsClient;
+pub use error::TlsErrorKind;
 pub use tls::Tls;
 #[doc(no_inline)]
 pub use tokio_rustls::{client::TlsStream, rustls};

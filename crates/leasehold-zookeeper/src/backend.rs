@@ -11,15 +11,17 @@ use leasehold_core::{
 };
 use zookeeper_client::{Client, Connector, CreateMode, Error};
 
-use crate::access::AclPolicy;
 use crate::config::{self, AuthMethod, Sharing, ZooKeeperConfig};
-use crate::ending::Dialer;
-use crate::failure::{self, Idempotency};
-use crate::link::{self, ClientOwnership, Connection};
+use crate::connection::acl::AclPolicy;
 #[cfg(feature = "tls")]
-use crate::secured::TlsSettings;
+use crate::connection::tls::TlsSettings;
+use crate::connection::{self, ClientOwnership, Connection};
+use crate::diagnostics;
+use crate::error::{self, Idempotency};
+use crate::queue::layout;
 use crate::session::ZooKeeperSession;
-use crate::{examination, layout, renewal};
+use crate::session::extra_client::Dialer;
+use crate::session::renewal;
 
 /// The largest value that is taken: the servers' default limit of a request (`jute.maxbuffer`, one byte less than a
 /// MiB), less room for paths and access rights. A server closes the connection on a larger one without a word.
@@ -109,7 +111,7 @@ impl ZooKeeperBackend {
         match &self.source {
             ClientSource::Config(settings) => self.connect_new_client(settings, options).await,
             ClientSource::Provided(client) => {
-                link::wait_connected(client).await.map_err(open_error)?;
+                connection::wait_connected(client).await.map_err(open_error)?;
                 self.check_tick(client.session_timeout())?;
                 let tick = config::effective_tick(self.tick, client.session_timeout());
                 let renewed_at =
@@ -159,7 +161,7 @@ impl ZooKeeperBackend {
         match error {
             // What the client gives up with after it has tried every host.
             Error::NoHosts | Error::Timeout | Error::ConnectionLoss => self.unavailable().with_source(error),
-            error => failure::backend_error(OPENING, Idempotency::ReadOnly, error),
+            error => error::backend_error(OPENING, Idempotency::ReadOnly, error),
         }
     }
 
@@ -179,7 +181,7 @@ struct ConnectedClient {
 }
 
 fn open_error(error: Error) -> BackendError {
-    failure::backend_error(OPENING, Idempotency::ReadOnly, error)
+    error::backend_error(OPENING, Idempotency::ReadOnly, error)
 }
 
 /// How long a server may be silent before the client gives it up. A single server may take its time.
@@ -248,11 +250,11 @@ async fn create_namespace(
 ) -> Result<(), BackendError> {
     let path = format!("/{}", namespace.as_str());
     let refused = |error| match error {
-        Error::NoNode => link::missing_chroot_error(),
+        Error::NoNode => connection::missing_chroot_error(),
         error => {
             let remedy =
                 format!("the user needs all rights at {path}, or at the node above it if it is missing");
-            failure::backend_error(OPENING, Idempotency::ReadOnly, error)
+            error::backend_error(OPENING, Idempotency::ReadOnly, error)
                 .with_remedy(BackendErrorKind::PermissionDenied, &remedy)
         }
     };
@@ -323,12 +325,12 @@ impl LockBackend for ZooKeeperBackend {
         Ok(match &self.source {
             #[cfg(feature = "tls")]
             ClientSource::Config(settings) => {
-                examination::server_reports(&settings.config.hosts, settings.tls_settings.as_ref(), limit)
+                diagnostics::server_reports(&settings.config.hosts, settings.tls_settings.as_ref(), limit)
                     .await
             }
             #[cfg(not(feature = "tls"))]
             ClientSource::Config(settings) => {
-                examination::server_reports(&settings.config.hosts, limit).await
+                diagnostics::server_reports(&settings.config.hosts, limit).await
             }
             ClientSource::Provided(_) => Vec::new(),
         })

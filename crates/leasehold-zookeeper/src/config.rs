@@ -144,7 +144,7 @@ impl ZooKeeperConfig {
 
     /// Returns the connect string of the client crate.
     ///
-    /// The client tries each server of the string, and then pauses for about as long as the outage has lasted. A single try can fail by chance: a [renewal](crate::renewal)
+    /// The client tries each server of the string, and then pauses for about as long as the outage has lasted. A single try can fail by chance: a [renewal](crate::session::renewal)
     /// that connects at the same moment takes the session over. So a single server stands there three times.
     pub(crate) fn connect_string(&self) -> String {
         #[cfg(feature = "tls")]

@@ -110,36 +110,19 @@
 //! +        TcpStream::connect((endpoint.host, endpoint.port)).await.and_then(|s| s.set_nodelay(true).map(|()| Connection::new_raw(s)))
 //! ```
 
-mod access;
 mod backend;
-mod changes;
-mod cleanup;
 mod config;
-mod creation;
-mod ending;
-mod examination;
-mod failure;
-mod layout;
-mod ledger;
-mod link;
-mod listing;
-mod mirror;
+mod connection;
+mod diagnostics;
+mod error;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod properties;
-mod publishing;
 mod queue;
 mod register;
-mod renewal;
-mod renewal_window;
+mod register_version;
 mod scheme;
-#[cfg(feature = "tls")]
-mod secured;
 mod session;
-mod version;
-mod view;
-mod waiting;
-mod watches;
 
 pub use backend::ZooKeeperBackend;
 pub use config::ZooKeeperConfig;

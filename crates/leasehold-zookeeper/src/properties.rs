@@ -4,8 +4,8 @@
 
 use std::collections::HashSet;
 
-use crate::layout::{Child, Directory, Layout, Recipe};
-use crate::listing::Children;
+use crate::queue::layout::{Child, Directory, Layout, Recipe};
+use crate::queue::listing::Children;
 
 /// Every layout that a directory can have.
 const LAYOUTS: [Layout; 8] = [
@@ -74,8 +74,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::layout::NodeName;
-    use crate::version;
+    use crate::queue::layout::NodeName;
+    use crate::register_version;
 
     fn attempt(id: u128) -> AttemptId {
         format!("{id:032x}").parse().expect("an attempt's text")
@@ -164,11 +164,11 @@ mod tests {
 
         #[test]
         fn versions_of_registers_rise_and_read_back(earlier: u32, later: u32) {
-            let of = |version: u32| version::from_data_version(version.cast_signed());
+            let of = |version: u32| register_version::from_data_version(version.cast_signed());
             prop_assert_eq!(of(earlier).cmp(&of(later)), earlier.cmp(&later));
             prop_assert!(of(earlier) > 0, "0 is for an absent one");
             let asked = (earlier != u32::MAX).then_some(earlier.cast_signed());
-            prop_assert_eq!(version::to_data_version(of(earlier)), asked);
+            prop_assert_eq!(register_version::to_data_version(of(earlier)), asked);
         }
     }
 }

@@ -8,12 +8,12 @@ use leasehold_core::{AttemptId, BackendError, KeyPath, RegisterWrite, RegisterWr
 use zookeeper_client::{CreateMode, Error, MultiWriteResult};
 
 use crate::backend::MAX_VALUE_BYTES;
-use crate::creation::commit;
-use crate::layout::Directory;
-use crate::ledger::CreateStatus;
-use crate::link::{Connection, Request};
-use crate::watches::{InitialState, NodeEvent, WatchKind};
-use crate::{version, waiting};
+use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
+use crate::connection::{Connection, Request, watch_retry};
+use crate::queue::attempts::CreateStatus;
+use crate::queue::enqueue::commit;
+use crate::queue::layout::Directory;
+use crate::register_version;
 
 pub(crate) async fn read(
     connection: &Connection,
@@ -29,7 +29,7 @@ pub(crate) async fn read(
             match data.await {
                 Ok((value, stat)) => Ok(Some(VersionedValue {
                     value: value.into(),
-                    version: version::from_data_version(stat.version),
+                    version: register_version::from_data_version(stat.version),
                 })),
                 Err(Error::NoNode) => Ok(None),
                 Err(error) => Err(request.read_error(error)),
@@ -58,9 +58,9 @@ pub(crate) async fn changed(
 ) -> Result<(), BackendError> {
     let path = format!("/{register}");
     loop {
-        let mut watch = waiting::register_watch(connection, WatchKind::Data, &path).await?;
+        let mut watch = watch_retry::register_watch(connection, WatchKind::Data, &path).await?;
         if matches!(watch.initial, InitialState::Absent) && seen == 0 {
-            watch = waiting::register_watch(connection, WatchKind::Creation, &path).await?;
+            watch = watch_retry::register_watch(connection, WatchKind::Creation, &path).await?;
         }
         let now = match watch.initial {
             InitialState::Node { version, .. } => version,
@@ -70,7 +70,7 @@ pub(crate) async fn changed(
             return Ok(());
         }
         if matches!(
-            waiting::wait_fired(connection, watch).await?,
+            watch_retry::wait_fired(connection, watch).await?,
             NodeEvent::Deleted | NodeEvent::DeletedAfterReconnect
         ) && seen != 0
         {
@@ -106,7 +106,7 @@ impl RegisterWriter<'_> {
     async fn run(&self) -> Result<RegisterWriteOutcome, BackendError> {
         let mut mode = match self.write.if_version {
             Some(0) => WriteMode::Create,
-            Some(expected) => match version::to_data_version(expected) {
+            Some(expected) => match register_version::to_data_version(expected) {
                 Some(data_version) => WriteMode::Set { data_version: Some(data_version) },
                 None => return self.differs_unless_not_held().await,
             },
@@ -203,11 +203,11 @@ impl RegisterWriter<'_> {
             WriteMode::Create => {
                 let options = self.connection.create_options(CreateMode::Persistent);
                 self.request.write(client.create(&self.path, value, &options)).await?;
-                Ok(version::from_data_version(0))
+                Ok(register_version::from_data_version(0))
             }
             WriteMode::Set { data_version } => {
                 let stat = self.request.write(client.set_data(&self.path, value, data_version)).await?;
-                Ok(version::from_data_version(stat.version))
+                Ok(register_version::from_data_version(stat.version))
             }
         }
     }
@@ -235,8 +235,10 @@ impl RegisterWriter<'_> {
         };
         match self.request.write(committed).await {
             Ok(results) => match results.last() {
-                Some(MultiWriteResult::SetData { stat }) => Ok(version::from_data_version(stat.version)),
-                _ => Ok(version::from_data_version(0)),
+                Some(MultiWriteResult::SetData { stat }) => {
+                    Ok(register_version::from_data_version(stat.version))
+                }
+                _ => Ok(register_version::from_data_version(0)),
             },
             Err(error) => Err((failed_at, error)),
         }

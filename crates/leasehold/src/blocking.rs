@@ -93,7 +93,7 @@ mod register;
 mod rw_lock;
 mod semaphore;
 #[cfg(feature = "redis")]
-mod shared_key;
+mod single_key;
 mod twin;
 mod wait;
 
@@ -114,5 +114,5 @@ pub use register::Register;
 pub use rw_lock::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 pub use semaphore::{Semaphore, SemaphorePermit};
 #[cfg(feature = "redis")]
-pub use shared_key::{SingleKeyClient, SingleKeyGuard, SingleKeyLock};
+pub use single_key::{SingleKeyClient, SingleKeyGuard, SingleKeyLock};
 pub use wait::{wait, wait_for};

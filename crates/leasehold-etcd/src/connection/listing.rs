@@ -1,0 +1,50 @@
+//! Listings of ranges of keys.
+
+use etcd_client::{GetOptions, KeyValue};
+use leasehold_core::BackendError;
+
+use crate::connection::Connection;
+use crate::error::{Idempotency, corrupt};
+use crate::queue::keys;
+
+/// How many keys are asked for at once.
+const PAGE_SIZE: i64 = 2_000;
+
+/// The keys of a range as of one revision.
+pub(crate) struct Listing {
+    pub(crate) revision: i64,
+    pub(crate) kvs: Vec<KeyValue>,
+}
+
+/// Lists what begins with `prefix`, which ends with a slash, at least as new as everything that any client was
+/// answered before.
+pub(crate) async fn list(connection: &Connection, what: &str, prefix: &str) -> Result<Listing, BackendError> {
+    let end = keys::prefix_end(prefix);
+    let mut kvs = Vec::new();
+    let mut revision = 0;
+    let mut from = prefix.as_bytes().to_vec();
+    loop {
+        let mut response = connection
+            .call(what, Idempotency::ReadOnly, |server| {
+                let mut kv = server.kv.clone();
+                let options =
+                    GetOptions::new().with_range(end.as_str()).with_limit(PAGE_SIZE).with_revision(revision);
+                let from = from.clone();
+                async move { kv.get(from, Some(options)).await }
+            })
+            .await?;
+        if revision == 0 {
+            // The pages that follow show this revision.
+            revision = response.header().ok_or_else(|| corrupt(what))?.revision();
+        }
+        let more = response.more();
+        kvs.append(&mut response.take_kvs());
+        match kvs.last() {
+            Some(last) if more => {
+                from = last.key().to_vec();
+                from.push(0);
+            }
+            _ => return Ok(Listing { revision, kvs }),
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! The creation of an entry.
+//!
+//! Everything is decided in one transaction: it creates the entry only if the attempt has neither an entry (else this is a
+//! repetition, and the answer is the same place) nor a tombstone (else it was withdrawn meanwhile). It also counts the keys of
+//! the queue: if the new entry is the only one, no further look is needed.
+//!
+//! With `only_if_free` the transaction also says that nobody is there. Exclusive contenders can say so at once. The others, and
+//! whoever meets keys that are not of our making, list the queue first, and say that nothing was added or changed since.
+
+use etcd_client::{
+    Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
+};
+use leasehold_core::{
+    AttemptId, BackendError, BackendErrorKind, Contender, Contenders, EnqueueOutcome, Mode, NewEntry,
+};
+use tokio::time::{Instant, timeout};
+
+use crate::connection::listing;
+use crate::error::corrupt;
+use crate::queue::EtcdQueue;
+use crate::queue::head_notify::PendingEnqueue;
+use crate::queue::head_notify::notification::{self, EntryRef};
+use crate::queue::keys::{self, MAX_VALUE_BYTES};
+
+const WHAT: &str = "creation of an entry";
+
+/// How many entries of a queue that is not free are looked at, for one of our making.
+const SAMPLE_SIZE: i64 = 8;
+
+/// How often a queue is listed anew that changed between the listing and the transaction.
+const MAX_ROUNDS: usize = 16;
+
+/// What the transaction demands of the queue.
+enum QueueCondition {
+    Nothing,
+    Empty,
+    /// Nothing was added or changed after this revision, at which it had these contenders and so many keys.
+    UnchangedSince {
+        revision: i64,
+        contenders: Contenders,
+        keys: i64,
+    },
+}
+
+/// What came of a transaction.
+struct CreateResponse {
+    outcome: CreateOutcome,
+    /// How many keys the queue has.
+    keys: usize,
+    /// It made the entry, which was not there before.
+    is_new: bool,
+}
+
+enum CreateOutcome {
+    Placed(EnqueueOutcome),
+    /// The condition was not met; some keys of the queue.
+    ConditionFailed(GetResponse),
+}
+
+pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+    queue.context.liveness.check_alive(WHAT)?;
+    BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
+    let enqueued = if entry.only_if_free {
+        queue.use_replica();
+        let limit = queue.context.connection.request_timeout();
+        // Whatever was under way may have been applied.
+        let late =
+            || BackendError::new(BackendErrorKind::Indeterminate, format!("{WHAT}: not within {limit:?}"));
+        timeout(limit, enqueue_if_free(queue, &entry)).await.unwrap_or_else(|_| Err(late()))
+    } else {
+        enqueue_to_wait(queue, &entry).await
+    };
+    match &enqueued {
+        Ok(EnqueueOutcome::Placed { order, .. }) => queue.context.key_pool.set_order(entry.attempt, *order),
+        _ => queue.context.key_pool.release_if_unused(entry.attempt),
+    }
+    enqueued
+}
+
+async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueOutcome, BackendError> {
+    let layout = queue.layout();
+    if entry.mode == Mode::Exclusive {
+        match try_create_entry(queue, entry, QueueCondition::Empty, None).await?.outcome {
+            CreateOutcome::Placed(placed) => return Ok(placed),
+            CreateOutcome::ConditionFailed(sample) => {
+                if sample.kvs().iter().any(|kv| layout.read(kv).is_some()) {
+                    return Ok(EnqueueOutcome::Busy { contenders: None });
+                }
+            }
+        }
+    }
+    for _ in 0..MAX_ROUNDS {
+        let listing = listing::list(&queue.context.connection, WHAT, layout.prefix()).await?;
+        let contenders: Contenders = listing
+            .kvs
+            .iter()
+            .filter_map(|kv| layout.read(kv))
+            .filter(|other| other.attempt != entry.attempt)
+            .map(|other| Contender { attempt: other.attempt, position: other.created, mode: other.mode })
+            .collect();
+        let repeated = listing.kvs.iter().any(|kv| layout.attempt_of(kv) == Some(entry.attempt));
+        if !repeated && !contenders.admits(entry.mode) {
+            return Ok(EnqueueOutcome::Busy { contenders: Some(contenders) });
+        }
+        let keys = i64::try_from(listing.kvs.len()).unwrap_or(i64::MAX);
+        let condition = QueueCondition::UnchangedSince { revision: listing.revision, contenders, keys };
+        if let CreateOutcome::Placed(placed) = try_create_entry(queue, entry, condition, None).await?.outcome
+        {
+            return Ok(placed);
+        }
+    }
+    let message = format!("{WHAT}: the queue changed {MAX_ROUNDS} times between a look and the entry");
+    Err(BackendError::new(BackendErrorKind::Unavailable, message))
+}
+
+/// Where the queue is long, the entry will wait for its turn alone.
+async fn enqueue_to_wait(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueOutcome, BackendError> {
+    let (head_waiters, limit, since) =
+        (&queue.head_waiters, queue.context.connection.request_timeout(), Instant::now());
+    if !queue.try_use_notification(entry.attempt, entry.mode) {
+        return require_placed(try_create_entry(queue, entry, QueueCondition::Nothing, None).await?.outcome);
+    }
+    let slot = queue.context.key_pool.allocate(entry.attempt);
+    let pending = head_waiters.is_long().then(|| {
+        queue.replica_task.stop_if_unused();
+        head_waiters.begin_enqueue(entry.attempt, slot)
+    });
+    let waits = pending.is_some();
+    let CreateResponse { outcome, keys, is_new } =
+        try_create_entry(queue, entry, QueueCondition::Nothing, pending).await?;
+    let enqueued = require_placed(outcome)?;
+    if waits && is_new {
+        head_waiters.set_long(head_waiters.exceeds_replica_limit(keys, queue.replica_limit()));
+    } else if let EnqueueOutcome::Placed { order, .. } = enqueued {
+        let joined = async {
+            let joins = !is_new || update_is_long(queue, keys).await?;
+            if joins {
+                register_waiter(queue, entry.attempt, order).await?;
+            }
+            Ok::<_, BackendError>(joins)
+        };
+        // The entry is there all the same, within the time of one request.
+        let left = limit.saturating_sub(since.elapsed());
+        if !matches!(timeout(left, joined).await, Ok(Ok(true))) {
+            queue.use_replica();
+        }
+    }
+    Ok(enqueued)
+}
+
+/// What came of a transaction without a condition.
+fn require_placed(outcome: CreateOutcome) -> Result<EnqueueOutcome, BackendError> {
+    match outcome {
+        CreateOutcome::Placed(placed) => Ok(placed),
+        CreateOutcome::ConditionFailed(_) => Err(corrupt(WHAT)),
+    }
+}
+
+/// Whether the queue is long now that it has so many keys. Those that are no entries are looked for before it is taken for one.
+async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendError> {
+    let (head_waiters, layout) = (&queue.head_waiters, queue.layout());
+    if head_waiters.exceeds_replica_limit(keys, queue.replica_limit()) && !head_waiters.is_long() {
+        let listing = listing::list(&queue.context.connection, WHAT, layout.prefix()).await?;
+        head_waiters.set_foreign_keys(listing.kvs.iter().filter(|kv| layout.read(kv).is_none()).count());
+    }
+    let is_long = head_waiters.exceeds_replica_limit(keys, queue.replica_limit());
+    head_waiters.set_long(is_long);
+    Ok(is_long)
+}
+
+/// What an entry that waits for its turn alone has beside it.
+fn notification_ops(queue: &EtcdQueue, entry: AttemptId, needs_key: bool) -> impl Iterator<Item = TxnOp> {
+    let (layout, lease) = (queue.layout(), PutOptions::new().with_lease(queue.context.lease.id));
+    let mark = layout.notify_flag_key();
+    let unmarked = Compare::create_revision(mark.as_str(), CompareOp::Equal, 0);
+    let put = TxnOp::put(mark, "", Some(lease.clone()));
+    let mark = TxnOp::txn(Txn::new().when([unmarked]).and_then([put]));
+    let key = needs_key.then(|| TxnOp::put(layout.notification_key(entry.session_nonce()), "", Some(lease)));
+    std::iter::once(mark).chain(key)
+}
+
+/// An entry that was just made will wait for its turn alone.
+async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Result<(), BackendError> {
+    let slot = queue.context.key_pool.allocate(entry);
+    let pending = queue.head_waiters.begin_enqueue(entry, slot);
+    let exists = notification::entry_exists(queue.layout(), EntryRef { attempt: entry, slot, order });
+    let then = notification_ops(queue, entry, pending.needs_key).collect();
+    let response = queue.txn(WHAT, vec![exists], then, Vec::new()).await?;
+    if response.succeeded {
+        pending.confirm(response.revision, order, false, None);
+    }
+    // Else it is gone already, which every look shows.
+    Ok(())
+}
+
+async fn try_create_entry(
+    queue: &EtcdQueue,
+    entry: &NewEntry,
+    condition: QueueCondition,
+    waits: Option<PendingEnqueue<'_>>,
+) -> Result<CreateResponse, BackendError> {
+    let layout = queue.layout();
+    let prefix = layout.prefix();
+    let key = queue.new_key(entry.attempt);
+    let tombstone = layout.tombstone_key(entry.attempt);
+    let mut conditions = vec![
+        Compare::create_revision(key.as_str(), CompareOp::Equal, 0),
+        Compare::create_revision(tombstone.as_str(), CompareOp::Equal, 0),
+    ];
+    match &condition {
+        QueueCondition::Nothing => {}
+        QueueCondition::Empty => {
+            conditions.push(
+                Compare::create_revision(prefix, CompareOp::Equal, 0).with_range(keys::prefix_end(prefix)),
+            );
+        }
+        QueueCondition::UnchangedSince { revision, .. } => {
+            let unchanged = Compare::mod_revision(prefix, CompareOp::Less, revision.saturating_add(1));
+            conditions.push(unchanged.with_range(keys::prefix_end(prefix)));
+        }
+    }
+    let lease = PutOptions::new().with_lease(queue.context.lease.id);
+    let some = |limit| GetOptions::new().with_range(keys::prefix_end(prefix)).with_limit(limit);
+    let mut then = vec![
+        TxnOp::put(key.as_str(), layout.encode(entry.attempt, entry.mode, &entry.value), Some(lease)),
+        TxnOp::get(prefix, Some(some(2).with_keys_only())),
+    ];
+    if let Some(pending) = &waits {
+        then.extend(notification_ops(queue, entry.attempt, pending.needs_key));
+    }
+    let otherwise = vec![
+        TxnOp::get(key.as_str(), None),
+        TxnOp::get(tombstone.as_str(), Some(GetOptions::new().with_keys_only())),
+        TxnOp::get(prefix, Some(some(SAMPLE_SIZE))),
+    ];
+    let txn = queue.txn(WHAT, conditions, then, otherwise);
+    let response = queue.context.key_pool.track_request(entry.attempt, txn).await?;
+    let got = |index: usize| match response.responses.get(index) {
+        Some(TxnOpResponse::Get(got)) => Ok(got),
+        _ => Err(corrupt(WHAT)),
+    };
+    if response.succeeded {
+        let revision = response.revision;
+        let order = keys::revision(revision).ok_or_else(|| corrupt(WHAT))?;
+        let count = got(1)?.count();
+        queue.replica_task.replica().require_revision(order);
+        let contenders = match condition {
+            _ if count == 1 => Some(single_contender(entry.attempt, order, entry.mode)),
+            // Nothing was added; if there are as many as then, nothing was removed either. A server that was restored since may have had others.
+            QueueCondition::UnchangedSince { revision: seen, mut contenders, keys }
+                if count == keys.saturating_add(1) && revision > seen =>
+            {
+                contenders.insert(Contender { attempt: entry.attempt, position: order, mode: entry.mode });
+                contenders.set_revision(order);
+                Some(contenders)
+            }
+            _ => None,
+        };
+        if let Some(pending) = waits {
+            let other = got(1)?.kvs().iter().find(|kv| kv.key() != key.as_bytes());
+            let other = other.and_then(|kv| contender_from_key(prefix, kv));
+            pending.confirm(revision, order, count == 1, other);
+        }
+        let outcome = CreateOutcome::Placed(EnqueueOutcome::Placed { order, contenders });
+        return Ok(CreateResponse {
+            outcome,
+            keys: usize::try_from(count).unwrap_or_default(),
+            is_new: true,
+        });
+    }
+    let (own, buried, sample) = (got(0)?, got(1)?, got(2)?);
+    if !buried.kvs().is_empty() {
+        return Err(withdrawn_error(entry.attempt));
+    }
+    let outcome = match own.kvs().first() {
+        Some(kv) => {
+            let stored = layout.read(kv).filter(|stored| stored.attempt == entry.attempt);
+            let stored = stored.ok_or_else(|| corrupt(WHAT))?;
+            queue.replica_task.replica().require_revision(stored.modified);
+            let contenders =
+                (sample.count() == 1).then(|| single_contender(entry.attempt, stored.created, stored.mode));
+            CreateOutcome::Placed(EnqueueOutcome::Placed { order: stored.created, contenders })
+        }
+        None => CreateOutcome::ConditionFailed(sample.clone()),
+    };
+    Ok(CreateResponse { outcome, keys: usize::try_from(sample.count()).unwrap_or_default(), is_new: false })
+}
+
+/// What stands for an exclusive contender of whom only the key is known; `None` if it is no entry's.
+fn contender_from_key(prefix: &str, kv: &KeyValue) -> Option<Contender> {
+    keys::slot_of(prefix, kv.key())?;
+    let position = keys::revision(kv.create_revision())?;
+    Some(Contender {
+        attempt: AttemptId::for_foreign_entry(kv.key(), position),
+        position,
+        mode: Mode::Exclusive,
+    })
+}
+
+/// What an enqueue found that was alone in its queue.
+fn single_contender(attempt: AttemptId, order: u64, mode: Mode) -> Contenders {
+    let mut contenders = Contenders::default();
+    contenders.insert(Contender { attempt, position: order, mode });
+    contenders.set_revision(order);
+    contenders
+}
+
+fn withdrawn_error(attempt: AttemptId) -> BackendError {
+    BackendError::new(BackendErrorKind::Withdrawn, format!("{WHAT}: attempt {attempt} was withdrawn"))
+}

@@ -1,0 +1,122 @@
+//! What a session is told when it is the turn of one of its entries: whose turn it is, and who comes after that.
+
+use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
+use leasehold_core::AttemptId;
+
+use crate::queue::key_pool::KeySlot;
+use crate::queue::keys::{Layout, StoredEntry};
+
+/// How many of those who come after it are told at most, so that it stays a small value.
+const MAX_SUCCESSORS: usize = 16;
+
+/// An entry of a queue, as others know it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct EntryRef {
+    pub(crate) attempt: AttemptId,
+    pub(crate) slot: KeySlot,
+    pub(crate) order: u64,
+}
+
+/// Nobody is ahead of an entry any more.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct HeadNotification {
+    pub(crate) head: EntryRef,
+    /// Who came right after it, in order and without a gap. Somebody may have left since, and others have come behind.
+    pub(crate) successors: Vec<EntryRef>,
+}
+
+impl EntryRef {
+    /// `None` in other clients' layouts, where nobody is told.
+    pub(crate) fn of(entry: &StoredEntry<'_>) -> Option<Self> {
+        Some(Self { attempt: entry.attempt, slot: entry.slot?, order: entry.created })
+    }
+}
+
+/// Says that the entry is there.
+pub(crate) fn entry_exists(layout: &Layout, entry: EntryRef) -> Compare {
+    created_at(layout.entry_key(entry.slot), entry.order)
+}
+
+/// Says that the key was created at that revision, and not removed since.
+pub(crate) fn created_at(key: impl Into<Vec<u8>>, order: u64) -> Compare {
+    // A revision beyond etcd's numbers is no entry's.
+    Compare::create_revision(key, CompareOp::Equal, i64::try_from(order).unwrap_or(-1))
+}
+
+/// Tells the session of that entry that it is its turn, if the session waits for turns.
+pub(crate) fn notify_op(layout: &Layout, head: EntryRef, successors: &[EntryRef]) -> TxnOp {
+    let key = layout.notification_key(head.attempt.session_nonce());
+    let waits = Compare::create_revision(key.as_str(), CompareOp::Greater, 0);
+    let put = TxnOp::put(key, encode(head, successors), Some(PutOptions::new().with_ignore_lease()));
+    TxnOp::txn(Txn::new().when([waits]).and_then([put]))
+}
+
+/// A line for each.
+pub(crate) fn encode(head: EntryRef, successors: &[EntryRef]) -> Vec<u8> {
+    let mut text = String::new();
+    for entry in std::iter::once(&head).chain(successors.iter().take(MAX_SUCCESSORS)) {
+        text.push_str(&format!("{} {} {}\n", entry.attempt, entry.slot, entry.order));
+    }
+    text.into_bytes()
+}
+
+/// Reads back what [`encode`] made.
+pub(crate) fn decode(bytes: &[u8]) -> Option<HeadNotification> {
+    let text = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
+    let mut entries = text.split('\n').map(|line| {
+        let (attempt, rest) = line.split_once(' ')?;
+        let (slot, number) = rest.split_once(' ')?;
+        let order: u64 = number.parse().ok()?;
+        // As it is written, and no other way.
+        if order == 0 || order.to_string() != number {
+            return None;
+        }
+        Some(EntryRef { attempt: attempt.parse().ok()?, slot: slot.parse().ok()?, order })
+    });
+    let head = entries.next()??;
+    let successors: Vec<EntryRef> = entries.collect::<Option<_>>()?;
+    let orders = || std::iter::once(head.order).chain(successors.iter().map(|entry| entry.order));
+    let sound =
+        successors.len() <= MAX_SUCCESSORS && orders().zip(orders().skip(1)).all(|(one, next)| one < next);
+    sound.then_some(HeadNotification { head, successors })
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_core::AttemptIds;
+
+    use super::*;
+
+    #[test]
+    fn only_valid_notifications_are_decoded() {
+        let ids = AttemptIds::new().unwrap();
+        let slot = KeySlot { session: 7, number: 3 };
+        let entries: Vec<EntryRef> =
+            (1..40).map(|order| EntryRef { attempt: ids.next(), slot, order }).collect();
+        for successors in [0, 1, MAX_SUCCESSORS] {
+            let notification =
+                HeadNotification { head: entries[0], successors: entries[1..=successors].to_vec() };
+            assert_eq!(decode(&encode(notification.head, &notification.successors)), Some(notification));
+        }
+        let long = decode(&encode(entries[0], &entries[1..])).expect("what is too much is left out");
+        assert_eq!(long.successors, entries[1..=MAX_SUCCESSORS]);
+        let attempt = entries[0].attempt;
+        let falling = encode(entries[1], &entries[..1]);
+        for bad in [
+            &b""[..],
+            b"\n",
+            format!("{attempt} 7-3 5").as_bytes(),
+            format!("{attempt} 7-3 0\n").as_bytes(),
+            format!("{attempt} 7-3 05\n").as_bytes(),
+            format!("{attempt} 7-3 +5\n").as_bytes(),
+            format!("{attempt} 5\n").as_bytes(),
+            format!("{attempt} 7-03 5\n").as_bytes(),
+            format!("{attempt} 7-3 5\n\n").as_bytes(),
+            b"x 7-3 5\n",
+            b"\xff 7-3 5\n",
+            &falling,
+        ] {
+            assert_eq!(decode(bad), None, "{}", String::from_utf8_lossy(bad));
+        }
+    }
+}

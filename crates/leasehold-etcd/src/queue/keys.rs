@@ -1,0 +1,303 @@
+//! The layout of keys and values.
+//!
+//! The entries of one queue are laid out as ours, or as etcd's own client in Go does it.
+//!
+//! | | ours | [`EtcdV3`](leasehold_core::ClientLayout::EtcdV3) |
+//! |---|---|---|
+//! | an entry | `<path>/<slot>`, a key that its session [uses again](crate::queue::key_pool) | `<path>/<lease>-<attempt>`, the lease in hexadecimal digits |
+//! | its value | the attempt and the mode, a line feed, the value | the value |
+//! | what else counts as one | nothing | every key below the path, exclusive |
+//! | a tombstone | `<path>!<attempt>` | `<namespace>/!withdrawn/<attempt>` |
+//!
+//! The client in Go makes one key a session, `<path>/<lease>`, and so do `etcdctl` and the server's lock and election calls. All of them order what lies below
+//! the path by its create revision and look at no name. So an attempt of ours can have a key of its own, which says whose it is, and two
+//! tasks of one session exclude each other. These keys are not used again, so such a lock costs the server more with every acquisition of ours until its
+//! history is compacted.
+
+use etcd_client::KeyValue;
+use leasehold_core::{AttemptId, KeyPath, Kind, Mode, Namespace};
+
+use crate::connection::listing::Listing;
+use crate::queue::key_pool::KeySlot;
+
+/// etcd's default limit for a request is 1.5 MiB; what else there is in one takes little.
+pub(crate) const MAX_VALUE_BYTES: usize = 1_500_000;
+
+/// What all entries of a queue begin with.
+pub(crate) fn entry_prefix(queue: &KeyPath) -> String {
+    format!("{queue}/")
+}
+
+/// The key of an entry in a queue whose entries begin with `prefix`.
+pub(crate) fn entry_key(prefix: &str, slot: KeySlot) -> String {
+    format!("{prefix}{slot}")
+}
+
+/// What the tombstones of a queue begin with. `!` occurs in no [`KeyPath`] of ours, so none is another queue's key.
+pub(crate) fn tombstone_prefix(queue: &KeyPath) -> String {
+    format!("{queue}!")
+}
+
+/// What the tombstones of all queues in other clients' layouts begin with.
+pub(crate) fn foreign_tombstone_prefix(namespace: &Namespace) -> String {
+    format!("{}/!withdrawn/", namespace.as_str())
+}
+
+/// What tells that somebody waits in a queue for its turn alone, given what the queue's tombstones begin with.
+pub(crate) fn notify_flag_key(tombstones: &str) -> String {
+    format!("{tombstones}near")
+}
+
+/// What tells the session of that nonce that it is the turn of one of its entries, given the same.
+pub(crate) fn notification_key(tombstones: &str, nonce: u64) -> String {
+    format!("{tombstones}turn-{nonce:016x}")
+}
+
+/// Returns the key of a session. `!` keeps it apart from every [`KeyPath`].
+pub(crate) fn session_key(namespace: &Namespace, lease: i64) -> String {
+    format!("{}/!sessions/{lease:x}", namespace.as_str())
+}
+
+/// The end of the range of keys that begin with `prefix`, which ends with a slash.
+pub(crate) fn prefix_end(prefix: &str) -> String {
+    let mut end = prefix.strip_suffix('/').unwrap_or(prefix).to_owned();
+    end.push('0'); // what comes after '/'
+    end
+}
+
+/// The slot that `key` has below `prefix`, if an entry can have that key.
+pub(crate) fn slot_of(prefix: &str, key: &[u8]) -> Option<KeySlot> {
+    std::str::from_utf8(key.strip_prefix(prefix.as_bytes())?).ok()?.parse().ok()
+}
+
+/// The queue that `key` lies below, if it lies below one of this kind.
+pub(crate) fn queue_of(namespace: &Namespace, kind: Kind, key: &[u8]) -> Option<KeyPath> {
+    let rest = key.strip_prefix(KeyPath::prefix(namespace, kind).as_bytes())?;
+    let (name, _) = std::str::from_utf8(rest).ok()?.split_once('/')?;
+    KeyPath::from_listing(namespace, kind, name)
+}
+
+/// The value of an entry's key.
+pub(crate) fn encode(attempt: AttemptId, mode: Mode, value: &[u8]) -> Vec<u8> {
+    let mut encoded = format!("{attempt} {mode}\n").into_bytes();
+    encoded.extend_from_slice(value);
+    encoded
+}
+
+/// Reads back what [`encode`] made.
+pub(crate) fn decode(encoded: &[u8]) -> Option<(AttemptId, Mode, &[u8])> {
+    let end = encoded.iter().position(|b| *b == b'\n')?;
+    let (attempt, mode) = std::str::from_utf8(&encoded[..end]).ok()?.split_once(' ')?;
+    Some((attempt.parse().ok()?, mode.parse().ok()?, &encoded[end + 1..]))
+}
+
+/// A revision as the contract counts them. etcd's are positive; anything else is not of a stored key.
+pub(crate) fn revision(revision: i64) -> Option<u64> {
+    u64::try_from(revision).ok().filter(|revision| *revision > 0)
+}
+
+/// An entry as it is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct StoredEntry<'a> {
+    pub(crate) attempt: AttemptId,
+    /// `None` in other clients' layouts.
+    pub(crate) slot: Option<KeySlot>,
+    pub(crate) mode: Mode,
+    pub(crate) created: u64,
+    pub(crate) modified: u64,
+    pub(crate) value: &'a [u8],
+}
+
+/// The keys and values of one queue.
+#[derive(Debug, Clone)]
+pub(crate) struct Layout {
+    /// What all keys of the queue begin with.
+    prefix: String,
+    tombstone_prefix: String,
+    is_foreign: bool,
+}
+
+impl Layout {
+    pub(crate) fn of(namespace: &Namespace, queue: &KeyPath) -> Self {
+        let is_foreign = queue.foreign_layout().is_some();
+        // An attempt withdraws from one queue alone, so that they can lie together.
+        let tombstones =
+            if is_foreign { foreign_tombstone_prefix(namespace) } else { tombstone_prefix(queue) };
+        Self { prefix: entry_prefix(queue), tombstone_prefix: tombstones, is_foreign }
+    }
+
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.is_foreign
+    }
+
+    pub(crate) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// The key of the entry that has this slot.
+    pub(crate) fn entry_key(&self, slot: KeySlot) -> String {
+        entry_key(&self.prefix, slot)
+    }
+
+    /// In the other clients' layout, the key of an attempt of the session with this lease.
+    pub(crate) fn foreign_entry_key(&self, lease: i64, attempt: AttemptId) -> String {
+        format!("{}{lease:x}-{attempt}", self.prefix)
+    }
+
+    pub(crate) fn tombstone_key(&self, attempt: AttemptId) -> String {
+        format!("{}{attempt}", self.tombstone_prefix)
+    }
+
+    /// See [`notify_flag_key`]. Other clients tell nobody, so there is none in their layouts.
+    pub(crate) fn notify_flag_key(&self) -> String {
+        notify_flag_key(&self.tombstone_prefix)
+    }
+
+    /// See [`notification_key`].
+    pub(crate) fn notification_key(&self, nonce: u64) -> String {
+        notification_key(&self.tombstone_prefix, nonce)
+    }
+
+    /// The value of an entry's key.
+    pub(crate) fn encode(&self, attempt: AttemptId, mode: Mode, value: &[u8]) -> Vec<u8> {
+        if self.is_foreign { value.to_vec() } else { encode(attempt, mode, value) }
+    }
+
+    /// The attempt whose entry a key is; `None` for keys that are none's. A removed key has to be given as it was.
+    pub(crate) fn attempt_of(&self, kv: &KeyValue) -> Option<AttemptId> {
+        if self.is_foreign {
+            self.foreign_attempt(kv.key(), kv.create_revision())
+        } else {
+            Some(self.read(kv)?.attempt)
+        }
+    }
+
+    fn foreign_attempt(&self, key: &[u8], created: i64) -> Option<AttemptId> {
+        let below = key.strip_prefix(self.prefix.as_bytes())?;
+        let own = || {
+            let (lease, attempt) = std::str::from_utf8(below).ok()?.split_once('-')?;
+            let number = i64::from_str_radix(lease, 16).ok()?;
+            // By its name alone, so that it stays the same whatever somebody else puts into it.
+            if format!("{number:x}") == lease { attempt.parse().ok() } else { None }
+        };
+        let created = revision(created)?;
+        Some(own().unwrap_or_else(|| AttemptId::for_foreign_entry(key, created)))
+    }
+
+    /// The entries of a listing, in order.
+    pub(crate) fn entries<'a>(&self, listing: &'a Listing) -> Vec<StoredEntry<'a>> {
+        let mut entries: Vec<_> = listing.kvs.iter().filter_map(|kv| self.read(kv)).collect();
+        entries.sort_by_key(|entry| (entry.created, entry.attempt));
+        entries
+    }
+
+    /// `None` for keys that are no entries.
+    pub(crate) fn read<'a>(&self, kv: &'a KeyValue) -> Option<StoredEntry<'a>> {
+        let (slot, (attempt, mode, value)) = if self.is_foreign {
+            let attempt = self.foreign_attempt(kv.key(), kv.create_revision())?;
+            (None, (attempt, Mode::Exclusive, kv.value()))
+        } else {
+            (Some(slot_of(&self.prefix, kv.key())?), decode(kv.value())?)
+        };
+        Some(StoredEntry {
+            attempt,
+            slot,
+            mode,
+            created: revision(kv.create_revision())?,
+            modified: revision(kv.mod_revision())?,
+            value,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use leasehold_core::{AttemptIds, ClientLayout, ForeignQueueLayout, Kind};
+
+    use super::*;
+
+    const SLOT: KeySlot = KeySlot { session: 0x1f, number: 2 };
+
+    fn path(name: &str) -> KeyPath {
+        KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()
+    }
+
+    #[test]
+    fn only_entry_keys_have_a_slot() {
+        let queue = path("a");
+        let prefix = entry_prefix(&queue);
+        assert_eq!(slot_of(&prefix, entry_key(&prefix, SLOT).as_bytes()), Some(SLOT));
+        for foreign in [
+            format!("{}{SLOT}", tombstone_prefix(&queue)),
+            entry_key(&entry_prefix(&path("ab")), SLOT),
+            prefix.clone(),
+            format!("{prefix}x"),
+            format!("{prefix}{SLOT}/x"),
+            queue.to_string(),
+        ] {
+            assert_eq!(slot_of(&prefix, foreign.as_bytes()), None, "{foreign}");
+        }
+        assert_eq!(slot_of(&prefix, b"\xff"), None);
+    }
+
+    #[test]
+    fn the_range_of_a_queue_holds_its_entries_alone() {
+        let queue = path("a");
+        let prefix = entry_prefix(&queue);
+        let end = prefix_end(&prefix);
+        let within = |key: &str| key >= prefix.as_str() && key < end.as_str();
+        assert!(within(&entry_key(&prefix, SLOT)));
+        assert!(!within(&tombstone_prefix(&queue)) && !within(queue.as_str()));
+        assert!(
+            !within(&entry_key(&entry_prefix(&path("a0")), SLOT))
+                && !within(&entry_key(&entry_prefix(&path("a-")), SLOT))
+        );
+        assert_eq!(prefix_end("a//"), "a/0", "of a path that ends with a slash itself");
+    }
+
+    #[test]
+    fn values_read_back() {
+        let (attempt, mode) =
+            (AttemptIds::new().unwrap().next(), Mode::Permits { count: 1, limit: 2, granted: true });
+        for value in [&b""[..], b"\n", b"x\ny\xff"] {
+            assert_eq!(decode(&encode(attempt, mode, value)), Some((attempt, mode, value)));
+        }
+        for bad in [&b""[..], b"x", b"x\n", b"\xff\n", b"\n", format!("{attempt} z\n").as_bytes()] {
+            assert_eq!(decode(bad), None, "{bad:?}");
+        }
+    }
+
+    fn foreign_layout(path: &str) -> Layout {
+        let (namespace, layout) =
+            (Namespace::default(), ForeignQueueLayout::new(ClientLayout::EtcdV3, Kind::Lock));
+        Layout::of(&namespace, &KeyPath::verbatim(&namespace, layout, path).unwrap())
+    }
+
+    #[test]
+    fn every_key_below_the_path_is_an_entry_and_keeps_its_attempt() {
+        let layout = foreign_layout("/app/lock");
+        let attempt = AttemptIds::new().unwrap().next();
+        let own = layout.foreign_entry_key(0x7f, attempt);
+        assert_eq!(own, format!("/app/lock/7f-{attempt}"));
+        let read = |key: &str, created| layout.foreign_attempt(key.as_bytes(), created);
+        assert_eq!(read(&own, 5), Some(attempt));
+        let odd = [format!("/app/lock/7F-{attempt}"), format!("/app/lock/07f-{attempt}"), format!("{own}/x")];
+        let others = ["/app/lock/7f", "/app/lock/", "/app/lock/a/b", "/app/lock/7f-"].into_iter();
+        let others: Vec<&str> = others.chain(odd.iter().map(String::as_str)).collect();
+        let seen: HashSet<_> = others.iter().map(|key| read(key, 5).expect("it counts")).collect();
+        assert!(seen.len() == others.len() && !seen.contains(&attempt));
+        assert_ne!(read("/app/lock/7f", 5), read("/app/lock/7f", 9), "another lock of one session");
+        assert_eq!(read("/app/locks/7f", 5), None);
+    }
+
+    #[test]
+    fn foreign_layout_stores_only_entries_below_the_path() {
+        let attempt = AttemptIds::new().unwrap().next();
+        let tombstone = foreign_layout("/app/lock").tombstone_key(attempt);
+        assert_eq!(tombstone, format!("leasehold/!withdrawn/{attempt}"));
+        assert_eq!(foreign_layout("/app/lock").encode(attempt, Mode::Exclusive, b""), b"");
+        assert_eq!(foreign_layout("a//").prefix(), "a///");
+    }
+}

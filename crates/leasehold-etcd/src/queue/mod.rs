@@ -1,0 +1,393 @@
+//! A queue: the keys below its path.
+
+mod delete_entry;
+mod enqueue;
+mod entry_watch;
+pub(crate) mod head_notify;
+pub(crate) mod key_pool;
+pub(crate) mod keys;
+pub(crate) mod replica_source;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, TxnOp, TxnOpResponse};
+use leasehold_core::sync::Mutex;
+use leasehold_core::{
+    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, Mode, NewEntry, Queue,
+    UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+};
+use tokio::time::timeout;
+
+use self::delete_entry::{DeleteOutcome, WHAT as WITHDRAW};
+use self::head_notify::{HeadWaiters, ObservedEntry, notification};
+use self::keys::{Layout, MAX_VALUE_BYTES, StoredEntry};
+use self::replica_source::QueueReplicaTask;
+use crate::connection::listing;
+use crate::connection::txn_batcher::TxnOutcome;
+use crate::error::{Idempotency, corrupt};
+use crate::session::SessionContext;
+
+pub(crate) struct EtcdQueue {
+    pub(crate) context: Arc<SessionContext>,
+    /// All handles of the queue share it, and the next one.
+    pub(crate) replica_task: Arc<QueueReplicaTask>,
+    pub(crate) head_waiters: Arc<HeadWaiters>,
+    wait_mode: Mutex<WaitMode>,
+    _handle: Arc<()>,
+}
+
+/// Where an entry is.
+pub(crate) struct EntryKey {
+    pub(crate) key: Vec<u8>,
+    /// The entry's order, if the key can be another one's.
+    pub(crate) created: Option<u64>,
+}
+
+impl EntryKey {
+    fn of(kv: &KeyValue) -> Self {
+        Self { key: kv.key().to_vec(), created: keys::revision(kv.create_revision()) }
+    }
+
+    /// Says that the entry is there.
+    pub(crate) fn exists(&self) -> Compare {
+        match self.created {
+            Some(created) => notification::created_at(self.key.as_slice(), created),
+            None => Compare::create_revision(self.key.as_slice(), CompareOp::Greater, 0),
+        }
+    }
+
+    /// Whether that is the entry, by what was found under its key.
+    pub(crate) fn matches(&self, found: &KeyValue) -> bool {
+        self.created.is_none() || self.created == keys::revision(found.create_revision())
+    }
+}
+
+/// What a handle has made entries of. One has one entry in its life, but for tests.
+#[derive(Debug, Clone, Copy, Default)]
+enum WaitMode {
+    #[default]
+    Undecided,
+    /// One, which waits for its turn alone.
+    Notification(AttemptId),
+    /// Others, which are seen in the copy.
+    Replica,
+}
+
+impl EtcdQueue {
+    pub(crate) fn new(
+        context: Arc<SessionContext>,
+        replica_task: Arc<QueueReplicaTask>,
+        head_waiters: Arc<HeadWaiters>,
+    ) -> Self {
+        Self {
+            context,
+            replica_task,
+            wait_mode: Mutex::default(),
+            _handle: head_waiters.handle(),
+            head_waiters,
+        }
+    }
+
+    pub(crate) fn layout(&self) -> &Layout {
+        self.replica_task.source().layout()
+    }
+
+    /// The key of an attempt, given that this session makes its entry.
+    pub(crate) fn new_key(&self, attempt: AttemptId) -> String {
+        match self.layout().is_foreign() {
+            true => self.layout().foreign_entry_key(self.context.lease.id, attempt),
+            false => self.layout().entry_key(self.context.key_pool.allocate(attempt)),
+        }
+    }
+
+    /// Whether an entry of that attempt can wait for its turn alone.
+    pub(crate) fn try_use_notification(&self, attempt: AttemptId, mode: Mode) -> bool {
+        let mut wait_mode = self.wait_mode.lock();
+        let may_wait = match *wait_mode {
+            WaitMode::Undecided => true,
+            WaitMode::Notification(other) => other == attempt,
+            WaitMode::Replica => false,
+        };
+        let may_wait = may_wait && mode == Mode::Exclusive && !self.layout().is_foreign();
+        *wait_mode = if may_wait { WaitMode::Notification(attempt) } else { WaitMode::Replica };
+        may_wait
+    }
+
+    /// Its entry does not wait for its turn alone.
+    pub(crate) fn use_replica(&self) {
+        *self.wait_mode.lock() = WaitMode::Replica;
+    }
+
+    /// How many entries of the queue are copied rather than waited in.
+    pub(crate) fn replica_limit(&self) -> usize {
+        // All handles of this session share the copy.
+        self.context.replica_limit.saturating_mul(self.head_waiters.handle_count())
+    }
+
+    fn notified_attempt(&self) -> Option<AttemptId> {
+        match *self.wait_mode.lock() {
+            WaitMode::Notification(attempt) => Some(attempt),
+            WaitMode::Undecided | WaitMode::Replica => None,
+        }
+    }
+
+    /// See [`SessionContext::txn`].
+    pub(crate) async fn txn(
+        &self,
+        what: &'static str,
+        conditions: Vec<Compare>,
+        then: Vec<TxnOp>,
+        otherwise: Vec<TxnOp>,
+    ) -> Result<TxnOutcome, BackendError> {
+        self.context.txn(what, Some(self.layout().prefix()), conditions, then, otherwise).await
+    }
+
+    /// The error of what was to be done to an entry that is not there.
+    fn on_missing_entry(&self, what: &str, attempt: AttemptId) -> BackendError {
+        self.replica_task.replica().remove_entry(attempt);
+        BackendError::new(BackendErrorKind::NoEntry, format!("{what}: there is none"))
+    }
+
+    /// A look, within the time that a request has.
+    async fn read_with_timeout(
+        &self,
+        look: impl Future<Output = Result<(), BackendError>>,
+    ) -> Result<(), BackendError> {
+        let limit = self.context.connection.request_timeout();
+        timeout(limit, look).await.unwrap_or_else(|_| {
+            let endpoint = self.context.connection.endpoint();
+            let message = format!("look at a queue: etcd at {endpoint} did not show it within {limit:?}");
+            Err(BackendError::new(BackendErrorKind::Unavailable, message))
+        })
+    }
+
+    /// Removes the entry.
+    async fn delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
+        if let Some(own) = own_entry_key(&self.context, self.layout(), attempt) {
+            // As long as the attempt is known, the key is its alone.
+            let own = EntryKey { created: None, ..own };
+            let removed = delete_entry::delete_entry(self, attempt, own, &[]).await?;
+            if removed.0 || !self.layout().is_foreign() {
+                return Ok(removed);
+            }
+        }
+        self.find_and_delete(attempt).await
+    }
+
+    /// Removes an entry that this session did not make.
+    async fn find_and_delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
+        match find_entry(&self.context, self.layout(), WITHDRAW, attempt).await? {
+            Some(other) => delete_entry::delete_entry(self, attempt, EntryKey::of(&other), &[]).await,
+            None => Ok((false, None)),
+        }
+    }
+
+    /// Removes the entry and leaves a tombstone that the attempt's enqueue looks for. If the lease is gone, etcd refuses the
+    /// transaction, and the enqueue too.
+    async fn delete_with_tombstone(
+        &self,
+        attempt: AttemptId,
+        is_own: bool,
+    ) -> Result<DeleteOutcome, BackendError> {
+        let lease = PutOptions::new().with_lease(self.context.lease.id);
+        let tombstone = TxnOp::put(self.layout().tombstone_key(attempt), "", Some(lease));
+        let key = EntryKey { key: self.new_key(attempt).into(), created: None };
+        let removed = delete_entry::delete_entry(self, attempt, key, &[tombstone]).await?;
+        if removed.0 || is_own { Ok(removed) } else { self.find_and_delete(attempt).await }
+    }
+}
+
+/// Where the entry of an attempt is, if this session made it; in other clients' layouts, if it did.
+fn own_entry_key(context: &SessionContext, layout: &Layout, attempt: AttemptId) -> Option<EntryKey> {
+    if layout.is_foreign() {
+        return Some(EntryKey {
+            key: layout.foreign_entry_key(context.lease.id, attempt).into(),
+            created: None,
+        });
+    }
+    let (slot, created) = context.key_pool.get(attempt)?;
+    Some(EntryKey { key: layout.entry_key(slot).into(), created })
+}
+
+/// The entry of an attempt, by a look at the queue.
+async fn find_entry(
+    context: &SessionContext,
+    layout: &Layout,
+    what: &'static str,
+    attempt: AttemptId,
+) -> Result<Option<KeyValue>, BackendError> {
+    let listing = listing::list(&context.connection, what, layout.prefix()).await?;
+    Ok(listing.kvs.into_iter().find(|kv| layout.attempt_of(kv) == Some(attempt)))
+}
+
+/// Where the entry of an attempt is; `None` if there is none.
+pub(crate) async fn locate_entry(
+    context: &SessionContext,
+    layout: &Layout,
+    what: &'static str,
+    attempt: AttemptId,
+) -> Result<Option<EntryKey>, BackendError> {
+    match own_entry_key(context, layout, attempt) {
+        Some(own) => Ok(Some(own)),
+        None => Ok(find_entry(context, layout, what, attempt).await?.as_ref().map(EntryKey::of)),
+    }
+}
+
+fn as_entry(stored: StoredEntry<'_>) -> Entry {
+    Entry {
+        attempt: stored.attempt,
+        order: stored.created,
+        mode: stored.mode,
+        value: Bytes::copy_from_slice(stored.value),
+        version: stored.modified,
+    }
+}
+
+#[async_trait]
+impl Queue for EtcdQueue {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+        enqueue::enqueue(self, entry).await
+    }
+
+    async fn contenders(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.read_with_timeout(self.replica_task.handle().visit_contenders(look)).await
+    }
+
+    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+        // A holder that watches its own entry can hear of its end later.
+        let is_own = matches!(interest, WatchTarget::Entry { attempt, .. } if self.context.key_pool.get(attempt).is_some());
+        let _listening = (!is_own).then(|| self.context.connection.register_listener());
+        self.replica_task.handle().changed(interest).await
+    }
+
+    async fn predecessor(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
+        match self.notified_attempt() {
+            Some(attempt) => self.read_with_timeout(self.head_waiters.visit_contenders(attempt, look)).await,
+            None => self.contenders(look).await,
+        }
+    }
+
+    async fn predecessor_changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+        match (self.notified_attempt(), interest) {
+            (Some(own), WatchTarget::Entry { attempt, mode, version }) => {
+                let _listening = (attempt != own).then(|| self.context.connection.register_listener());
+                self.head_waiters.changed(own, ObservedEntry { attempt, mode, version }).await
+            }
+            _ => self.changed(interest).await,
+        }
+    }
+
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        let limit = self.context.connection.request_timeout();
+        let is_own = own_entry_key(&self.context, self.layout(), attempt).is_some();
+        if certainty == EnqueueStatus::Unknown {
+            // Whose enqueue may come yet has a key by now.
+            self.new_key(attempt);
+        }
+        let removed = timeout(limit, async {
+            match certainty {
+                EnqueueStatus::Confirmed => self.delete(attempt).await,
+                EnqueueStatus::Unknown => self.delete_with_tombstone(attempt, is_own).await,
+            }
+        });
+        // Whatever was under way may have been applied.
+        let late = || {
+            BackendError::new(BackendErrorKind::Indeterminate, format!("{WITHDRAW}: not within {limit:?}"))
+        };
+        let removed = async { removed.await.unwrap_or_else(|_| Err(late())) };
+        let (deleted, revision) = self.context.key_pool.track_request(attempt, removed).await?;
+        self.context.key_pool.release(attempt);
+        self.head_waiters.forget(attempt);
+        match (deleted, revision) {
+            (true, Some(revision)) => self.replica_task.replica().require_revision(revision),
+            _ => self.replica_task.replica().remove_entry(attempt),
+        }
+        Ok(if deleted { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
+    }
+
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        const WHAT: &str = "change of an entry";
+        self.context.liveness.check_alive(WHAT)?;
+        BackendError::check_size(WHAT, &change.value, MAX_VALUE_BYTES)?;
+        let layout = self.layout();
+        let Some(key) = locate_entry(&self.context, layout, WHAT, change.attempt).await? else {
+            return Err(self.on_missing_entry(WHAT, change.attempt));
+        };
+        let mut conditions = vec![key.exists()];
+        if let Some(version) = change.if_version {
+            // A version beyond etcd's numbers is no entry's.
+            let version = i64::try_from(version).unwrap_or(-1);
+            conditions.push(Compare::mod_revision(key.key.as_slice(), CompareOp::Equal, version));
+        }
+        let value = layout.encode(change.attempt, change.mode, &change.value);
+        let then = vec![TxnOp::put(key.key.as_slice(), value, Some(PutOptions::new().with_ignore_lease()))];
+        let otherwise = vec![TxnOp::get(key.key.as_slice(), Some(GetOptions::new().with_keys_only()))];
+        let response = self.txn(WHAT, conditions, then, otherwise).await?;
+        if response.succeeded {
+            let version = keys::revision(response.revision).ok_or_else(|| corrupt(WHAT))?;
+            self.replica_task.replica().require_revision(version);
+            self.head_waiters.on_entry_updated(change.attempt, version, change.mode);
+            return Ok(UpdateEntryOutcome::Done { version });
+        }
+        match response.responses.first() {
+            Some(TxnOpResponse::Get(entry)) => {
+                if entry.kvs().iter().any(|kv| key.matches(kv)) {
+                    return Ok(UpdateEntryOutcome::VersionDiffers);
+                }
+                if layout.is_foreign()
+                    && find_entry(&self.context, layout, WHAT, change.attempt).await?.is_some()
+                {
+                    let message = format!("{WHAT}: in another client's layout only its maker changes it");
+                    return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+                }
+                Err(self.on_missing_entry(WHAT, change.attempt))
+            }
+            _ => Err(corrupt(WHAT)),
+        }
+    }
+
+    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        const WHAT: &str = "read of an entry";
+        let (context, layout) = (&self.context, self.layout());
+        let own = own_entry_key(context, layout, attempt);
+        let is_own = own.is_some() && !layout.is_foreign();
+        let mut found = match own {
+            Some(EntryKey { key, .. }) => context
+                .connection
+                .call(WHAT, Idempotency::ReadOnly, |server| {
+                    let (mut kv, key) = (server.kv.clone(), key.clone());
+                    async move { kv.get(key, None).await }
+                })
+                .await?
+                .take_kvs()
+                .into_iter()
+                .find(|kv| layout.attempt_of(kv) == Some(attempt)),
+            None => None,
+        };
+        if found.is_none() && !is_own {
+            found = find_entry(context, layout, WHAT, attempt).await?;
+        }
+        let entry = found.as_ref().and_then(|kv| layout.read(kv)).map(as_entry);
+        match &entry {
+            Some(entry) => self.replica_task.replica().require_revision(entry.version),
+            None => self.replica_task.replica().remove_entry(attempt),
+        }
+        Ok(entry)
+    }
+
+    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
+        let layout = self.layout();
+        let listing = listing::list(&self.context.connection, "listing of entries", layout.prefix()).await?;
+        let entries: Vec<Entry> = layout.entries(&listing).into_iter().map(as_entry).collect();
+        if let Some(newest) = entries.iter().map(|entry| entry.version).max() {
+            self.replica_task.replica().require_revision(newest);
+        }
+        Ok(entries)
+    }
+}

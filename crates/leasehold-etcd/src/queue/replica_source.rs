@@ -1,0 +1,162 @@
+//! Where the copies of queues and registers come from: watches over their keys, and listings.
+
+use std::sync::Arc;
+
+use etcd_client::{Event, EventType, GetOptions, WatchResponse};
+use futures_util::{Stream, StreamExt};
+use leasehold_core::replica::{
+    EntryChange, ListedEntry, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
+    ReplicaTask, WatchEvent,
+};
+use leasehold_core::{BackendError, Contender};
+use tokio_util::sync::CancellationToken;
+
+use crate::connection::watch_mux::{KeyRange, WatchMux};
+use crate::connection::{Connection, listing};
+use crate::error::{Idempotency, corrupt};
+use crate::queue::keys::{self, Layout, StoredEntry};
+
+pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
+pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
+
+/// What all copies of a session come over.
+#[derive(Clone)]
+pub(crate) struct ReplicaContext {
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) watch_mux: WatchMux,
+    /// The session closes.
+    pub(crate) closing: CancellationToken,
+}
+
+impl ReplicaContext {
+    pub(crate) fn queue(&self, layout: Layout) -> QueueReplicaTask {
+        let entries = QueueSource { replica_context: self.clone(), layout };
+        ReplicaTask::new(entries, self.closing.clone())
+    }
+
+    /// The mirror of a register, or of a session's key.
+    pub(crate) fn register(&self, key: &str) -> RegisterReplicaTask {
+        let register = RegisterSource { replica_context: self.clone(), key: key.to_owned() };
+        ReplicaTask::new(register, self.closing.clone())
+    }
+}
+
+/// The entries of one queue.
+pub(crate) struct QueueSource {
+    replica_context: ReplicaContext,
+    layout: Layout,
+}
+
+impl QueueSource {
+    /// How the queue is laid out.
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// The changes of these events. Where a key was removed and nobody knows any more whose it was, because the history was compacted
+    /// meanwhile, they are as good as a gap, after which the queue is listed anew.
+    fn changes(&self, events: &[Event]) -> WatchEvent<Vec<EntryChange>> {
+        let mut changes = Vec::new();
+        for event in events {
+            match self.change(event) {
+                Ok(change) => changes.extend(change),
+                Err(KeyHistoryLost) => return WatchEvent::Resync,
+            }
+        }
+        WatchEvent::Changed(changes)
+    }
+
+    /// `None` if it is none of an entry.
+    fn change(&self, event: &Event) -> Result<Option<EntryChange>, KeyHistoryLost> {
+        let Some(kv) = event.kv() else { return Ok(None) };
+        if event.event_type() == EventType::Put
+            && let Some(entry) = self.layout.read(kv)
+        {
+            return Ok(Some(EntryChange::Put(entry.into())));
+        }
+        // A removal, which shows the key alone, or an entry that is not of our making any more.
+        let gone = match event.prev_kv() {
+            Some(before) => before,
+            // Somebody else's, that was not there before.
+            None if kv.version() == 1 => return Ok(None),
+            None => return Err(KeyHistoryLost),
+        };
+        let removed = self.layout.attempt_of(gone).zip(keys::revision(kv.mod_revision()));
+        Ok(removed.map(|(attempt, revision)| EntryChange::Removed { attempt, revision }))
+    }
+}
+
+/// A removal of which nothing is left but the key.
+struct KeyHistoryLost;
+
+impl ReplicaSource for QueueSource {
+    type Replica = QueueReplica;
+
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        let prefix = self.layout.prefix();
+        let range =
+            KeyRange { from: prefix.to_owned(), to: Some(keys::prefix_end(prefix)), with_previous: true };
+        self.replica_context.watch_mux.watch(range).map(move |event| match event {
+            WatchEvent::Changed(response) => self.changes(response.events()),
+            event => event.map(|_| Vec::new()),
+        })
+    }
+
+    async fn load(&self) -> Result<QueueSnapshot, BackendError> {
+        let listing =
+            listing::list(&self.replica_context.connection, "listing of a queue", self.layout.prefix())
+                .await?;
+        let stored = listing.kvs.iter().filter_map(|kv| self.layout.read(kv));
+        let entries = stored.map(ListedEntry::from).collect();
+        Ok(QueueSnapshot { revision: keys::revision(listing.revision).unwrap_or_default(), entries })
+    }
+}
+
+impl From<StoredEntry<'_>> for ListedEntry {
+    fn from(entry: StoredEntry<'_>) -> Self {
+        let StoredEntry { attempt, mode, created, modified, .. } = entry;
+        Self { contender: Contender { attempt, position: created, mode }, version: modified }
+    }
+}
+
+/// The version of one key.
+pub(crate) struct RegisterSource {
+    replica_context: ReplicaContext,
+    key: String,
+}
+
+impl ReplicaSource for RegisterSource {
+    type Replica = RegisterReplica;
+
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        let changes =
+            |response: WatchResponse| response.events().iter().filter_map(register_change).collect();
+        let range = KeyRange { from: self.key.clone(), to: None, with_previous: false };
+        self.replica_context.watch_mux.watch(range).map(move |event| event.map(changes))
+    }
+
+    async fn load(&self) -> Result<RegisterState, BackendError> {
+        const WHAT: &str = "read of a register";
+        let response = self
+            .replica_context
+            .connection
+            .call(WHAT, Idempotency::ReadOnly, |server| {
+                let mut kv = server.kv.clone();
+                let key = self.key.as_str();
+                async move { kv.get(key, Some(GetOptions::new().with_keys_only())).await }
+            })
+            .await?;
+        let revision = response.header().and_then(|header| keys::revision(header.revision()));
+        let revision = revision.ok_or_else(|| corrupt(WHAT))?;
+        let version = response.kvs().first().and_then(|kv| keys::revision(kv.mod_revision())).unwrap_or(0);
+        Ok(RegisterState { version, revision })
+    }
+}
+
+fn register_change(event: &Event) -> Option<RegisterState> {
+    let kv = event.kv()?;
+    let revision = keys::revision(kv.mod_revision())?;
+    // A removal shows the key alone.
+    let version = if kv.version() > 0 { revision } else { 0 };
+    Some(RegisterState { version, revision })
+}

@@ -1,0 +1,70 @@
+//! The key of a session, which shows whether its lease exists.
+//!
+//! Every session has a key of its own, attached to its lease. etcd can acknowledge the renewal of a lease that was revoked (issue
+//! 20590), so each renewal also reads this key. A watch over it tells the session of its end.
+//!
+//! The revision of its creation is the session's number in the keys of its entries ([`slots`](crate::queue::key_pool)): no two sessions share it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_client::{
+    Compare, CompareOp, Error, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
+};
+use leasehold_core::{BackendError, Namespace};
+
+use crate::connection::Connection;
+use crate::connection::endpoint::ServerConnection;
+use crate::error::corrupt;
+use crate::queue::keys;
+
+#[derive(Clone)]
+pub(crate) struct SessionKey {
+    key: Arc<str>,
+    revision: u64,
+}
+
+impl SessionKey {
+    /// Creates the key of a lease that was just granted.
+    pub(crate) async fn create(
+        connection: &Connection,
+        namespace: &Namespace,
+        lease: i64,
+        limit: Duration,
+    ) -> Result<Self, BackendError> {
+        const WHAT: &str = "opening of a session";
+        let key = keys::session_key(namespace, lease);
+        // Created once, also if the request is repeated.
+        let txn = Txn::new()
+            .when([Compare::create_revision(key.as_str(), CompareOp::Equal, 0)])
+            .and_then([TxnOp::put(key.as_str(), "", Some(PutOptions::new().with_lease(lease)))])
+            .or_else([TxnOp::get(key.as_str(), None)]);
+        // A key whose creation went unanswered ends with the lease.
+        let response = connection
+            .call_within(limit, WHAT, |server| {
+                let (mut kv, txn) = (server.kv.clone(), txn.clone());
+                async move { kv.txn(txn).await }
+            })
+            .await?;
+        let revision = match response.op_responses().first() {
+            Some(TxnOpResponse::Get(got)) => got.kvs().first().map(KeyValue::create_revision),
+            _ => response.header().map(|header| header.revision()),
+        };
+        let revision = revision.and_then(keys::revision).ok_or_else(|| corrupt(WHAT))?;
+        Ok(Self { key: key.into(), revision })
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.key
+    }
+
+    /// Returns the revision at which the key was created.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Reads the key; the answer has none if the session has ended.
+    pub(crate) async fn read(&self, server: &ServerConnection) -> Result<GetResponse, Error> {
+        server.kv.clone().get(&*self.key, Some(GetOptions::new().with_keys_only())).await
+    }
+}

@@ -1,0 +1,335 @@
+//! How calls reach the service.
+//!
+//! # Implementation
+//!
+//! A call that nothing hinders is applied on the spot, without a task and without waiting. Otherwise it becomes a *letter*: a
+//! task of its own that carries it to the service, however long that takes and whatever became of the caller,
+//! and answers through a channel. The caller waits for the answer, the request time-out or the break of its
+//! connection, whichever comes first; the last two are `Indeterminate`. So a dropped future leaves at most a letter
+//! under way, as a dropped request of a real client does.
+//!
+//! Every transaction of a session checks that the session lives. A letter that arrives late meets the same check, and the tombstone of its attempt.
+//!
+//! A wait ([`Connection::wait_until_changed`]) is woken by its [topic](Topic), by the end of the session or not at all. It
+//! reports nothing while the link or the service is down. Dropped, it takes its registration back.
+
+pub(crate) mod fault;
+pub(crate) mod network;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::replica::Registration;
+use leasehold_core::{
+    AttemptId, BackendError, BackendErrorKind, KeyPath, LivenessCell, LossReason, Timestamp,
+};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use self::fault::{Call, Fault, Operation};
+use self::network::Network;
+use crate::error::{denied, indeterminate, session_lost, unavailable};
+use crate::service::shared::SharedService;
+use crate::service::state::{ServiceState, Topic};
+
+/// What a call is about, for the hook and for errors.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CallContext<'a> {
+    pub(crate) operation: Operation,
+    pub(crate) path: Option<&'a KeyPath>,
+    pub(crate) attempt: Option<AttemptId>,
+}
+
+impl<'a> CallContext<'a> {
+    pub(crate) fn new(operation: Operation) -> Self {
+        Self { operation, path: None, attempt: None }
+    }
+
+    pub(crate) fn at(operation: Operation, path: &'a KeyPath, attempt: Option<AttemptId>) -> Self {
+        Self { operation, path: Some(path), attempt }
+    }
+}
+
+/// How old what a look shows may be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Staleness {
+    Newest,
+    Oldest,
+}
+
+/// One side of a link.
+#[derive(Clone)]
+pub(crate) struct Connection {
+    pub(crate) service: Arc<SharedService>,
+    pub(crate) network: Arc<Network>,
+    pub(crate) session: Option<(u64, Arc<LivenessCell>)>,
+    pub(crate) timeout: Duration,
+}
+
+impl Connection {
+    /// Calls the service. If the answer is that the session is over, that is told to everybody.
+    pub(crate) async fn call<T, A>(&self, call_context: CallContext<'_>, apply: A) -> Result<T, BackendError>
+    where
+        T: Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
+    {
+        let response = self.call_with_faults(call_context, apply).await;
+        self.end_session_if_lost(response)
+    }
+
+    fn end_session_if_lost<T>(&self, response: Result<T, BackendError>) -> Result<T, BackendError> {
+        if let (Err(error), Some((_, liveness))) = (&response, &self.session)
+            && error.kind() == BackendErrorKind::SessionLost
+        {
+            liveness.end(LossReason::SessionEnded);
+        }
+        response
+    }
+
+    async fn call_with_faults<T, A>(&self, call_context: CallContext<'_>, apply: A) -> Result<T, BackendError>
+    where
+        T: Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
+    {
+        // Calls that never wait would starve the other tasks of the thread.
+        tokio::task::coop::consume_budget().await;
+        let operation = call_context.operation;
+        match self.next_fault(call_context) {
+            // The last ones concern others.
+            Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => {
+                self.send(operation, apply).await
+            }
+            Fault::Refuse => Err(unavailable(operation)),
+            Fault::Deny => Err(denied(operation)),
+            Fault::Delay(time) => self.exchange(operation, time, apply).await,
+            Fault::LoseRequest => Err(indeterminate(operation)),
+            Fault::LoseReply => match self.send(operation, apply).await {
+                Err(error) if error.kind() == unavailable(operation).kind() => Err(error),
+                _ => Err(indeterminate(operation)),
+            },
+            Fault::DelayReply(time) => {
+                let response = self.send(operation, apply).await;
+                self.delay_reply(operation, time, response).await
+            }
+            Fault::DeliverLate(time) => {
+                drop(self.spawn_delivery(time, apply));
+                Err(indeterminate(operation))
+            }
+        }
+    }
+
+    /// Calls the service with something that cannot leave the caller, so that it is applied here or not at all.
+    pub(crate) async fn call_inline<T>(
+        &self,
+        call_context: CallContext<'_>,
+        apply: impl FnOnce(&mut ServiceState, Timestamp, Staleness) -> Result<T, BackendError> + Send,
+    ) -> Result<T, BackendError> {
+        let response = self.call_inline_with_faults(call_context, apply).await;
+        self.end_session_if_lost(response)
+    }
+
+    async fn call_inline_with_faults<T>(
+        &self,
+        call_context: CallContext<'_>,
+        apply: impl FnOnce(&mut ServiceState, Timestamp, Staleness) -> Result<T, BackendError> + Send,
+    ) -> Result<T, BackendError> {
+        tokio::task::coop::consume_budget().await;
+        let operation = call_context.operation;
+        let fault = self.next_fault(call_context);
+        let staleness = if fault == Fault::Stale { Staleness::Oldest } else { Staleness::Newest };
+        let apply = |state: &mut ServiceState, now| apply(state, now, staleness);
+        let delay = match fault {
+            Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => Duration::ZERO,
+            Fault::Delay(time) => time,
+            Fault::DelayReply(time) => {
+                let response = self.service.transact(apply);
+                return self.delay_reply(operation, time, response).await;
+            }
+            Fault::Refuse => return Err(unavailable(operation)),
+            Fault::Deny => return Err(denied(operation)),
+            Fault::LoseRequest | Fault::LoseReply | Fault::DeliverLate(_) => {
+                return Err(indeterminate(operation));
+            }
+        };
+        if delay.is_zero() && self.is_reachable() {
+            return self.service.transact(apply);
+        }
+        let network_state = self.network.state();
+        if network_state.is_cut() {
+            return Err(unavailable(operation));
+        }
+        let answered = async {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            self.service.wait_until_running().await;
+            self.network.wait_until(|network| network.carries_replies()).await;
+        };
+        tokio::select! {
+            biased;
+            () = answered => self.service.transact(apply),
+            () = self.network.wait_broken(network_state) => Err(indeterminate(operation)),
+            () = tokio::time::sleep(self.timeout) => Err(indeterminate(operation)),
+        }
+    }
+
+    async fn delay_reply<T>(
+        &self,
+        operation: Operation,
+        delay: Duration,
+        response: Result<T, BackendError>,
+    ) -> Result<T, BackendError> {
+        tokio::time::sleep(delay.min(self.timeout)).await;
+        if delay < self.timeout { response } else { Err(indeterminate(operation)) }
+    }
+
+    fn next_fault(&self, call_context: CallContext<'_>) -> Fault {
+        self.service.faults.next(|nth| Call {
+            operation: call_context.operation,
+            session: self.session.as_ref().map(|(session, _)| session.to_string()),
+            path: call_context.path.cloned(),
+            attempt: call_context.attempt,
+            nth,
+        })
+    }
+
+    async fn send<T, A>(&self, operation: Operation, apply: A) -> Result<T, BackendError>
+    where
+        T: Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
+    {
+        if self.is_reachable() {
+            return self.service.transact(apply);
+        }
+        self.exchange(operation, Duration::ZERO, apply).await
+    }
+
+    /// Sends a letter and waits for the answer.
+    async fn exchange<T, A>(&self, operation: Operation, delay: Duration, apply: A) -> Result<T, BackendError>
+    where
+        T: Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
+    {
+        let network_state = self.network.state();
+        if network_state.is_cut() {
+            return Err(unavailable(operation));
+        }
+        let delivery = self.spawn_delivery(delay, apply);
+        let answered = async {
+            match delivery.await {
+                Ok(response) if self.network.state().carries_replies() => response,
+                _ => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            response = answered => response,
+            () = self.network.wait_broken(network_state) => Err(indeterminate(operation)),
+            () = tokio::time::sleep(self.timeout) => Err(indeterminate(operation)),
+        }
+    }
+
+    /// Sends a letter.
+    fn spawn_delivery<T, A>(&self, delay: Duration, apply: A) -> oneshot::Receiver<Result<T, BackendError>>
+    where
+        T: Send + 'static,
+        A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
+    {
+        let (response, receiver) = oneshot::channel();
+        let (service, network) = (Arc::clone(&self.service), Arc::clone(&self.network));
+        tokio::spawn(async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            service.wait_until_running().await;
+            // What is answered while replies are lost stays lost, however late somebody looks for it.
+            let carried = network.state().carries_replies();
+            let given = service.transact(apply);
+            if carried {
+                let _ = response.send(given);
+            }
+        });
+        receiver
+    }
+
+    /// Waits until `differs` says so, which it is asked again at each change of `topic`. Ends with `SessionLost` when
+    /// `over` is cancelled.
+    pub(crate) async fn wait_until_changed(
+        &self,
+        call_context: CallContext<'_>,
+        topic: Topic,
+        closing: &CancellationToken,
+        differs: impl Fn(&ServiceState) -> bool + Send,
+    ) -> Result<(), BackendError> {
+        tokio::task::coop::consume_budget().await;
+        let fault = self.next_fault(call_context);
+        match fault {
+            Fault::Refuse => return Ok(()),
+            Fault::Deny => return Err(denied(call_context.operation)),
+            _ => {}
+        }
+        let reported = async {
+            self.wait_until_different(topic, differs).await;
+            match fault {
+                Fault::Delay(time) => tokio::time::sleep(time).await,
+                Fault::LoseEvent(time) => {
+                    tokio::time::sleep(time).await;
+                    self.network.interrupt();
+                }
+                _ => {}
+            }
+        };
+        let woken = async {
+            match fault {
+                Fault::Wake(time) => tokio::time::sleep(time).await,
+                _ => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = closing.cancelled() => Err(session_lost()),
+            () = reported => Ok(()),
+            () = woken => Ok(()),
+        }
+    }
+
+    async fn wait_until_different(&self, topic: Topic, differs: impl Fn(&ServiceState) -> bool + Send) {
+        loop {
+            let registered = self.service.transact(|state, _| {
+                (!differs(state)).then(|| {
+                    let (registration, notified) = state.waiters.register(topic.clone());
+                    (WaiterGuard { service: &self.service, registration }, notified)
+                })
+            });
+            match registered {
+                Some((_watching, notified)) => notified.await,
+                None if self.is_reachable() => return,
+                None => self.wait_until_reachable().await,
+            }
+        }
+    }
+
+    fn is_reachable(&self) -> bool {
+        self.service.is_running() && self.network.state().carries_replies()
+    }
+
+    /// Resolves once the service answers over this link.
+    pub(crate) async fn wait_until_reachable(&self) {
+        while !self.is_reachable() {
+            self.network.wait_until(|network| network.carries_replies()).await;
+            self.service.wait_until_running().await;
+        }
+    }
+}
+
+/// Takes the registration back when the wait ends or is dropped.
+struct WaiterGuard<'a> {
+    service: &'a SharedService,
+    registration: Registration<Topic>,
+}
+
+impl Drop for WaiterGuard<'_> {
+    fn drop(&mut self) {
+        self.service.state.lock().waiters.unregister(&self.registration);
+    }
+}

@@ -1,0 +1,232 @@
+//! The queues of the service.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use leasehold_core::{
+    AttemptId, BackendError, BackendErrorKind, Contender, Contenders, EnqueueOutcome, EnqueueStatus, Entry,
+    KeyPath, Mode, NewEntry, UpdateEntry, UpdateEntryOutcome, WithdrawOutcome,
+};
+
+use crate::backend::MAX_VALUE_BYTES;
+use crate::service::events::{EntryEventKind, RemovalReason};
+use crate::service::state::{ServiceState, Topic};
+
+/// A queue with contenders; an empty one has no record.
+#[derive(Debug, Default)]
+pub(crate) struct QueueRecord {
+    pub(crate) contenders: Contenders,
+    entries: HashMap<AttemptId, EntryRecord>,
+}
+
+#[derive(Debug)]
+struct EntryRecord {
+    session: u64,
+    value: Bytes,
+    version: u64,
+}
+
+impl QueueRecord {
+    pub(crate) fn has(&self, attempt: AttemptId) -> bool {
+        self.entries.contains_key(&attempt)
+    }
+
+    pub(crate) fn version(&self, attempt: AttemptId) -> Option<u64> {
+        self.entries.get(&attempt).map(|entry| entry.version)
+    }
+
+    /// The entries in order.
+    pub(crate) fn entries(&self) -> Vec<Entry> {
+        self.contenders.iter().filter_map(|contender| self.entry(contender.attempt)).collect()
+    }
+
+    pub(crate) fn entry(&self, attempt: AttemptId) -> Option<Entry> {
+        let (contender, record) = (self.contenders.get(attempt)?, self.entries.get(&attempt)?);
+        Some(Entry {
+            attempt,
+            order: contender.position,
+            mode: contender.mode,
+            value: record.value.clone(),
+            version: record.version,
+        })
+    }
+}
+
+impl ServiceState {
+    pub(crate) fn enqueue(
+        &mut self,
+        session: u64,
+        path: &Arc<KeyPath>,
+        new: NewEntry,
+    ) -> Result<EnqueueOutcome, BackendError> {
+        self.session(session)?;
+        BackendError::check_size("enqueue", &new.value, MAX_VALUE_BYTES)?;
+        let key = (Arc::clone(path), new.attempt);
+        if self.tombstones.contains_key(&key) {
+            return Err(BackendError::new(BackendErrorKind::Withdrawn, "the attempt was withdrawn"));
+        }
+        if let Some(queue) = self.queues.get(path) {
+            if let Some(record) = queue.entries.get(&new.attempt) {
+                // A repetition must not make an entry look as if it lived as long as another session.
+                if record.session != session {
+                    let message = "the attempt has an entry in another session";
+                    return Err(BackendError::new(BackendErrorKind::Corrupt, message));
+                }
+                let order = queue.contenders.get(new.attempt).map_or(0, |contender| contender.position);
+                return Ok(EnqueueOutcome::Placed { order, contenders: None });
+            }
+            if new.only_if_free && !queue.contenders.admits(new.mode) {
+                // A long queue is not copied for who does not ask.
+                let contenders = matches!(new.mode, Mode::Permits { .. }).then(|| queue.contenders.clone());
+                return Ok(EnqueueOutcome::Busy { contenders });
+            }
+        }
+        let order = self.next_revision();
+        let before = self.contenders(path, Contenders::revision);
+        self.session(session)?.entries.insert(key);
+        let queue = self.queues.entry(Arc::clone(path)).or_default();
+        queue.contenders.insert(Contender { attempt: new.attempt, position: order, mode: new.mode });
+        queue.contenders.set_revision(order);
+        queue.entries.insert(new.attempt, EntryRecord { session, value: new.value, version: order });
+        // Who is alone learns so at once; a long queue is not copied for it.
+        let contenders = (queue.contenders.len() == 1).then(|| queue.contenders.clone());
+        self.record_change(
+            path,
+            before,
+            (new.attempt, EntryEventKind::Created { order, mode: new.mode, session }),
+            None,
+        );
+        self.mark_seen(session, path);
+        self.notify_waiters(&Topic::Queue(Arc::clone(path)));
+        Ok(EnqueueOutcome::Placed { order, contenders })
+    }
+
+    pub(crate) fn withdraw(
+        &mut self,
+        session: u64,
+        path: &Arc<KeyPath>,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        self.session(session)?;
+        let is_own = self.session(session)?.entries.contains(&(Arc::clone(path), attempt));
+        let why = if is_own { RemovalReason::Withdrawn } else { RemovalReason::Forced };
+        let owner = self.remove_entry(path, attempt, why);
+        self.mark_seen(session, path);
+        if certainty == EnqueueStatus::Unknown {
+            // Only the session that enqueued can have a request on its way, so it is kept until that one ends.
+            let keeper = owner.unwrap_or(session);
+            let key = (Arc::clone(path), attempt);
+            if let Some(record) = self.sessions.get_mut(&keeper) {
+                record.tombstones.insert(key.clone());
+                self.tombstones.insert(key, keeper);
+            }
+        }
+        Ok(if owner.is_some() { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
+    }
+
+    /// Removes an entry and its tie to its session, which it answers.
+    pub(crate) fn remove_entry(
+        &mut self,
+        path: &Arc<KeyPath>,
+        attempt: AttemptId,
+        why: RemovalReason,
+    ) -> Option<u64> {
+        let owner = self.remove_from_queue(path, attempt, why)?;
+        if let Some(record) = self.sessions.get_mut(&owner) {
+            record.entries.remove(&(Arc::clone(path), attempt));
+        }
+        Some(owner)
+    }
+
+    /// Removes an entry from its queue alone.
+    pub(crate) fn remove_from_queue(
+        &mut self,
+        path: &Arc<KeyPath>,
+        attempt: AttemptId,
+        why: RemovalReason,
+    ) -> Option<u64> {
+        let revision = self.next_revision();
+        let queue = self.queues.get_mut(path)?;
+        let record = queue.entries.remove(&attempt)?;
+        let (before, was) = (queue.contenders.revision(), queue.contenders.get(attempt));
+        queue.contenders.remove(attempt);
+        queue.contenders.set_revision(revision);
+        if queue.contenders.is_empty() {
+            self.queues.remove(path);
+            self.emptied_at = revision;
+        }
+        self.record_change(path, before, (attempt, EntryEventKind::Removed(why)), was);
+        self.notify_waiters(&Topic::Entry(Arc::clone(path), attempt));
+        self.notify_waiters(&Topic::Queue(Arc::clone(path)));
+        Some(record.session)
+    }
+
+    /// Removes all entries of a queue and all traces of withdrawn ones.
+    pub(crate) fn remove_queue(&mut self, path: &Arc<KeyPath>) {
+        let attempts: Vec<_> =
+            self.contenders(path, |queue| queue.iter().map(|entry| entry.attempt).collect());
+        for attempt in attempts {
+            self.remove_entry(path, attempt, RemovalReason::Forced);
+        }
+        let sessions = &mut self.sessions;
+        self.tombstones.retain(|key, keeper| {
+            let stays = key.0 != *path;
+            if let (false, Some(record)) = (stays, sessions.get_mut(keeper)) {
+                record.tombstones.remove(key);
+            }
+            stays
+        });
+    }
+
+    pub(crate) fn update_entry(
+        &mut self,
+        session: u64,
+        path: &Arc<KeyPath>,
+        change: UpdateEntry,
+    ) -> Result<UpdateEntryOutcome, BackendError> {
+        self.session(session)?;
+        BackendError::check_size("publish", &change.value, MAX_VALUE_BYTES)?;
+        let no_entry = || BackendError::new(BackendErrorKind::NoEntry, "the attempt has no entry");
+        let version = self.next_revision();
+        let queue = self.queues.get_mut(path).ok_or_else(no_entry)?;
+        let contender = queue.contenders.get(change.attempt).ok_or_else(no_entry)?;
+        let record = queue.entries.get_mut(&change.attempt).ok_or_else(no_entry)?;
+        if change.if_version.is_some_and(|expected| expected != record.version) {
+            return Ok(UpdateEntryOutcome::VersionDiffers);
+        }
+        record.value = change.value;
+        record.version = version;
+        let mode_changed = contender.mode != change.mode;
+        let before = queue.contenders.revision();
+        if mode_changed {
+            queue.contenders.insert(Contender { mode: change.mode, ..contender });
+            queue.contenders.set_revision(version);
+        }
+        self.notify_waiters(&Topic::Entry(Arc::clone(path), change.attempt));
+        if mode_changed {
+            self.record_change(
+                path,
+                before,
+                (change.attempt, EntryEventKind::ModeChanged(change.mode)),
+                Some(contender),
+            );
+            self.notify_waiters(&Topic::Queue(Arc::clone(path)));
+        }
+        self.mark_seen(session, path);
+        Ok(UpdateEntryOutcome::Done { version })
+    }
+
+    /// Shows the contenders of a queue.
+    pub(crate) fn contenders<T>(&self, path: &KeyPath, visit: impl FnOnce(&Contenders) -> T) -> T {
+        match self.queues.get(path) {
+            Some(queue) => visit(&queue.contenders),
+            None => {
+                let mut empty = Contenders::default();
+                empty.set_revision(self.emptied_at);
+                visit(&empty)
+            }
+        }
+    }
+}

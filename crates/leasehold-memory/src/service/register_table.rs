@@ -1,0 +1,37 @@
+//! The registers of the service.
+
+use std::sync::Arc;
+
+use leasehold_core::{BackendError, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue};
+
+use crate::backend::MAX_VALUE_BYTES;
+use crate::service::state::{ServiceState, Topic};
+
+impl ServiceState {
+    /// The version of a register, 0 while it is absent.
+    pub(crate) fn register_version(&self, register: &KeyPath) -> u64 {
+        self.registers.get(register).map_or(0, |register| register.version)
+    }
+
+    pub(crate) fn write(
+        &mut self,
+        session: u64,
+        register: &Arc<KeyPath>,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        self.session(session)?;
+        BackendError::check_size("write", &write.value, MAX_VALUE_BYTES)?;
+        if let Some((path, attempt)) = &write.if_held
+            && !self.queues.get(path).is_some_and(|queue| queue.has(*attempt))
+        {
+            return Ok(RegisterWriteOutcome::NotHeld);
+        }
+        if write.if_version.is_some_and(|expected| expected != self.register_version(register)) {
+            return Ok(RegisterWriteOutcome::VersionDiffers);
+        }
+        let version = self.next_revision();
+        self.registers.insert(Arc::clone(register), VersionedValue { value: write.value, version });
+        self.notify_waiters(&Topic::Register(Arc::clone(register)));
+        Ok(RegisterWriteOutcome::Written { version })
+    }
+}

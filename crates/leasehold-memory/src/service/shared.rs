@@ -1,0 +1,81 @@
+//! What the handles of one service share.
+
+use std::sync::{Arc, Weak};
+
+use leasehold_core::sync::Mutex;
+use leasehold_core::{Clock, Timestamp};
+use tokio::sync::{Notify, watch};
+
+use crate::connection::fault::FaultHook;
+use crate::connection::network::Network;
+use crate::service::events::EventHook;
+use crate::service::state::ServiceState;
+
+pub(crate) struct SharedService {
+    pub(crate) name: String,
+    pub(crate) clock: Clock,
+    pub(crate) faults: FaultHook,
+    pub(crate) event_hook: EventHook,
+    /// Whether the service answers. Requests that meet it paused are delivered when it goes on.
+    pub(crate) running: watch::Sender<bool>,
+    /// A session came whose expiry may be the next one.
+    pub(crate) expiry_moved: Notify,
+    /// A caller's `look` may panic under the lock. It only reads, so the state stays sound.
+    pub(crate) state: Mutex<ServiceState>,
+    networks: Mutex<Vec<Weak<Network>>>,
+}
+
+impl SharedService {
+    pub(crate) fn new(name: String, clock: Clock) -> Self {
+        Self {
+            name,
+            clock,
+            faults: FaultHook::default(),
+            event_hook: EventHook::default(),
+            running: watch::Sender::new(true),
+            expiry_moved: Notify::new(),
+            state: Mutex::default(),
+            networks: Mutex::default(),
+        }
+    }
+
+    /// One transaction: what has expired is gone before, and who is concerned is told and woken after it.
+    pub(crate) fn transact<T>(&self, transaction: impl FnOnce(&mut ServiceState, Timestamp) -> T) -> T {
+        let (response, changes, wakeups) = {
+            let mut state = self.state.lock();
+            let now = self.clock.now();
+            state.expire(now);
+            let response = transaction(&mut state, now);
+            let changes = state.changes.as_mut().map(std::mem::take).unwrap_or_default();
+            (response, changes, std::mem::take(&mut state.wakeups))
+        };
+        self.event_hook.emit(&changes);
+        wakeups.wake();
+        response
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        *self.running.borrow()
+    }
+
+    pub(crate) async fn wait_until_running(&self) {
+        // The sender is in `self`, so the channel cannot close meanwhile.
+        let _ = self.running.subscribe().wait_for(|running| *running).await;
+    }
+
+    pub(crate) fn new_network(&self) -> Arc<Network> {
+        let network = Arc::new(Network::new());
+        let mut networks = self.networks.lock();
+        networks.retain(|network| network.strong_count() > 0);
+        networks.push(Arc::downgrade(&network));
+        network
+    }
+
+    pub(crate) fn interrupt_networks(&self) {
+        let networks: Vec<_> = {
+            let networks = self.networks.lock();
+            networks.iter().filter_map(Weak::upgrade).collect()
+        };
+        networks.iter().for_each(|network| network.interrupt());
+    }
+}

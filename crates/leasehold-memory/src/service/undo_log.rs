@@ -1,0 +1,108 @@
+//! What queues looked like before, for looks that are [stale](crate::Fault::Stale).
+//!
+//! # Implementation
+//!
+//! The last changes of all queues, each with what undoes it: an old state is the present one with the changes since undone. It is kept only
+//! while there is a hook that can ask for it.
+//!
+//! A session's *floor* of a queue is the revision of the newest state that it was shown or told of, its own changes
+//! included. No look goes back behind it.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use leasehold_core::{AttemptId, Contender, Contenders, KeyPath};
+
+use crate::service::events::{EntryEvent, EntryEventKind};
+use crate::service::state::ServiceState;
+
+/// How many changes are remembered.
+const MAX_UNDO_RECORDS: usize = 256;
+
+#[derive(Debug, Default)]
+pub(crate) struct UndoLog {
+    changes: VecDeque<UndoRecord>,
+    /// How many looks showed an older state than the present one.
+    pub(crate) stale_reads: u64,
+    min_revisions: HashMap<(u64, Arc<KeyPath>), u64>,
+}
+
+#[derive(Debug)]
+struct UndoRecord {
+    path: Arc<KeyPath>,
+    /// The revisions of the queue before it and after it.
+    before: u64,
+    after: u64,
+    attempt: AttemptId,
+    /// The contender of the attempt before it.
+    previous: Option<Contender>,
+}
+
+impl ServiceState {
+    /// Remembers that a queue was changed, whose revision was `before`.
+    pub(crate) fn record_change(
+        &mut self,
+        path: &Arc<KeyPath>,
+        before: u64,
+        (attempt, kind): (AttemptId, EntryEventKind),
+        previous: Option<Contender>,
+    ) {
+        if let Some(changes) = &mut self.changes {
+            changes.push(EntryEvent { path: KeyPath::clone(path), attempt, kind });
+        }
+        if self.undo_log.is_none() {
+            return;
+        }
+        let after = self.contenders(path, Contenders::revision);
+        if let Some(undo_log) = &mut self.undo_log {
+            undo_log.changes.push_back(UndoRecord {
+                path: Arc::clone(path),
+                before,
+                after,
+                attempt,
+                previous,
+            });
+            if undo_log.changes.len() > MAX_UNDO_RECORDS {
+                undo_log.changes.pop_front();
+            }
+        }
+    }
+
+    /// Notes that a session knows a queue as it is now.
+    pub(crate) fn mark_seen(&mut self, session: u64, path: &Arc<KeyPath>) {
+        if self.undo_log.is_some() {
+            let seen = self.contenders(path, Contenders::revision);
+            self.mark_seen_at(session, path, seen);
+        }
+    }
+
+    fn mark_seen_at(&mut self, session: u64, path: &Arc<KeyPath>, revision: u64) {
+        if let Some(undo_log) = &mut self.undo_log {
+            let min_revision = undo_log.min_revisions.entry((session, Arc::clone(path))).or_default();
+            *min_revision = revision.max(*min_revision);
+        }
+    }
+
+    /// The oldest state of a queue that a session may be shown, as far as it is remembered.
+    pub(crate) fn oldest_visible_contenders(&mut self, session: u64, path: &Arc<KeyPath>) -> Contenders {
+        let mut queue = self.contenders(path, Contenders::clone);
+        let mut is_old = false;
+        if let Some(undo_log) = &self.undo_log {
+            let min_revision = undo_log.min_revisions.get(&(session, Arc::clone(path))).copied().unwrap_or(0);
+            let changes = undo_log.changes.iter().rev().filter(|change| change.path == *path);
+            for change in changes.take_while(|change| change.after > min_revision) {
+                match change.previous {
+                    Some(previous) => queue.insert(previous),
+                    None => drop(queue.remove(change.attempt)),
+                }
+                queue.set_revision(change.before);
+                is_old = true;
+            }
+        }
+        if let Some(undo_log) = &mut self.undo_log {
+            undo_log.stale_reads += u64::from(is_old);
+        }
+        self.mark_seen_at(session, path, queue.revision());
+        queue
+    }
+}

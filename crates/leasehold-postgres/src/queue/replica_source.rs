@@ -1,0 +1,126 @@
+//! Where the copies of queues and registers come from.
+//!
+//! # Implementation
+//!
+//! Of each queue that a session looks at or waits in, it keeps one copy, whose source this is: the subscriptions for notifications, and the functions
+//! that list. Every change of a queue takes a number of the layout's sequence under the lock of that queue and is told with it; a listing is made under the
+//! same lock, shared, so its revision separates what it holds from what will be told. What is not told is found by a
+//! [sweep](crate::session::expiry_sweep).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt};
+use leasehold_core::replica::{
+    EntryChange, ExpirySweeper, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState, ReplicaSource,
+    ReplicaTask, Subscriptions, WatchEvent,
+};
+use leasehold_core::{BackendError, KeyPath};
+use tokio_util::sync::CancellationToken;
+
+use crate::connection::{Call, text};
+use crate::error::{Idempotency, corrupt};
+use crate::queue::codec::{self, column, number};
+use crate::session::SessionContext;
+
+pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
+pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
+
+/// What all copies of a session come over.
+#[derive(Clone)]
+pub(crate) struct ReplicaContext {
+    pub(crate) context: Arc<SessionContext>,
+    pub(crate) subscriptions: Subscriptions<String>,
+    pub(crate) sweeper: Arc<ExpirySweeper>,
+    /// The session closes.
+    pub(crate) closing: CancellationToken,
+}
+
+impl ReplicaContext {
+    pub(crate) fn queue(&self, path: &KeyPath) -> QueueReplicaTask {
+        ReplicaTask::new(
+            QueueSource { replica_context: self.clone(), path: path.clone() },
+            self.closing.clone(),
+        )
+    }
+
+    pub(crate) fn register(&self, path: &KeyPath) -> RegisterReplicaTask {
+        ReplicaTask::new(
+            RegisterSource { replica_context: self.clone(), path: path.clone() },
+            self.closing.clone(),
+        )
+    }
+}
+
+/// The entries of one queue.
+pub(crate) struct QueueSource {
+    replica_context: ReplicaContext,
+    path: KeyPath,
+}
+
+impl QueueSource {
+    pub(crate) fn path(&self) -> &str {
+        self.path.as_str()
+    }
+}
+
+impl ReplicaSource for QueueSource {
+    type Replica = QueueReplica;
+
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        let changes = |payload: String| codec::parse_change(&payload).into_iter().collect();
+        self.replica_context
+            .subscriptions
+            .subscribe(self.path().to_owned())
+            .map(move |event| event.map(changes))
+    }
+
+    async fn load(&self) -> Result<QueueSnapshot, BackendError> {
+        const WHAT: &str = "listing of a queue";
+        let context = &self.replica_context.context;
+        let statement = "SELECT revision, contenders, expires_in_ms FROM leasehold.load($1, $2)";
+        let path = self.path();
+        let args = &[text(&path), text(&context.id)];
+        let rows = context
+            .connection
+            .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args })
+            .await?;
+        let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
+        let entries = codec::parse_listing(&column::<Vec<String>>(row, 1, WHAT)?);
+        self.replica_context.sweeper.sweep_within(delay_from_millis(column(row, 2, WHAT)?));
+        Ok(QueueSnapshot { revision: number(row, 0, WHAT)?, entries })
+    }
+}
+
+/// A time in milliseconds, which may have passed.
+pub(crate) fn delay_from_millis(millis: Option<i64>) -> Option<Duration> {
+    millis.map(|millis| Duration::from_millis(u64::try_from(millis).unwrap_or(0)))
+}
+
+/// The version of one register.
+pub(crate) struct RegisterSource {
+    replica_context: ReplicaContext,
+    path: KeyPath,
+}
+
+impl ReplicaSource for RegisterSource {
+    type Replica = RegisterReplica;
+
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        let changes = |payload: String| codec::parse_register_state(&payload).into_iter().collect();
+        self.replica_context
+            .subscriptions
+            .subscribe(self.path.to_string())
+            .map(move |event| event.map(changes))
+    }
+
+    async fn load(&self) -> Result<RegisterState, BackendError> {
+        const WHAT: &str = "wait for a register";
+        let statement = "SELECT version, revision FROM leasehold.load_register($1)";
+        let path = self.path.as_str();
+        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&path)] };
+        let rows = self.replica_context.context.connection.run(&call).await?;
+        let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
+        Ok(RegisterState { version: number(row, 0, WHAT)?, revision: number(row, 1, WHAT)? })
+    }
+}

@@ -1,0 +1,197 @@
+//! A session: a row that expires, and the rows that are tied to it.
+//!
+//! # Implementation
+//!
+//! **What liveness means.** The server's clock decides: a session's entries count until its row is buried, which nobody does before `expires_at`, and that is a TTL
+//! after the last acknowledged renewal *arrived*, later than the local deadline, which counts from before it was sent. No function makes the row
+//! again or extends one whose time is up: a session that is over never comes back. Every function of a session first locks
+//! its row, so that the session does not end meanwhile.
+//!
+//! **Who owns what.** [`PostgresSession`] owns three [tasks](SessionTasks): the renewals, the subscriptions, and the [sweeps](crate::session::expiry_sweep). They end when the
+//! session is closed, dropped or lost. Then each waiter gets an error. Queues and registers hold what they need of the session in a [`SessionContext`],
+//! not the session: a handle that outlives it neither renews it nor keeps its tasks.
+//!
+//! **Two connections.** Requests go over `SessionContext::connection` one behind the other, and one may wait for the lock of a queue. Renewals and
+//! notifications have their own, on which nothing waits for such a lock.
+//!
+//! `close` ends the liveness first, so that nobody believes in a lock that the next statement is about to give away. If it is dropped meanwhile,
+//! the session expires, and whoever looks next buries it.
+
+pub(crate) mod expiry_sweep;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions};
+use leasehold_core::{
+    BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue, RegisterWrite,
+    RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
+};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{sleep, timeout};
+use tokio_postgres::Row;
+
+use self::expiry_sweep::sweep;
+use crate::connection::subscriber::PostgresSubscriber;
+use crate::connection::{Call, Connection, text};
+use crate::error::{Idempotency, corrupt};
+use crate::queue::PostgresQueue;
+use crate::queue::codec::column;
+use crate::queue::replica_source::{QueueReplicaTask, RegisterReplicaTask, ReplicaContext};
+use crate::register;
+
+/// The largest value of an entry or a register.
+pub(crate) const MAX_VALUE_BYTES: usize = 1 << 20;
+
+/// What the queues of a session share.
+pub(crate) struct SessionContext {
+    pub(crate) connection: Connection,
+    pub(crate) id: String,
+    pub(crate) ttl: Duration,
+    pub(crate) liveness: Arc<LivenessCell>,
+}
+
+impl SessionContext {
+    /// Runs a function that belongs to the session and answers one row whose first column is the outcome; if the service does not know the session any
+    /// more, everybody is told.
+    pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Row, BackendError> {
+        self.run_within(self.connection.request_timeout(), call).await
+    }
+
+    /// As [`SessionContext::run`], with a limit of its own.
+    pub(crate) async fn run_within(&self, limit: Duration, call: &Call<'_>) -> Result<Row, BackendError> {
+        let row = self.connection.run_within(limit, call).await?.pop().ok_or_else(|| corrupt(call.what))?;
+        if column::<&str>(&row, 0, call.what)? == "lost" {
+            self.liveness.end(LossReason::SessionEnded);
+            return Err(BackendError::session_ended(call.what));
+        }
+        Ok(row)
+    }
+
+    /// Renews the session over the connection of the notifications, on which nothing waits for the lock of a queue; answers why the session is over, if the
+    /// service says so.
+    async fn renew(&self, connection: &Connection) -> Result<Option<LossReason>, BackendError> {
+        const WHAT: &str = "renewal of the session";
+        let statement = "SELECT leasehold.renew($1)";
+        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&self.id)] };
+        let row = connection.renew(self.ttl, &call).await?.pop().ok_or_else(|| corrupt(WHAT))?;
+        let is_renewed = column::<&str>(&row, 0, WHAT)? == "ok";
+        Ok((!is_renewed).then_some(LossReason::SessionEnded))
+    }
+
+    /// Ends the session. Tries until it is done, or the future is dropped.
+    async fn close(&self) {
+        let (what, statement) = ("end of the session", "SELECT leasehold.close($1)");
+        let call = Call { what, effect: Idempotency::AtMostOnce, statement, args: &[text(&self.id)] };
+        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        loop {
+            match self.connection.run(&call).await {
+                Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
+                // Closed, or we may not: nothing is left to do.
+                _ => return,
+            }
+        }
+    }
+}
+
+pub(crate) struct PostgresSession {
+    context: Arc<SessionContext>,
+    namespace: Namespace,
+    replica_context: ReplicaContext,
+    queues: Arc<PathCache<QueueReplicaTask>>,
+    registers: Arc<PathCache<RegisterReplicaTask>>,
+    tasks: SessionTasks,
+}
+
+impl PostgresSession {
+    /// Starts the tasks of a session that was opened.
+    pub(crate) fn start(context: SessionContext, namespace: Namespace) -> Self {
+        let (context, renew_now) = (Arc::new(context), Arc::new(Notify::new()));
+        let tasks = SessionTasks::new(&context.liveness);
+        let (notification_sender, notifications) = mpsc::unbounded_channel();
+        let watch =
+            Arc::new(Connection::new(context.connection.destination().clone(), Some(notification_sender)));
+        let subscriber = PostgresSubscriber::new(watch.clone(), notifications);
+        let (subscriptions, served) = Subscriptions::new(subscriber, renew_now.clone());
+        tasks.spawn(served);
+        let (queues, registers) =
+            (Arc::<PathCache<QueueReplicaTask>>::default(), Arc::<PathCache<RegisterReplicaTask>>::default());
+        let sweeper = Arc::new(ExpirySweeper::default());
+        tasks.spawn({
+            let (context, sweeper) = (context.clone(), sweeper.clone());
+            let (queues, registers) = (queues.clone(), registers.clone());
+            async move { sweeper.run(context.ttl, || sweep(&context, &queues, &registers)).await }
+        });
+        let renewed = context.clone();
+        tasks.spawn(async move {
+            keep_renewed(&renewed.liveness, renewed.ttl, &renew_now, || renewed.renew(&watch)).await;
+        });
+        let closing = tasks.closing().clone();
+        let replica_context = ReplicaContext { context: context.clone(), subscriptions, sweeper, closing };
+        Self { context, namespace, replica_context, queues, registers, tasks }
+    }
+}
+
+#[async_trait]
+impl Session for PostgresSession {
+    fn id(&self) -> String {
+        self.context.id.clone()
+    }
+
+    fn ttl(&self) -> Duration {
+        self.context.ttl
+    }
+
+    fn liveness(&self) -> &Arc<LivenessCell> {
+        &self.context.liveness
+    }
+
+    fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
+        let replica_task = self.queues.get_or_insert_with(path, || self.replica_context.queue(path));
+        Arc::new(PostgresQueue::new(self.context.clone(), replica_task))
+    }
+
+    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+        const WHAT: &str = "listing of queues";
+        let statement =
+            "SELECT DISTINCT queue FROM leasehold.entries WHERE queue >= $1 AND queue < $2 ORDER BY queue";
+        let prefix = KeyPath::prefix(&self.namespace, kind);
+        // The character that follows the slash.
+        let end = format!("{}0", prefix.trim_end_matches('/'));
+        let call =
+            Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&prefix), text(&end)] };
+        let rows = self.context.connection.run(&call).await?;
+        let mut paths = Vec::with_capacity(rows.len());
+        for row in &rows {
+            let name = column::<&str>(row, 0, WHAT)?.strip_prefix(&prefix);
+            paths.extend(name.and_then(|name| KeyPath::from_listing(&self.namespace, kind, name)));
+        }
+        Ok(paths)
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        register::read(&self.context, register).await
+    }
+
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        register::write(&self.context, register, write).await
+    }
+
+    async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
+        let replica_task =
+            self.registers.get_or_insert_with(register, || self.replica_context.register(register));
+        replica_task.handle().changed(seen).await.map(drop)
+    }
+
+    async fn close(&self) {
+        self.context.liveness.end(LossReason::ShutDown);
+        self.tasks.closing().cancel();
+        // What is not closed within it ends by itself.
+        let _ = timeout(self.context.connection.request_timeout(), self.context.close()).await;
+    }
+}

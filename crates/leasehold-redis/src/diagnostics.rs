@@ -1,0 +1,101 @@
+//! What the servers' reports mean for people who look for what is wrong.
+
+use std::time::SystemTime;
+
+use leasehold_core::{ClockSkew, Finding, ServerReport, Severity};
+
+use crate::server_settings::ServerSettings;
+
+/// The same for people, of a server that was asked between these two times of this machine.
+pub(crate) fn server_report(
+    report: &ServerSettings,
+    sent_at: SystemTime,
+    received_at: SystemTime,
+) -> ServerReport {
+    let mut diagnosis = ServerReport::new(&*report.endpoint);
+    diagnosis.version = Some(match &report.valkey_version {
+        Some(valkey) => format!("{} (Valkey {valkey})", report.version),
+        None => report.version.clone(),
+    });
+    diagnosis.role = Some(if report.primary { "primary" } else { "replica" }.to_owned());
+    diagnosis.clock_skew = report.time.map(|time| {
+        // Later than the answer, or earlier than the question: it cannot be the same clock.
+        match (time.duration_since(received_at), sent_at.duration_since(time)) {
+            (Ok(ahead), _) if !ahead.is_zero() => ClockSkew::Ahead(ahead),
+            (_, Ok(behind)) if !behind.is_zero() => ClockSkew::Behind(behind),
+            _ => ClockSkew::InSync,
+        }
+    });
+    let mut find = |severity, what: &str, remedy: &str| {
+        diagnosis.findings.push(Finding::new(severity, what, remedy));
+    };
+    if report.may_evict() {
+        let what = format!(
+            "it may evict the keys of locks when it is short of memory (maxmemory-policy {})",
+            report.eviction_policy
+        );
+        find(Severity::Warning, &what, "set maxmemory-policy noeviction");
+    }
+    if !report.append_only {
+        let what = "it keeps no append-only file: a crash loses locks and counters of tokens since the last snapshot";
+        find(
+            Severity::Warning,
+            what,
+            "set appendonly yes and appendfsync always, or rely on nothing but fencing",
+        );
+    } else if !report.is_durable() {
+        let how = report.append_fsync.as_deref().unwrap_or("unknown to us");
+        let what = format!("a crash of its machine loses what it answered last (appendfsync {how})");
+        find(Severity::Note, &what, "set appendfsync always, which costs a disk write each time");
+    }
+    if report.replicas == 0 && report.primary && !report.cluster {
+        find(
+            Severity::Note,
+            "it has no replica: while it is down nobody locks",
+            "add replicas and sentinels",
+        );
+    }
+    diagnosis
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn report(info: &str) -> ServerSettings {
+        let fields = "redis_version:7.0.15\r\nrole:master\r\nmaxmemory:0\r\n";
+        ServerSettings::parse("a:1", &format!("{fields}{info}"), Some("always".into())).unwrap()
+    }
+
+    #[test]
+    fn clock_skew_is_reported_only_beyond_the_round_trip() {
+        let at = |millis| SystemTime::UNIX_EPOCH + Duration::from_millis(millis);
+        let clock = |info: &str| server_report(&report(info), at(1_000), at(1_500)).clock_skew;
+        assert_eq!(clock(""), None);
+        assert_eq!(clock("server_time_usec:1200000\r\n"), Some(ClockSkew::InSync));
+        assert_eq!(clock("server_time_usec:1000000\r\n"), Some(ClockSkew::InSync));
+        assert_eq!(clock("server_time_usec:3500000\r\n"), Some(ClockSkew::Ahead(Duration::from_secs(2))));
+        assert_eq!(clock("server_time_usec:900000\r\n"), Some(ClockSkew::Behind(Duration::from_millis(100))));
+    }
+
+    #[test]
+    fn valkey_is_named_with_its_version() {
+        let version =
+            |info: &str| server_report(&report(info), SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH).version;
+        assert_eq!(version("").unwrap(), "7.0.15");
+        assert_eq!(version("valkey_version:9.1.2\r\n").unwrap(), "7.0.15 (Valkey 9.1.2)");
+    }
+
+    #[test]
+    fn missing_persistence_and_replicas_are_reported() {
+        let worst = |info: &str| {
+            let diagnosis = server_report(&report(info), SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH);
+            diagnosis.findings.iter().map(|finding| finding.severity).max()
+        };
+        assert_eq!(worst("aof_enabled:0\r\n"), Some(Severity::Warning));
+        assert_eq!(worst("aof_enabled:1\r\n"), Some(Severity::Note), "it has no replica");
+        assert_eq!(worst("aof_enabled:1\r\nconnected_slaves:1\r\n"), None);
+    }
+}

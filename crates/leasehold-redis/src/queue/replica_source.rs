@@ -1,0 +1,177 @@
+//! Where the copies of queues and registers come from: subscriptions to what is published of them, and scripts that list.
+//!
+//! Every change of an entry takes a number of the namespace's counter and is published with it; messages of one channel arrive in
+//! their order. Whoever follows a whole queue hears of all changes. A session that minds only those ahead of its own entries
+//! hears, over a channel of its own, of its entries and of whoever is next ahead of each: a release is told to one session,
+//! however many wait. What is not published is found by a [sweep](crate::session::expiry_sweep).
+
+use std::sync::Arc;
+
+use futures::{Stream, StreamExt};
+use leasehold_core::replica::{
+    EntryChange, ExpirySweeper, PathCache, QueueReplica, QueueSnapshot, RegisterReplica, RegisterState,
+    ReplicaSource, ReplicaTask, Subscriptions, WatchEvent,
+};
+use leasehold_core::{BackendError, KeyPath};
+use tokio_util::sync::CancellationToken;
+
+use crate::connection::Call;
+use crate::error::{Idempotency, corrupt};
+use crate::queue::codec;
+use crate::scripts;
+use crate::session::SessionContext;
+
+pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
+pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
+
+/// What all copies of a session come over.
+#[derive(Clone)]
+pub(crate) struct ReplicaContext {
+    pub(crate) context: Arc<SessionContext>,
+    pub(crate) subscriptions: Subscriptions<Vec<u8>>,
+    pub(crate) sweeper: Arc<ExpirySweeper>,
+    /// The session closes.
+    pub(crate) closing: CancellationToken,
+}
+
+impl ReplicaContext {
+    pub(crate) fn register(&self, path: &KeyPath) -> RegisterReplicaTask {
+        let name = self.context.keyspace.name(path);
+        ReplicaTask::new(RegisterSource { replica_context: self.clone(), name }, self.closing.clone())
+    }
+}
+
+/// How much of a queue a copy shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReplicaScope {
+    /// All of it.
+    Queue,
+    /// This session's entries, and the one next ahead of each.
+    Predecessors,
+}
+
+/// The copies of a session's queues, each made when somebody first looks: who takes a free lock and gives it back needs none.
+///
+/// What the session knows of a queue before a copy is made need not be told to it: that is loaded later than it is made.
+#[derive(Default)]
+pub(crate) struct QueueReplicas {
+    queue: PathCache<QueueReplicaTask>,
+    predecessors: PathCache<QueueReplicaTask>,
+}
+
+impl QueueReplicas {
+    /// The copy, made if there is none.
+    pub(crate) fn get(
+        &self,
+        replica_context: &ReplicaContext,
+        path: &KeyPath,
+        scope: ReplicaScope,
+    ) -> Arc<QueueReplicaTask> {
+        self.by_scope(scope).get_or_insert_with(path, || {
+            let name = replica_context.context.keyspace.name(path);
+            ReplicaTask::new(
+                QueueSource { replica_context: replica_context.clone(), name, scope },
+                replica_context.closing.clone(),
+            )
+        })
+    }
+
+    /// The copy, if there is one.
+    pub(crate) fn find(&self, path: &KeyPath, scope: ReplicaScope) -> Option<Arc<QueueReplicaTask>> {
+        self.by_scope(scope).find(path)
+    }
+
+    /// Those that are kept up to date at the moment.
+    pub(crate) fn active(&self) -> Vec<Arc<QueueReplicaTask>> {
+        [self.queue.running(), self.predecessors.running()].concat()
+    }
+
+    fn by_scope(&self, scope: ReplicaScope) -> &PathCache<QueueReplicaTask> {
+        match scope {
+            ReplicaScope::Queue => &self.queue,
+            ReplicaScope::Predecessors => &self.predecessors,
+        }
+    }
+}
+
+/// The entries of one queue.
+pub(crate) struct QueueSource {
+    replica_context: ReplicaContext,
+    name: String,
+    scope: ReplicaScope,
+}
+
+impl QueueSource {
+    pub(crate) fn scope(&self) -> ReplicaScope {
+        self.scope
+    }
+}
+
+impl ReplicaSource for QueueSource {
+    type Replica = QueueReplica;
+
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
+        let keyspace = &self.replica_context.context.keyspace;
+        let channel = match self.scope {
+            ReplicaScope::Queue => keyspace.queue_channel(&self.name),
+            ReplicaScope::Predecessors => keyspace.predecessor_channel(&self.name),
+        };
+        let changes = |message: Vec<u8>| codec::parse_changes(&message);
+        self.replica_context.subscriptions.subscribe(channel).map(move |event| event.map(changes))
+    }
+
+    async fn load(&self) -> Result<QueueSnapshot, BackendError> {
+        const WHAT: &str = "listing of a queue";
+        let context = &self.replica_context.context;
+        let keys = context.keyspace.script_keys();
+        let script = match self.scope {
+            ReplicaScope::Queue => &scripts::LOAD,
+            ReplicaScope::Predecessors => &scripts::PREDECESSOR,
+        };
+        let args = context.args(&[self.name.as_bytes()]);
+        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+        let reply = context.connection.run(&call).await?;
+        let [revision, next, rows @ ..] = reply.as_slice() else { return Err(corrupt(WHAT)) };
+        let revision = codec::parse_number(revision).ok_or_else(|| corrupt(WHAT))?;
+        let entries = codec::parse_listing(rows).ok_or_else(|| corrupt(WHAT))?;
+        self.replica_context.sweeper.sweep_within(codec::parse_delay(next));
+        Ok(QueueSnapshot { revision, entries })
+    }
+}
+
+/// The version of one register.
+pub(crate) struct RegisterSource {
+    replica_context: ReplicaContext,
+    name: String,
+}
+
+impl ReplicaSource for RegisterSource {
+    type Replica = RegisterReplica;
+
+    fn watch(&self) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
+        let channel = self.replica_context.context.keyspace.register_channel(&self.name);
+        let changes = |message: Vec<u8>| {
+            let written = codec::parse_number(&message);
+            written.map(|version| RegisterState { version, revision: version }).into_iter().collect()
+        };
+        self.replica_context.subscriptions.subscribe(channel).map(move |event| event.map(changes))
+    }
+
+    async fn load(&self) -> Result<RegisterState, BackendError> {
+        const WHAT: &str = "wait for a register";
+        let context = &self.replica_context.context;
+        let (key, mut keys) = (context.keyspace.register_key(&self.name), context.keyspace.script_keys());
+        keys.push(&key);
+        let (script, args) = (&scripts::VERSION, context.args(&[]));
+        let reply = context
+            .connection
+            .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args })
+            .await?;
+        let state = match reply.as_slice() {
+            [revision, version] => codec::parse_number(revision).zip(codec::parse_number(version)),
+            _ => None,
+        };
+        let (revision, version) = state.ok_or_else(|| corrupt(WHAT))?;
+        Ok(RegisterState { version, revision })
+    }
+}

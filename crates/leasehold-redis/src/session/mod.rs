@@ -1,0 +1,200 @@
+//! A session: a key that expires, and what is tied to it.
+//!
+//! # Implementation
+//!
+//! **What liveness means.** An entry counts only while the key of its session exists. That is made before the session is given to
+//! anybody, and expires no earlier than a TTL after the last acknowledged renewal arrived, that is, later than the local deadline,
+//! which counts from before it was sent. No script makes it again: a session that is over never comes back.
+//!
+//! What breaks this is a server that does not keep its word: that evicts the keys, whose wall clock jumps (Redis
+//! expires by the wall clock), or that forgets what it acknowledged, in a crash or a failover. The crate's
+//! documentation says what to do.
+//!
+//! **Who owns what.** [`RedisSession`] owns four [tasks](SessionTasks): the renewals, the subscriptions, the [sweeps](crate::session::expiry_sweep), and the one that
+//! removes again [what was withdrawn](crate::session::recent_withdrawals). They end when the session is closed, dropped or lost. Then each waiter gets an error. Queues and registers
+//! hold what they need of the session in a [`SessionContext`], not the session: a handle that outlives it neither renews it nor
+//! keeps its tasks.
+//!
+//! `close` ends the liveness first, so that nobody believes in a lock that the next script is about to give away. If it is
+//! dropped meanwhile, the session ends by itself, and whoever looks into the namespace next removes what it left.
+
+pub(crate) mod expiry_sweep;
+pub(crate) mod recent_withdrawals;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions};
+use leasehold_core::{
+    BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue, RegisterWrite,
+    RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed, renewal_timeout,
+};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use self::expiry_sweep::sweep;
+use self::recent_withdrawals::RecentWithdrawals;
+use crate::connection::subscriber::RedisSubscriber;
+use crate::connection::{Call, Connection, Reply};
+use crate::error::Idempotency;
+use crate::queue::RedisQueue;
+use crate::queue::keys::Keyspace;
+use crate::queue::replica_source::{QueueReplicas, RegisterReplicaTask, ReplicaContext};
+use crate::{register, scripts};
+
+/// What the queues of a session share.
+pub(crate) struct SessionContext {
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) keyspace: Keyspace,
+    pub(crate) id: String,
+    pub(crate) ttl: Duration,
+    pub(crate) liveness: Arc<LivenessCell>,
+    pub(crate) withdrawals: RecentWithdrawals,
+}
+
+impl SessionContext {
+    /// Returns the arguments of a script: the session's id, and `more`.
+    pub(crate) fn args<'a>(&'a self, more: &[&'a [u8]]) -> Vec<&'a [u8]> {
+        [&[self.id.as_bytes()], more].concat()
+    }
+
+    /// Runs a script that belongs to the session; if the service does not know the session any more, everybody is told.
+    pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Reply, BackendError> {
+        let reply = self.connection.run(call).await?;
+        if is_session_lost(&reply) {
+            self.liveness.end(LossReason::SessionEnded);
+            return Err(BackendError::session_ended(call.what));
+        }
+        Ok(reply)
+    }
+
+    /// Renews the session; answers why it is over, if the service says so.
+    async fn renew(&self) -> Result<Option<LossReason>, BackendError> {
+        let ttl = self.ttl.as_millis().to_string();
+        let (keys, args) = (self.keyspace.script_keys(), self.args(&[ttl.as_bytes()]));
+        let (what, script) = ("renewal of the session", &scripts::RENEW);
+        let call = Call { what, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+        let reply = self.connection.renew(self.ttl, &call).await?;
+        let renewed = reply.first().is_some_and(|word| word == b"ok");
+        Ok((!renewed).then_some(LossReason::SessionEnded))
+    }
+
+    /// Ends the session. Tries until it is done, or the future is dropped.
+    async fn close(&self) {
+        let (keys, args) = (self.keyspace.script_keys(), self.args(&[]));
+        let (what, script) = ("end of the session", &scripts::CLOSE);
+        let call = Call { what, effect: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
+        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        loop {
+            match self.connection.run(&call).await {
+                Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
+                // Closed, or we may not: nothing is left to do.
+                _ => return,
+            }
+        }
+    }
+}
+
+/// Returns `true` if a script has found that the session has ended.
+pub(crate) fn is_session_lost(reply: &Reply) -> bool {
+    reply.first().is_some_and(|word| word == b"lost")
+}
+
+pub(crate) struct RedisSession {
+    context: Arc<SessionContext>,
+    namespace: Namespace,
+    replica_context: Arc<ReplicaContext>,
+    queues: Arc<QueueReplicas>,
+    registers: Arc<PathCache<RegisterReplicaTask>>,
+    tasks: SessionTasks,
+}
+
+impl RedisSession {
+    /// Starts the tasks of a session that was opened.
+    pub(crate) fn start(context: SessionContext, namespace: Namespace) -> Self {
+        let (context, renew_now) = (Arc::new(context), Arc::new(Notify::new()));
+        let tasks = SessionTasks::new(&context.liveness);
+        let confirm_timeout = renewal_timeout(context.ttl).min(context.connection.request_timeout());
+        let subscriber = RedisSubscriber::new(context.connection.clone(), confirm_timeout);
+        let (subscriptions, served) = Subscriptions::new(subscriber, renew_now.clone());
+        tasks.spawn(served);
+        let (queues, registers) =
+            (Arc::<QueueReplicas>::default(), Arc::<PathCache<RegisterReplicaTask>>::default());
+        let sweeper = Arc::new(ExpirySweeper::default());
+        tasks.spawn({
+            let (context, sweeper) = (context.clone(), sweeper.clone());
+            let (queues, registers) = (queues.clone(), registers.clone());
+            async move { sweeper.run(context.ttl, || sweep(&context, &queues, &registers)).await }
+        });
+        let kept = context.clone();
+        tasks.spawn(async move { recent_withdrawals::reapply_after_reconnect(&kept).await });
+        let renewed = context.clone();
+        tasks.spawn(async move {
+            keep_renewed(&renewed.liveness, renewed.ttl, &renew_now, || renewed.renew()).await;
+        });
+        let closing = tasks.closing().clone();
+        let replica_context =
+            Arc::new(ReplicaContext { context: context.clone(), subscriptions, sweeper, closing });
+        Self { context, namespace, replica_context, queues, registers, tasks }
+    }
+}
+
+#[async_trait]
+impl Session for RedisSession {
+    fn id(&self) -> String {
+        self.context.id.clone()
+    }
+
+    fn ttl(&self) -> Duration {
+        self.context.ttl
+    }
+
+    fn liveness(&self) -> &Arc<LivenessCell> {
+        &self.context.liveness
+    }
+
+    fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
+        Arc::new(RedisQueue::new(self.replica_context.clone(), self.queues.clone(), path.clone()))
+    }
+
+    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+        let (keys, args) =
+            (self.context.keyspace.script_keys(), self.context.args(&[kind.segment().as_bytes()]));
+        let (what, script) = ("listing of queues", &scripts::QUEUES);
+        let call = Call { what, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args };
+        let names = self.context.connection.run(&call).await?;
+        let mut paths: Vec<KeyPath> = names
+            .iter()
+            .filter_map(|name| KeyPath::from_listing(&self.namespace, kind, std::str::from_utf8(name).ok()?))
+            .collect();
+        paths.sort();
+        Ok(paths)
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        register::read(&self.context, register).await
+    }
+
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        self.context.liveness.check_alive("write of a register")?;
+        register::write(&self.context, register, write).await
+    }
+
+    async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
+        let replica_task =
+            self.registers.get_or_insert_with(register, || self.replica_context.register(register));
+        replica_task.handle().changed(seen).await.map(drop)
+    }
+
+    async fn close(&self) {
+        self.context.liveness.end(LossReason::ShutDown);
+        self.tasks.closing().cancel();
+        // What is not closed within it ends by itself.
+        let _ = timeout(self.context.connection.request_timeout(), self.context.close()).await;
+    }
+}

@@ -1,0 +1,176 @@
+//! One claim to a key: a token that nobody else has.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use leasehold_core::{BackendError, BackendErrorKind, Backoff, LossReason, random_id};
+use redis::Script;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::connection::{Call, Connection, Reply};
+use crate::error::{Idempotency, corrupt};
+
+static ACQUIRE: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scripts/acquire.lua")));
+static EXTEND: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scripts/extend.lua")));
+pub(super) static REMOVE: LazyLock<Script> =
+    LazyLock::new(|| Script::new(include_str!("scripts/remove.lua")));
+
+pub(super) struct KeyOwner {
+    connection: Arc<Connection>,
+    key: Arc<str>,
+    token: String,
+    /// That of the claim before this one, if its request had no answer; else empty.
+    previous_token: String,
+    ttl: Duration,
+}
+
+/// What the service said to a claim.
+pub(super) enum AcquireReply {
+    Acquired,
+    /// Somebody has the key, for so long unless it is renewed; `None` if it does not expire.
+    Busy(Option<Duration>),
+}
+
+/// What became of a removal.
+pub(super) enum RemoveOutcome {
+    Removed,
+    /// It was somebody else's by then, or nobody's.
+    NotFound,
+    /// Nobody knows.
+    Unknown,
+}
+
+impl KeyOwner {
+    pub(super) fn new(
+        connection: Arc<Connection>,
+        key: Arc<str>,
+        ttl: Duration,
+    ) -> Result<Self, BackendError> {
+        Ok(Self { connection, key, token: random_id()?, previous_token: String::new(), ttl })
+    }
+
+    /// A claim in the place of this one, whose request had no answer: it also takes the key from this one.
+    pub(super) fn for_retry(&self) -> Result<Self, BackendError> {
+        let again = Self::new(self.connection.clone(), self.key.clone(), self.ttl)?;
+        Ok(Self { previous_token: self.token.clone(), ..again })
+    }
+
+    pub(super) fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    /// Sets the key unless it is there.
+    pub(super) async fn acquire(&self, limit: Duration) -> Result<AcquireReply, BackendError> {
+        const WHAT: &str = "creation of the key";
+        let reply = self.run(WHAT, Idempotency::AtMostOnce, &ACQUIRE, limit).await?;
+        match reply.as_slice() {
+            [word] if word == b"taken" => Ok(AcquireReply::Acquired),
+            // A key that has expired just now has no type any more.
+            [word, kind, remaining] if word == b"busy" && matches!(kind.as_slice(), b"string" | b"none") => {
+                Ok(AcquireReply::Busy(parse_expiry(remaining).ok_or_else(|| corrupt(WHAT))?))
+            }
+            [word, kind, _] if word == b"busy" => Err(wrong_type_error(WHAT, &self.key, kind)),
+            _ => Err(corrupt(WHAT)),
+        }
+    }
+
+    /// Removes the key if it is ours, and asks until there is an answer; for a TTL, after which it has expired.
+    pub(super) async fn remove(&self) -> RemoveOutcome {
+        let (until, mut backoff) = (Instant::now() + self.ttl, backoff());
+        let mut unanswered = false;
+        while Instant::now() < until {
+            match self.remove_once().await {
+                Ok(true) => return RemoveOutcome::Removed,
+                // A removal before this one may have done it.
+                Ok(false) => {
+                    return if unanswered { RemoveOutcome::Removed } else { RemoveOutcome::NotFound };
+                }
+                Err(error) if error.is_transient() => {
+                    unanswered |= error.kind() == BackendErrorKind::Indeterminate;
+                    sleep(backoff.next_delay()).await;
+                }
+                Err(_) => return RemoveOutcome::Unknown,
+            }
+        }
+        RemoveOutcome::Unknown
+    }
+
+    /// Sees to it that nothing is left of a claim whose last request went unanswered. That may still arrive, after a
+    /// removal that found nothing; so it asks on, for a TTL. What arrives even later expires by itself.
+    pub(super) async fn clean_up(self) {
+        let (until, mut backoff) = (Instant::now() + self.ttl, backoff());
+        // A removal that cannot end within the TTL is not waited for.
+        let _ = timeout_at(until, async {
+            loop {
+                match self.remove_once().await {
+                    Ok(false) => {}
+                    Err(error) if error.is_transient() => {}
+                    Ok(true) | Err(_) => return,
+                }
+                sleep(backoff.next_delay()).await;
+            }
+        })
+        .await;
+    }
+
+    async fn remove_once(&self) -> Result<bool, BackendError> {
+        const WHAT: &str = "removal of the key";
+        parse_done(
+            WHAT,
+            &self.run(WHAT, Idempotency::AtMostOnce, &REMOVE, self.connection.request_timeout()).await?,
+        )
+    }
+
+    async fn run(
+        &self,
+        what: &'static str,
+        effect: Idempotency,
+        script: &Script,
+        limit: Duration,
+    ) -> Result<Reply, BackendError> {
+        let ttl = self.ttl.as_millis().to_string();
+        let (keys, args) =
+            ([&*self.key], [self.token.as_bytes(), ttl.as_bytes(), self.previous_token.as_bytes()]);
+        self.connection.run_within(limit, &Call { what, effect, script, keys: &keys, args: &args }).await
+    }
+}
+
+/// When a key expires, as PTTL tells: `Some(None)` is never.
+pub(super) fn parse_expiry(pttl: &[u8]) -> Option<Option<Duration>> {
+    let remaining = std::str::from_utf8(pttl).ok()?.parse::<i64>().ok()?;
+    // Of a key without an expiry it is -1, and of none -2.
+    Some((remaining != -1).then(|| Duration::from_millis(remaining.max(0) as u64)))
+}
+
+/// The key is of a type that no lock has.
+pub(super) fn wrong_type_error(what: &str, key: &str, kind: &[u8]) -> BackendError {
+    let kind = String::from_utf8_lossy(kind);
+    BackendError::new(BackendErrorKind::Corrupt, format!("{what}: {key:?} is no lock but a {kind}"))
+}
+
+/// The answer of a script that does something if the key is ours.
+pub(super) fn parse_done(what: &str, reply: &Reply) -> Result<bool, BackendError> {
+    match reply.first().map(Vec::as_slice) {
+        Some(b"done") => Ok(true),
+        Some(b"gone") => Ok(false),
+        _ => Err(corrupt(what)),
+    }
+}
+
+fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(20), Duration::from_millis(500))
+}
+
+impl KeyOwner {
+    /// Renews it; answers why it is over, if it is.
+    pub(super) async fn renew(&self) -> Result<Option<LossReason>, BackendError> {
+        const WHAT: &str = "renewal of the key";
+        let ttl = self.ttl.as_millis().to_string();
+        let args = &[self.token.as_bytes(), ttl.as_bytes()];
+        // One that goes unanswered is made again, and the key removed if none is answered in time.
+        let call =
+            Call { what: WHAT, effect: Idempotency::ReadOnly, script: &EXTEND, keys: &[&self.key], args };
+        let reply = self.connection.renew(self.ttl, &call).await?;
+        Ok((!parse_done(WHAT, &reply)?).then_some(LossReason::EntryRemoved))
+    }
+}

@@ -1,0 +1,90 @@
+//! Waiting for a watch, through disconnections.
+
+use std::time::Duration;
+
+use leasehold_core::{BackendError, BackendErrorKind};
+use zookeeper_client::Error;
+
+use crate::connection::watches::{NodeEvent, RegisteredWatch, WatchKind};
+use crate::connection::{Connection, session_lost, wait_connected};
+use crate::error::{self, Idempotency};
+
+/// How long to leave a server alone that is connected and refuses.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+const WHAT: &str = "waiting for a change";
+
+/// Registers a watch, however long that takes while there is no connection.
+///
+/// # Errors
+/// `SessionLost` when the session ends, and what is in vain to try again.
+pub(crate) async fn register_watch(
+    connection: &Connection,
+    kind: WatchKind,
+    path: &str,
+) -> Result<WatchHandle, BackendError> {
+    loop {
+        let watch = connection.watches.watch(&connection.client()?, kind, path);
+        let registered = tokio::select! {
+            biased;
+            () = connection.wait_shutdown() => return Err(session_lost()),
+            registered = watch.register() => registered,
+        };
+        match registered {
+            Ok(registered) => {
+                return Ok(WatchHandle { initial: registered.initial.clone(), registered, _watch: watch });
+            }
+            Err(error) => wait_before_retry(connection, error).await?,
+        }
+    }
+}
+
+/// Resolves with the first change after the arming.
+///
+/// # Errors
+/// `SessionLost` when the session ends.
+pub(crate) async fn wait_fired(
+    connection: &Connection,
+    handle: WatchHandle,
+) -> Result<NodeEvent, BackendError> {
+    let WatchHandle { registered, _watch: _share, .. } = handle;
+    tokio::select! {
+        biased;
+        // First, since the end of a session also fires the watches on its entries.
+        () = connection.wait_shutdown() => Err(session_lost()),
+        fired = registered.wait_fired() => match fired {
+            NodeEvent::SessionEnded => Err(session_lost()),
+            fired => Ok(fired),
+        },
+    }
+}
+
+/// Resolves when a read that failed is worth another try.
+///
+/// # Errors
+/// The error itself if it never is.
+pub(crate) async fn wait_before_retry(connection: &Connection, error: Error) -> Result<(), BackendError> {
+    if error::kind_of(&error, Idempotency::ReadOnly) != BackendErrorKind::Unavailable {
+        return Err(error::backend_error(WHAT, Idempotency::ReadOnly, error));
+    }
+    let client = connection.client()?;
+    let ready = async {
+        // The client's state says that a connection is broken before a request is told so; a refusal leaves it.
+        if error::is_definite(&error) {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        wait_connected(&client).await
+    };
+    tokio::select! {
+        biased;
+        ready = ready => ready.map_err(|error| error::backend_error(WHAT, Idempotency::ReadOnly, error)),
+        () = connection.wait_shutdown() => Err(session_lost()),
+    }
+}
+
+/// A share of a registered watch.
+pub(crate) struct WatchHandle {
+    pub(crate) initial: crate::connection::watches::InitialState,
+    registered: RegisteredWatch,
+    _watch: std::sync::Arc<crate::connection::watches::Watch>,
+}

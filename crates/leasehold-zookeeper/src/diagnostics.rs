@@ -1,0 +1,171 @@
+//! What the servers of an ensemble say of themselves: the answers to the four-letter words `srvr`, which servers allow by default, and `mntr`,
+//! which is asked only for what `srvr` does not tell.
+
+use std::time::Duration;
+use std::{fmt, io};
+
+use futures::future::join_all;
+use leasehold_core::{BackendError, BackendErrorKind, Finding, ServerReport, Severity};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::config::host_and_port;
+#[cfg(feature = "tls")]
+use crate::connection::tls::TlsSettings;
+
+/// An answer is some lines; whatever sends more is no server of ours.
+const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
+
+#[cfg(feature = "tls")]
+const WHAT: &str = "look at a server";
+
+/// How often a server found its tree to be another one than that of whoever it got it from; since 3.6.
+const DIGEST_MISMATCH_METRIC: &str = "zk_digest_mismatches_count";
+
+pub(crate) async fn server_reports(
+    hosts: &[String],
+    #[cfg(feature = "tls")] tls_settings: Option<&TlsSettings>,
+    limit: Duration,
+) -> Vec<ServerReport> {
+    let servers = hosts.iter().map(|host| Server {
+        host,
+        #[cfg(feature = "tls")]
+        tls_settings,
+    });
+    join_all(servers.map(|server| server.server_report(limit))).await
+}
+
+/// One server, and how it is reached.
+struct Server<'a> {
+    host: &'a str,
+    #[cfg(feature = "tls")]
+    tls_settings: Option<&'a TlsSettings>,
+}
+
+impl Server<'_> {
+    async fn server_report(self, limit: Duration) -> ServerReport {
+        let mut report = ServerReport::new(self.host);
+        let answered = timeout(limit, self.send_command("srvr")).await;
+        match answered.unwrap_or_else(|_| Err(no_response_error(format!("not within {limit:?}")))) {
+            Ok(response) => read_srvr(&response, &mut report),
+            Err(error) => report.findings.push(Finding::from_error(error)),
+        }
+        if report.version.is_some() {
+            // It may not be allowed, which takes nothing from the report.
+            if let Ok(Ok(response)) = timeout(limit, self.send_command("mntr")).await {
+                report.findings.extend(read_mntr(&response));
+            }
+        }
+        report
+    }
+
+    async fn send_command(&self, command: &str) -> Result<String, BackendError> {
+        let socket = TcpStream::connect(host_and_port(self.host)).await.map_err(no_response_error)?;
+        #[cfg(feature = "tls")]
+        if let Some(tls_settings) = self.tls_settings {
+            let stream = tls_settings.connect(WHAT, self.host, socket).await?;
+            return exchange(stream, command).await.map_err(|error| {
+                let refused = tls_settings.handshake_error(WHAT, self.host, &error);
+                if refused.kind() == BackendErrorKind::Unavailable {
+                    no_response_error(error)
+                } else {
+                    refused
+                }
+            });
+        }
+        match exchange(socket, command).await {
+            // It may have ended the connection before it was asked.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) =>
+            {
+                Ok(String::new())
+            }
+            response => response.map_err(no_response_error),
+        }
+    }
+}
+
+fn no_response_error(why: impl fmt::Display) -> BackendError {
+    BackendError::new(BackendErrorKind::Unavailable, format!("it does not answer: {why}"))
+}
+
+async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, command: &str) -> io::Result<String> {
+    stream.write_all(command.as_bytes()).await?;
+    stream.flush().await?;
+    let mut response = Vec::new();
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response).await?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
+}
+
+fn read_srvr(response: &str, report: &mut ServerReport) {
+    let field = |name: &str| {
+        response.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).map(str::trim)
+    };
+    let version = field("Zookeeper version").and_then(|text| text.split(['-', ',', ' ']).next());
+    report.version = version.map(str::to_owned);
+    report.role = field("Mode").map(str::to_owned);
+    if response.contains("not currently serving requests") {
+        report.findings.push(Finding::new(
+            Severity::Problem,
+            "it serves no requests: it belongs to no majority",
+            "bring back a majority of the servers, and the network between them",
+        ));
+    } else if response.is_empty() {
+        report.findings.push(Finding::new(
+            Severity::Problem,
+            "it closes the connection without an answer",
+            "see which program answers at this port; ZooKeeper does so beyond maxClientCnxns connections from one host",
+        ));
+    } else if report.version.is_none() {
+        report.findings.push(Finding::new(
+            Severity::Note,
+            "it does not say what it is: the four-letter word srvr is not allowed",
+            "allow it by 4lw.commands.whitelist=srvr, if its version shall be seen",
+        ));
+    }
+}
+
+fn read_mntr(response: &str) -> Option<Finding> {
+    let text = response.lines().find_map(|line| line.strip_prefix(DIGEST_MISMATCH_METRIC))?;
+    let times = text.trim().parse::<u64>().ok().filter(|times| *times > 0)?;
+    Some(Finding::new(
+        Severity::Problem,
+        format!(
+            "its data differ from what its leader or its own log says ({DIGEST_MISMATCH_METRIC} {times})"
+        ),
+        "stop it, empty its data directory but for the file myid, and let it copy the data of the others; it counts from zero then",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(response: &str) -> ServerReport {
+        let mut report = ServerReport::new("a:2181");
+        read_srvr(response, &mut report);
+        report
+    }
+
+    #[test]
+    fn srvr_responses_are_parsed() {
+        let text = "Zookeeper version: 3.8.0-${mvngit.commit.id}, built on 2022-02-25 08:49 UTC\nLatency min/avg/max: 0/0.0/0\nMode: follower\n";
+        let read = report(text);
+        assert_eq!((read.version.as_deref(), read.role.as_deref()), (Some("3.8.0"), Some("follower")));
+        assert!(read.findings.is_empty());
+        let alone = report("This ZooKeeper instance is not currently serving requests\n");
+        assert_eq!(alone.findings[0].severity, Severity::Problem);
+        assert!(report("").findings[0].remedy.contains("maxClientCnxns"));
+        let closed = report("srvr is not executed because it is not in the whitelist.\n");
+        assert_eq!((closed.version, closed.findings[0].severity), (None, Severity::Note));
+    }
+
+    #[test]
+    fn digest_mismatches_are_reported_as_a_problem() {
+        let text = |count: &str| format!("zk_server_state\tleader\nzk_digest_mismatches_count\t{count}\n");
+        assert_eq!(read_mntr(&text("2")).unwrap().severity, Severity::Problem);
+        assert_eq!(read_mntr(&text("0")), None);
+        assert_eq!(read_mntr("mntr is not executed because it is not in the whitelist.\n"), None);
+    }
+}

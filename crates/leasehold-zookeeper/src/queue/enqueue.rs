@@ -1,0 +1,101 @@
+//! The creation of an entry's node, and transactions.
+//!
+//! All functions hand their request to the client when they are called, not when the future is polled.
+
+use std::future::Future;
+
+use zookeeper_client::{Client, CreateOptions, Error, MultiWriteResult, MultiWriter, Stat};
+
+use crate::error;
+use crate::queue::layout::{Layout, NodeName};
+use crate::queue::listing::{Children, Listing};
+
+/// The failure of a transaction, with the index of the operation that failed, if one did.
+pub(crate) type TxnFailure = (Option<usize>, Error);
+
+/// Commits a transaction of the operations that `fill` adds; there is at least one.
+pub(crate) fn commit<'a>(
+    client: &'a Client,
+    fill: impl FnOnce(&mut MultiWriter<'a>) -> Result<(), Error>,
+) -> impl Future<Output = Result<Vec<MultiWriteResult>, TxnFailure>> + Send + 'a {
+    let mut writer = client.new_multi_writer();
+    let reply = fill(&mut writer).map(|()| writer.commit());
+    async move { reply.map_err(|error| (None, error))?.await.map_err(error::split_txn_error) }
+}
+
+/// An entry that was created.
+pub(crate) struct CreatedEntry {
+    pub(crate) name: NodeName,
+    /// The transaction that created it.
+    pub(crate) zxid: i64,
+    /// The directory as it was then, if it was counted.
+    directory: Option<Stat>,
+}
+
+impl CreatedEntry {
+    /// Creates a sequential node of a layout.
+    ///
+    /// # Errors
+    /// `NoNode` if the directory does not exist.
+    pub(crate) fn create<'a>(
+        client: &'a Client,
+        layout: Layout,
+        prefix: &'a str,
+        value: &[u8],
+        options: &CreateOptions<'_>,
+    ) -> impl Future<Output = Result<Self, Error>> + Send + 'a {
+        let created = client.create(prefix, value, options);
+        async move {
+            let (stat, sequence) = created.await?;
+            Self::new(layout, &format!("{prefix}{sequence}"), stat.czxid, None)
+        }
+    }
+
+    /// Creates a sequential node in a directory of ours, and counts the entries there in the same transaction: the directory has no data,
+    /// and the answer to setting it has the number of the children and the zxid.
+    ///
+    /// # Errors
+    /// `NoNode` if the directory does not exist; of the second operation, if the session may not write to it.
+    pub(crate) fn create_and_count<'a>(
+        client: &'a Client,
+        directory: &str,
+        layout: Layout,
+        prefix: &str,
+        value: &[u8],
+        options: &CreateOptions<'_>,
+    ) -> impl Future<Output = Result<Self, TxnFailure>> + Send + 'a {
+        let committed = commit(client, |writer| {
+            writer.add_create(prefix, value, options)?;
+            writer.add_set_data(directory, &[], None)
+        });
+        async move {
+            match &committed.await?[..] {
+                [MultiWriteResult::Create { path, .. }, MultiWriteResult::SetData { stat }] => {
+                    Self::new(layout, path, stat.mzxid, Some(*stat)).map_err(|error| (None, error))
+                }
+                _ => Err((None, incomplete_response_error())),
+            }
+        }
+    }
+
+    fn new(layout: Layout, path: &str, zxid: i64, directory: Option<Stat>) -> Result<Self, Error> {
+        let name = path.rsplit('/').next().and_then(|name| layout.parse_entry(name));
+        Ok(Self { name: name.ok_or_else(incomplete_response_error)?, zxid, directory })
+    }
+
+    /// Returns the queue, if the entry is the only one in it.
+    pub(crate) fn listing_if_only_entry(&self) -> Option<Listing> {
+        let directory = self.directory.filter(|stat| stat.num_children == 1)?;
+        let children = Children::single(self.name, directory.pzxid);
+        Some(if children.is_saturated() {
+            children.by_creation([(self.name, directory.mzxid)].into())
+        } else {
+            children.by_sequence()
+        })
+    }
+}
+
+/// Leaves a write in doubt.
+pub(crate) fn incomplete_response_error() -> Error {
+    Error::UnexpectedError("a transaction was answered in part".into())
+}

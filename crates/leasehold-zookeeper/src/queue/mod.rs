@@ -1,0 +1,415 @@
+//! One queue: a directory whose children are its entries.
+//!
+//! # Implementation
+//!
+//! A queue keeps nothing but its [`QueueReader`]; what its session knows of its own
+//! attempts stands in the session's [`AttemptTable`](crate::queue::attempts). A future that is dropped at any point leaves at most a
+//! creation in doubt there, which the withdrawal of the attempt, or the end of the session, clears up.
+
+pub(crate) mod attempts;
+pub(crate) mod enqueue;
+pub(crate) mod layout;
+pub(crate) mod listing;
+mod listing_cache;
+mod reader;
+mod update_entry;
+mod wait;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::OptionFuture;
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, join, stream};
+use leasehold_core::{
+    AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry,
+    Queue, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+};
+use zookeeper_client::{CreateMode, Error};
+
+use self::attempts::CreateStatus;
+use self::enqueue::CreatedEntry;
+use self::layout::{Directory, Layout, NodeName};
+use self::listing::{Listing, as_unsigned, order};
+use self::reader::QueueReader;
+use crate::backend::MAX_VALUE_BYTES;
+use crate::connection::{Connection, Request};
+use crate::session::{MAX_IN_FLIGHT, cleanup};
+
+pub(crate) struct ZooKeeperQueue {
+    pub(crate) connection: Arc<Connection>,
+    pub(crate) directory: Directory,
+    pub(crate) reader: Arc<QueueReader>,
+}
+
+impl ZooKeeperQueue {
+    pub(crate) fn new(connection: Arc<Connection>, path: &KeyPath) -> Self {
+        let directory = Directory::of(path);
+        Self {
+            reader: Arc::new(QueueReader::new(connection.clone(), directory.clone())),
+            connection,
+            directory,
+        }
+    }
+
+    pub(crate) fn path_of(&self, name: &NodeName) -> String {
+        self.reader.path_of(name)
+    }
+
+    /// Lists the queue for one request.
+    pub(crate) async fn list(&self, request: &Request<'_>) -> Result<Arc<Listing>, BackendError> {
+        request.read(self.reader.list(request.client())).await
+    }
+
+    /// The node of an attempt: as the session placed it, or as a listing shows it.
+    pub(crate) async fn locate_entry(
+        &self,
+        request: &Request<'_>,
+        attempt: AttemptId,
+    ) -> Result<Option<NodeName>, BackendError> {
+        match self.connection.attempts.status(attempt) {
+            Some(CreateStatus::Created { name, .. }) => Ok(Some(name)),
+            _ => Ok(self.list(request).await?.name_of(attempt)),
+        }
+    }
+
+    async fn enqueue_within(
+        &self,
+        request: &Request<'_>,
+        entry: &NewEntry,
+    ) -> Result<EnqueueOutcome, BackendError> {
+        let attempts = &self.connection.attempts;
+        let attempt_lock = attempts.register(entry.attempt, &self.directory)?;
+        let _attempt_guard = attempt_lock.lock().await;
+        let recovered = match attempts.status(entry.attempt) {
+            None => None,
+            Some(status) => self.recover_entry(request, entry.attempt, status).await?,
+        };
+        let PlacedEntry { name, order, listing } = match recovered {
+            Some(placed) => placed,
+            None => {
+                request.set_indeterminate(false);
+                if entry.only_if_free || self.is_foreign() {
+                    // A look that is a little older does to see no stranger; who comes later shows behind the creation. It does not
+                    // to see one, who may have gone.
+                    let known = self.valid_cached_listing().filter(|_| !entry.only_if_free);
+                    let listing = match known {
+                        Some(listing) => listing,
+                        None => self.list(request).await?,
+                    };
+                    listing.check_no_foreign_node(&self.directory)?;
+                    if entry.only_if_free && !listing.contenders.admits(entry.mode) {
+                        return Ok(EnqueueOutcome::Busy { contenders: Some(listing.contenders.clone()) });
+                    }
+                }
+                self.create_entry(request, entry).await?
+            }
+        };
+        let listing = match listing {
+            Some(listing) => listing,
+            None if entry.only_if_free || self.is_foreign() => self.list(request).await?,
+            None => return Ok(EnqueueOutcome::Placed { order, contenders: None }),
+        };
+        if let Err(error) = self.check_entry(&name, &listing) {
+            self.roll_back_entry(request, &name).await?;
+            return Err(error);
+        }
+        if entry.only_if_free && !listing.ahead_of(entry.attempt).admits(entry.mode) {
+            self.roll_back_entry(request, &name).await?;
+            return Ok(EnqueueOutcome::Busy { contenders: Some(listing.ahead_of(entry.attempt)) });
+        }
+        Ok(EnqueueOutcome::Placed { order, contenders: Some(listing.contenders.clone()) })
+    }
+
+    /// Whether other clients use the directory.
+    fn is_foreign(&self) -> bool {
+        self.directory.layout != Layout::Native
+    }
+
+    /// The copy of the queue, if it is fresh and shows no stranger.
+    fn valid_cached_listing(&self) -> Option<Arc<Listing>> {
+        self.reader.cache.get_fresh().filter(|listing| listing.check_no_foreign_node(&self.directory).is_ok())
+    }
+
+    /// Nothing, if everybody who uses the directory takes this node for a contender and places it alike.
+    fn check_entry(&self, name: &NodeName, listing: &Listing) -> Result<(), BackendError> {
+        if self.is_foreign() && !name.has_sequence_headroom() {
+            let message = format!(
+                "{}: its sequence is about to run out, and other clients are in no order after that",
+                self.directory.path
+            );
+            return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+        }
+        listing.check_no_foreign_node(&self.directory)
+    }
+
+    /// Removes an entry that is not to be.
+    async fn roll_back_entry(&self, request: &Request<'_>, name: &NodeName) -> Result<(), BackendError> {
+        let removed = request.write(cleanup::delete(request.client(), &self.directory, name)).await;
+        removed.map_err(|error| request.write_error(error))?;
+        self.connection.attempts.clear_status(name.attempt);
+        self.reader.mark_deleted(name.attempt);
+        Ok(())
+    }
+
+    /// What an earlier enqueue of the attempt has left: an entry, or nothing for certain.
+    async fn recover_entry(
+        &self,
+        request: &Request<'_>,
+        attempt: AttemptId,
+        status: CreateStatus,
+    ) -> Result<Option<PlacedEntry>, BackendError> {
+        let client = request.client();
+        if status == CreateStatus::Unknown {
+            request.read(client.sync(&self.directory.path)).await?;
+        }
+        let listing = self.list(request).await?;
+        let Some(name) = listing.name_of(attempt) else {
+            self.connection.attempts.clear_status(attempt);
+            return Ok(None);
+        };
+        let path = self.path_of(&name);
+        match request.read(client.check_stat(&path)).await? {
+            Some(stat) if stat.ephemeral_owner == self.connection.session_id() => {
+                let order = order(&name, stat.czxid);
+                self.connection.attempts.set_created(name, order)?;
+                Ok(Some(PlacedEntry { name, order, listing: Some(listing) }))
+            }
+            // Of another session, so not what this one created, and bound to go when that one ends.
+            Some(_) => {
+                let removed = request.write(cleanup::delete(request.client(), &self.directory, &name)).await;
+                removed.map_err(|error| request.write_error(error))?;
+                self.connection.attempts.clear_status(attempt);
+                Ok(None)
+            }
+            None => {
+                self.connection.attempts.clear_status(attempt);
+                Ok(None)
+            }
+        }
+    }
+
+    /// Creates the entry and looks who else is there: in a directory of ours by one transaction that also counts, which is all there is to know
+    /// if nobody is; in another's by a listing that is sent at once.
+    async fn create_entry(
+        &self,
+        request: &Request<'_>,
+        entry: &NewEntry,
+    ) -> Result<PlacedEntry, BackendError> {
+        let (client, attempts) = (request.client(), &self.connection.attempts);
+        let layout = self.directory.layout;
+        let prefix = format!("{}/{}", self.directory.path, layout.name_prefix(entry.attempt, entry.mode)?);
+        let options = self.connection.create_options(CreateMode::EphemeralSequential);
+        loop {
+            let counts = self.reader.can_count();
+            // All of it is handed to the client here, not when it is polled.
+            let (sent, created, listed) = attempts.send_create(entry.attempt, || {
+                request.set_indeterminate(true);
+                let (path, value) = (&self.directory.path, &entry.value);
+                let (sent, created) = self.reader.cache.stamp_request(|| {
+                    if counts {
+                        CreatedEntry::create_and_count(client, path, layout, &prefix, value, &options)
+                            .left_future()
+                    } else {
+                        let created = CreatedEntry::create(client, layout, &prefix, value, &options);
+                        created.map_err(|error| (None, error)).right_future()
+                    }
+                });
+                (sent, created, OptionFuture::from((!counts).then(|| self.reader.list(client))))
+            })?;
+            match join!(created, listed) {
+                // It stays in doubt until the place is answered: who gives up before has to look for it.
+                (Ok(created), listed) => {
+                    let order = as_unsigned(created.zxid);
+                    attempts.set_created(created.name, order)?;
+                    let listing = match (listed, created.listing_if_only_entry()) {
+                        (Some(listed), _) => listed,
+                        (None, Some(alone)) => Ok(self.reader.cache.insert(sent, alone)),
+                        // Shared by all who come in at once.
+                        (None, None) => self.reader.list_shared().await,
+                    };
+                    if listing.is_err() {
+                        self.reader.cache.invalidate();
+                    }
+                    return Ok(PlacedEntry { name: created.name, order, listing: listing.ok() });
+                }
+                // The directory is not there yet, or was reaped after it had been empty for a while.
+                (Err((_, Error::NoNode)), _) => {
+                    attempts.clear_status(entry.attempt);
+                    request.set_indeterminate(false);
+                    request.create_queue_directory(&self.directory).await?;
+                }
+                // Nothing was done.
+                (Err((Some(1), Error::NoAuth)), _) if counts => {
+                    attempts.clear_status(entry.attempt);
+                    request.set_indeterminate(false);
+                    self.reader.disable_counting();
+                }
+                (Err((_, error)), _) => {
+                    let error = request.write_error(error);
+                    if error.kind() != BackendErrorKind::Indeterminate {
+                        attempts.clear_status(entry.attempt);
+                    }
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    async fn withdraw_within(
+        &self,
+        request: &Request<'_>,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<bool, BackendError> {
+        let (client, status) = (request.client(), self.connection.attempts.status(attempt));
+        let removal = async {
+            match (certainty, status) {
+                // Also gone if a change of mode has replaced it; then the sweep finds the other one.
+                (EnqueueStatus::Confirmed, Some(CreateStatus::Created { name, .. }))
+                    if cleanup::delete(client, &self.directory, &name).await? =>
+                {
+                    Ok(true)
+                }
+                _ => cleanup::delete_attempt_nodes(client, &self.directory, attempt).await,
+            }
+        };
+        let removed = request.write(removal).await.map_err(|error| request.write_error(error))?;
+        self.connection.attempts.remove(attempt);
+        self.reader.mark_deleted(attempt);
+        Ok(removed)
+    }
+
+    async fn entries_within(&self, request: &Request<'_>) -> Result<Vec<Entry>, BackendError> {
+        loop {
+            let listing = self.list(request).await?;
+            let reads: Vec<_> = listing.names().map(|name| self.read_entry(request, name)).collect();
+            let entries: Vec<_> = stream::iter(reads).buffered(MAX_IN_FLIGHT).try_collect().await?;
+            if entries.iter().all(Result::is_ok) {
+                return Ok(entries.into_iter().flatten().collect());
+            }
+            // Something went while it was read. Gone is gone, but what was replaced has to show.
+            let now = self.list(request).await?;
+            let replaced = entries
+                .iter()
+                .filter_map(|entry| entry.as_ref().err())
+                .any(|gone| now.name_of(*gone).is_some());
+            if !replaced {
+                return Ok(entries.into_iter().flatten().collect());
+            }
+        }
+    }
+
+    async fn entry_within(
+        &self,
+        request: &Request<'_>,
+        attempt: AttemptId,
+    ) -> Result<Option<Entry>, BackendError> {
+        let mut found = self.locate_entry(request, attempt).await?;
+        loop {
+            let Some(name) = found else { return Ok(None) };
+            if let Ok(entry) = self.read_entry(request, name).await? {
+                return Ok(Some(entry));
+            }
+            // Gone, or replaced under another name by a change of mode.
+            found = self.list(request).await?.name_of(attempt).filter(|now| *now != name);
+        }
+    }
+
+    /// One entry, or the attempt whose node is not there any more.
+    async fn read_entry(
+        &self,
+        request: &Request<'_>,
+        name: NodeName,
+    ) -> Result<Result<Entry, AttemptId>, BackendError> {
+        let path = self.path_of(&name);
+        match request.client().get_data(&path).await {
+            Ok((value, stat)) => Ok(Ok(Entry {
+                attempt: name.attempt,
+                order: order(&name, stat.czxid),
+                mode: name.mode,
+                value: Bytes::from(value),
+                version: as_unsigned(stat.mzxid),
+            })),
+            Err(Error::NoNode) => Ok(Err(name.attempt)),
+            Err(error) => Err(request.read_error(error)),
+        }
+    }
+}
+
+/// Where an entry is.
+struct PlacedEntry {
+    name: NodeName,
+    order: u64,
+    listing: Option<Arc<Listing>>,
+}
+
+#[async_trait]
+impl Queue for ZooKeeperQueue {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+        const WHAT: &str = "entering the queue";
+        BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
+        let request = self.connection.request(WHAT)?;
+        // What an earlier call may have left is in doubt until it was looked for.
+        request.set_indeterminate(self.connection.attempts.status(entry.attempt).is_some());
+        let outcome = request.run(self.enqueue_within(&request, &entry)).await;
+        self.connection.attempts.remove_if_not_created(entry.attempt);
+        outcome
+    }
+
+    async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
+        let request = self.connection.request("looking at the queue")?;
+        let listing = match self.valid_cached_listing() {
+            Some(listing) => listing,
+            None => {
+                let listing = request.run(request.read(self.reader.list_shared())).await?;
+                listing.check_no_foreign_node(&self.directory)?;
+                listing
+            }
+        };
+        visit(&listing.contenders);
+        Ok(())
+    }
+
+    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+        match interest {
+            WatchTarget::Entry { attempt, mode, version } => {
+                wait::entry_changed(&self.connection, &self.reader, attempt, mode, version).await
+            }
+            WatchTarget::Queue { revision } => {
+                wait::queue_changed(&self.connection, &self.reader, revision).await
+            }
+        }
+    }
+
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        let request = self.connection.request("leaving the queue")?;
+        // Before anything else, so that no enqueue of this process creates behind our back.
+        self.connection.attempts.mark_withdrawn(attempt);
+        let removed = request.run(self.withdraw_within(&request, attempt, certainty)).await?;
+        Ok(if removed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
+    }
+
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        const WHAT: &str = "changing an entry";
+        BackendError::check_size(WHAT, &change.value, MAX_VALUE_BYTES)?;
+        let request = self.connection.request(WHAT)?;
+        let outcome = request.run(update_entry::update_entry(self, &request, &change)).await;
+        self.reader.cache.invalidate();
+        outcome
+    }
+
+    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        let request = self.connection.request("reading an entry")?;
+        request.run(self.entry_within(&request, attempt)).await
+    }
+
+    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
+        let request = self.connection.request("reading the queue")?;
+        request.run(self.entries_within(&request)).await
+    }
+}

@@ -1,0 +1,126 @@
+//! One session.
+
+pub(crate) mod cleanup;
+pub(crate) mod extra_client;
+pub(crate) mod renewal;
+mod renewal_window;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::{StreamExt, TryStreamExt, stream};
+use leasehold_core::replica::PathCache;
+use leasehold_core::{
+    BackendError, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue, RegisterWrite,
+    RegisterWriteOutcome, Session, VersionedValue,
+};
+use zookeeper_client::Error;
+
+use crate::connection::{Connection, Request};
+use crate::queue::ZooKeeperQueue;
+use crate::queue::layout::Directory;
+use crate::queue::listing::Children;
+use crate::register;
+
+/// How many requests of one administrative listing are under way at once.
+pub(crate) const MAX_IN_FLIGHT: usize = 64;
+
+pub(crate) struct ZooKeeperSession {
+    connection: Arc<Connection>,
+    namespace: Namespace,
+    ttl: Duration,
+    queues: PathCache<ZooKeeperQueue>,
+}
+
+impl ZooKeeperSession {
+    pub(crate) fn new(connection: Arc<Connection>, namespace: Namespace, ttl: Duration) -> Self {
+        Self { connection, namespace, ttl, queues: PathCache::default() }
+    }
+}
+
+#[async_trait]
+impl Session for ZooKeeperSession {
+    fn id(&self) -> String {
+        format!("{:#x}", self.connection.session_id())
+    }
+
+    fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    fn liveness(&self) -> &Arc<LivenessCell> {
+        &self.connection.liveness
+    }
+
+    fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
+        // A queue holds nothing that is costly to learn again, so it does not linger.
+        self.queues.get_or_insert_with(path, || ZooKeeperQueue::new(self.connection.clone(), path))
+    }
+
+    async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError> {
+        let prefix = KeyPath::prefix(&self.namespace, kind);
+        let directory = format!("/{}", prefix.trim_end_matches('/'));
+        let request = self.connection.request("listing the queues")?;
+        request
+            .run(async {
+                let segments = match request.client().list_children(&directory).await {
+                    Err(Error::NoNode) => return Ok(Vec::new()),
+                    segments => segments.map_err(|error| request.read_error(error))?,
+                };
+                let paths = segments.iter().filter_map(|s| KeyPath::from_listing(&self.namespace, kind, s));
+                // Collected first: a stream over borrowing closures would not be `Send` in every caller's eyes.
+                let occupied: Vec<_> = paths.map(|path| path_if_occupied(&request, path)).collect();
+                let found: Vec<_> =
+                    stream::iter(occupied).buffer_unordered(MAX_IN_FLIGHT).try_collect().await?;
+                let mut queues: Vec<_> = found.into_iter().flatten().collect();
+                queues.sort();
+                Ok(queues)
+            })
+            .await
+    }
+
+    async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        register::read(&self.connection, register).await
+    }
+
+    async fn write(
+        &self,
+        register: &KeyPath,
+        write: RegisterWrite,
+    ) -> Result<RegisterWriteOutcome, BackendError> {
+        register::write(&self.connection, register, write).await
+    }
+
+    async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
+        register::changed(&self.connection, register, seen).await
+    }
+
+    async fn close(&self) {
+        self.connection.shut_down(LossReason::ShutDown);
+        // Longer than that is a service that is not reached; the session ends there within its TTL.
+        let _ = tokio::time::timeout(self.connection.request_timeout(), self.connection.finish_close()).await;
+    }
+}
+
+/// The path, if its queue has contenders.
+async fn path_if_occupied(request: &Request<'_>, path: KeyPath) -> Result<Option<KeyPath>, BackendError> {
+    let Directory { path: directory, layout } = Directory::of(&path);
+    let children = match request.client().check_stat(&directory).await {
+        Ok(Some(stat)) if stat.num_children > 0 => request.client().list_children(&directory).await,
+        Ok(_) => return Ok(None),
+        Err(error) => Err(error),
+    };
+    match children {
+        Ok(children) => Ok((!Children::new(layout, &children, 0).names.is_empty()).then_some(path)),
+        Err(Error::NoNode) => Ok(None),
+        Err(error) => Err(request.read_error(error)),
+    }
+}
+
+impl Drop for ZooKeeperSession {
+    fn drop(&mut self) {
+        // What is to be done at the service goes on by itself.
+        self.connection.shut_down(LossReason::ShutDown);
+    }
+}
