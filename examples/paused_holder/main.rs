@@ -15,9 +15,9 @@
 
 mod cut_off;
 mod holder;
-mod judge;
 mod options;
-mod story;
+mod scenario;
+mod supervisor;
 mod worker;
 
 use std::error::Error;
@@ -42,11 +42,13 @@ async fn supervise(options: Options) -> Result<(), Box<dyn Error>> {
         let told = async {
             if url.starts_with("memory:") {
                 // Two services of their own, so that the second story need not wait for the first.
-                let (stopped, cut_off) =
-                    tokio::join!(story::run_scenario(url, options.ttl), cut_off::run_scenario(options.ttl));
+                let (stopped, cut_off) = tokio::join!(
+                    scenario::run_scenario(url, options.ttl),
+                    cut_off::run_scenario(options.ttl)
+                );
                 return Ok::<_, Box<dyn Error>>([stopped?, cut_off?].join("\n"));
             }
-            story::run_scenario(url, options.ttl).await
+            scenario::run_scenario(url, options.ttl).await
         };
         let told = tokio::time::timeout(RUN_TIMEOUT, told).await;
         println!("{}", told.map_err(|_| format!("{url}: nothing for {RUN_TIMEOUT:?}"))??);

@@ -18,7 +18,7 @@
 mod log;
 mod options;
 mod rollout;
-mod story;
+mod scenario;
 mod worker;
 
 use std::error::Error;
@@ -35,7 +35,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Role::Worker(job) => worker::main(job).await,
         Role::Supervisor(urls) => {
             for url in urls {
-                let told = tokio::time::timeout(RUN_TIMEOUT, story::run_scenario(&url)).await;
+                let told = tokio::time::timeout(RUN_TIMEOUT, scenario::run_scenario(&url)).await;
                 told.map_err(|_| format!("{url}: nothing for {RUN_TIMEOUT:?}"))??;
             }
             Ok(())

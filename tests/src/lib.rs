@@ -2,9 +2,9 @@
 
 pub mod certificates;
 mod fenced_file;
-mod witness;
+mod flock_checker;
 mod zookeeper_snapshot;
 
 pub use fenced_file::{FencedFile, Record};
-pub use witness::{FileConcurrencyCounter, FlockChecker, FlockGuard};
+pub use flock_checker::{FileConcurrencyCounter, FlockChecker, FlockGuard};
 pub use zookeeper_snapshot::{PLAIN_SNAPSHOTS, set_counter};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_core::LockBackend;
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::contract::TestService;
-use leasehold_testkit::worlds::EtcdTestService;
+use leasehold_testkit::services::EtcdTestService;
 
 fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
     Arc::new(EtcdBackend::new(EtcdConfig::new([endpoint])).expect("an endpoint"))

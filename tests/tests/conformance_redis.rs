@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_core::LockBackend;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::contract::TestService;
-use leasehold_testkit::worlds::RedisTestService;
+use leasehold_testkit::services::RedisTestService;
 
 fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
     Arc::new(RedisBackend::new(RedisConfig::new(endpoint)).expect("an endpoint"))

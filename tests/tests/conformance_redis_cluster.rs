@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_core::LockBackend;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::contract::TestService;
-use leasehold_testkit::worlds::{RedisAddress, RedisTestService};
+use leasehold_testkit::services::{RedisAddress, RedisTestService};
 
 /// A client that knows one of the nodes.
 fn connect(nodes: &[RedisAddress]) -> Arc<dyn LockBackend> {

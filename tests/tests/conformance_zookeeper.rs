@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_core::LockBackend;
 use leasehold_testkit::contract::TestService;
-use leasehold_testkit::worlds::ZooKeeperTestService;
+use leasehold_testkit::services::ZooKeeperTestService;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 
 async fn zookeeper() -> Arc<dyn TestService> {

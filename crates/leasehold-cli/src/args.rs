@@ -3,8 +3,8 @@
 use clap::{Parser, Subcommand};
 
 use crate::commands::{ask, bench, completions, doctor, elect, force_release, ls, observe, run, watch, who};
+use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
-use crate::target::ConnectionArgs;
 
 /// How this program calls itself to hold the leash of a command. People do not write this, nor the next.
 pub(crate) const WATCHDOG_ARG: &str = "__leash";

@@ -2,21 +2,21 @@
 
 mod args;
 mod child;
-mod claim;
 mod commands;
+mod connection;
 mod contender;
 mod exit;
-mod guarded;
+mod lock_request;
+mod lock_target;
 mod output;
-mod place;
+mod progress;
 mod service;
-#[cfg(feature = "redis")]
-mod shared_key;
 mod signals;
+#[cfg(feature = "redis")]
+mod single_key;
 mod status_line;
-mod target;
+mod supervise;
 mod usage;
-mod waiting;
 
 use std::process::ExitCode;
 

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use leasehold::Coordinator;
 use tokio::time::{sleep, timeout};
 
-use crate::claim::AcquireTimeout;
+use crate::connection::{self, ConnectionArgs};
 use crate::exit::{CliError, UNAVAILABLE};
-use crate::place::LockTarget;
+use crate::lock_request::AcquireTimeout;
+use crate::lock_target::LockTarget;
 #[cfg(feature = "redis")]
-use crate::shared_key;
-use crate::target::{self, ConnectionArgs};
+use crate::single_key;
 
 /// The pause before another try to reach a service.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -35,7 +35,7 @@ impl Service {
     ) -> Result<Self, CliError> {
         #[cfg(feature = "redis")]
         if lock_target.is_single_key() {
-            return shared_key::connect(connection, lock_target, ttl).await.map(Service::SingleKey);
+            return single_key::connect(connection, lock_target, ttl).await.map(Service::SingleKey);
         }
         let _ = lock_target;
         connection.connect(ttl, purpose).await.map(Service::Queues)
@@ -78,7 +78,7 @@ impl Service {
     /// Ends the session; what it has not given up by then is free after the TTL.
     pub(crate) async fn shutdown(&self) {
         match self {
-            Service::Queues(coordinator) => target::close_session(coordinator).await,
+            Service::Queues(coordinator) => connection::close_session(coordinator).await,
             // It has no session.
             #[cfg(feature = "redis")]
             Service::SingleKey(_) => {}

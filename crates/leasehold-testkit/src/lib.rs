@@ -17,31 +17,31 @@
 //! The fixtures need Linux and, for the servers, the Debian packages `etcd-server`, `redis-server`, `zookeeper` and
 //! `default-jre-headless`.
 
-pub mod altered;
 #[cfg(target_os = "linux")]
 mod base64;
+mod call_counter;
 pub mod conformance;
 pub mod contract;
-mod counting;
+mod fixture;
 #[cfg(target_os = "linux")]
 pub mod guide;
+pub mod hooks;
 pub mod interop;
 pub mod mutex;
 #[cfg(target_os = "linux")]
 pub mod network;
-mod patience;
 pub mod polls;
 #[cfg(target_os = "linux")]
 pub mod process;
 #[cfg(target_os = "linux")]
 pub mod proxy;
 pub mod recipes;
-mod scene;
 #[cfg(target_os = "linux")]
 pub mod servers;
 #[cfg(target_os = "linux")]
-mod signals;
+pub mod services;
 #[cfg(target_os = "linux")]
-pub mod worlds;
+mod signals;
+mod test_timeout;
 
-pub use patience::soon;
+pub use test_timeout::soon;

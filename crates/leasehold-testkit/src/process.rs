@@ -29,8 +29,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 
-use crate::patience::TEST_TIMEOUT;
 use crate::signals;
+use crate::test_timeout::TEST_TIMEOUT;
 
 /// Argument: the worker's process id.
 const WATCHDOG_SCRIPT: &str = r#"read -r _; kill -9 "$1""#;

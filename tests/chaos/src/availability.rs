@@ -185,7 +185,7 @@ impl fmt::Display for Availability {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::steadiness::tests::{asked, event, granted};
+    use crate::progress::tests::{asked, event, granted};
 
     const TTL: Duration = Duration::from_secs(10);
     const LIMIT: Duration = Duration::from_secs(2);

@@ -9,17 +9,17 @@
 //! rejected by the fence where only the fence can help, and if anything is wrong.
 
 mod availability;
-pub mod census;
-pub mod crew;
-pub mod dice;
-pub mod judge;
+pub mod event_log;
+pub mod leak_monitor;
 pub mod nemesis;
 mod operator;
 pub mod page;
+mod progress;
 pub mod resource;
 pub mod run;
 pub mod scenario;
+pub mod seeded_rng;
 pub mod service;
-mod steadiness;
-pub mod tap;
+pub mod verdict;
 pub mod worker;
+pub mod worker_pool;

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use leasehold_history::{History, timeline};
 
-use crate::judge::Verdict;
+use crate::verdict::Verdict;
 
 /// Writes `report.txt` and `page.html` beside the histories.
 ///

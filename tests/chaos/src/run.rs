@@ -12,17 +12,17 @@ use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::ServerOptions;
 use tokio::time::{sleep, timeout};
 
-use crate::census::LeakMonitor;
-use crate::crew::{self, WorkerPool};
-use crate::dice::SeededRng;
-use crate::judge::{self, Evidence, Verdict};
+use crate::event_log::EventLog;
+use crate::leak_monitor::LeakMonitor;
 use crate::nemesis::registry::{self, FaultFactory};
 use crate::nemesis::{Exemptions, Fault, FaultContext, FaultInterval, run_fault_loop};
 use crate::resource::{Request, ResourceClient, Response};
 use crate::scenario::Scenario;
+use crate::seeded_rng::SeededRng;
 use crate::service::{self, Service, ServiceKind};
-use crate::tap::EventLog;
+use crate::verdict::{self, Evidence, Verdict};
 use crate::worker::{Recipe, WorkerPlan};
+use crate::worker_pool::{self, WorkerPool};
 use crate::{availability, operator};
 
 /// What the locks of a run are below.
@@ -137,7 +137,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
         servers: Arc::default(),
     };
     let machine = tokio::spawn(watch_machine(recorder.clone()));
-    let bound = judge::progress_bound(options, &exemptions);
+    let bound = verdict::progress_bound(options, &exemptions);
     // Long enough that whoever is stuck shows, and some more to let go.
     let calm = bound + Duration::from_secs(3);
     let until =
@@ -172,7 +172,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
     // Of the service two things, and the memory of each process.
     let counted = if options.workload.monitor_leaks { options.workload.processes + 2 } else { 0 };
     let mut problems = leak_monitor.leaks(counted);
-    problems.extend(crew::wait_until_stopped(&context.pool).await.err());
+    problems.extend(worker_pool::wait_until_stopped(&context.pool).await.err());
     problems.extend(context.pool.problems());
     wait_for_cleanup(&context, &recorder, exemptions.recovery).await;
     machine.abort();
@@ -189,7 +189,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
         took: start.elapsed(),
     };
     drop(resource);
-    judge::judge(options, evidence)
+    verdict::judge(options, evidence)
 }
 
 /// Writes down when this process was not run for so long that nobody can be blamed for being late.

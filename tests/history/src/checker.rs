@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::checks::{
-    CheckInput, beliefs, errors, fence, linearizability, losses, order, progress, quiescence, sections,
-    tokens, versions,
+    CheckInput, errors, fence, leftovers, linearizability, losses, mutual_exclusion, order, progress,
+    sections, tokens, versions,
 };
 use super::operations::History;
 use super::report::Report;
 use super::violation::{Violation, ViolationKind};
-use super::{holds, tap};
+use super::{event_log, holds};
 
 /// Checks histories. By default it checks all that the library promises, allows no lateness, and sets no bound on
 /// progress.
@@ -128,7 +128,7 @@ impl Checker {
     /// Checks a history.
     pub fn check(&self, history: &History) -> Report {
         let holds = holds::collect(history, self.grace);
-        let queues = tap::queues(history);
+        let queues = event_log::queues(history);
         let case = CheckInput { history, holds: &holds, queues: &queues, checker: self };
         let mut report = Report::count(history, &queues);
         report.violations = history.malformed();
@@ -140,7 +140,7 @@ impl Checker {
             losses::check,
             order::check,
             order::entries,
-            quiescence::check,
+            leftovers::check,
             progress::check,
             errors::check,
             linearizability::check,
@@ -148,7 +148,7 @@ impl Checker {
             report.violations.extend(check(&case));
         }
         if self.mutual_exclusion {
-            report.violations.extend(beliefs::check(&case));
+            report.violations.extend(mutual_exclusion::check(&case));
         }
         if report.stale_rejections < self.expected_rejections {
             let why = format!(

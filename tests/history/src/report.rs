@@ -5,8 +5,8 @@ use std::fmt;
 
 use super::call::{Outcome, STALE};
 use super::event::{EventKind, RemovalCause};
+use super::event_log::QueueHistory;
 use super::operations::{Completion, History};
-use super::tap::QueueHistory;
 use super::violation::Violation;
 
 /// Beyond so many violations the text of a report only counts them.

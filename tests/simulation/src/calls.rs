@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use leasehold_memory::{Fault, Operation};
 
-use crate::dice::SeededRng;
 use crate::plan::{CallFaults, Settings};
+use crate::seeded_rng::SeededRng;
 
 /// What happens to a call; each keeps what the contract promises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! What happens to processes and to the service.
 
-use crate::dice::SeededRng;
 use crate::plan::{Millis, Settings};
+use crate::seeded_rng::SeededRng;
 
 /// Something that happens at some time.
 #[derive(Debug, Clone)]

@@ -7,25 +7,25 @@
 //! All faults but one keep what the contract of a backend promises. The one is a service that acknowledges renewals and does not carry them out:
 //! then two may believe, and only the fence at the resource keeps them apart; so the run expects no more than that.
 
-mod beliefs;
 mod calls;
 mod cancellation;
-mod dice;
 mod disturbance;
-mod endings;
-mod gates;
+mod hold_ends;
 mod holder;
-mod judgement;
 mod log;
 mod minimise;
+mod mutual_exclusion;
+mod pause_control;
 mod plan;
 mod process;
 mod recipes;
 mod resource;
 mod run;
+mod seeded_rng;
+mod simulation;
 mod step;
+mod verdict;
 mod worker;
-mod world;
 
 pub use cancellation::{CancellationReport, enumerate_a_leak, enumerate_cancellations};
 pub use log::{Counts, Violation};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::calls::CallFault;
-use crate::dice::SeededRng;
 use crate::disturbance::{Disturbance, ScheduledFault};
+use crate::seeded_rng::SeededRng;
 use crate::step::Step;
 
 /// Times of a plan are in milliseconds.

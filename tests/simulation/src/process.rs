@@ -16,15 +16,15 @@ use leasehold_core::sync::Mutex;
 use leasehold_core::{BackendError, Cohort, CohortMutex, Coordinator, HolderInfo, Session, Timestamp};
 use leasehold_history::Recorder;
 use leasehold_memory::MemoryBackend;
-use leasehold_testkit::altered::{BackendHooks, HookedBackend};
+use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::beliefs::ExclusionChecker;
-use crate::dice::SeededRng;
-use crate::gates::PauseControl;
 use crate::log::Log;
-use crate::world::{MUTEXES, Simulation};
+use crate::mutual_exclusion::ExclusionChecker;
+use crate::pause_control::PauseControl;
+use crate::seeded_rng::SeededRng;
+use crate::simulation::{MUTEXES, Simulation};
 
 pub(crate) struct Process {
     pub(crate) number: usize,

@@ -9,9 +9,9 @@ use leasehold_testkit::polls::poll_times;
 use tokio::time::{sleep, timeout};
 
 use crate::holder::LockTarget;
+use crate::simulation::{Simulation, path};
 use crate::step::{BarrierStep, HoldEnd, RegisterStep};
 use crate::worker::Actor;
-use crate::world::{Simulation, path};
 
 /// What single requests may fail with.
 const REQUEST_ERRORS: [ErrorKind; 2] = [ErrorKind::Unavailable, ErrorKind::Indeterminate];

@@ -20,13 +20,13 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
 use crate::disturbance::Disturbance;
-use crate::judgement;
 use crate::log::{Counts, Violation};
 use crate::plan::{Millis, Plan};
 use crate::process::{Incarnation, Process};
+use crate::simulation::{Simulation, queues};
 use crate::step::Step;
+use crate::verdict;
 use crate::worker::Actor;
-use crate::world::{Simulation, queues};
 
 /// What came of a run.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
     }
     let logged = simulation.log.take();
     let history = simulation.recorder.events();
-    let verdict = judgement::judge(&simulation.plan, &history);
+    let verdict = verdict::judge(&simulation.plan, &history);
     let (mut violations, mut counts) = (logged.violations, logged.counts);
     violations.extend(verdict.violations);
     counts.extend(verdict.counts);

@@ -1,7 +1,7 @@
 //! What a worker does, one after the other.
 
-use crate::dice::SeededRng;
 use crate::plan::{Millis, Settings};
+use crate::seeded_rng::SeededRng;
 
 /// One operation, or one hold with all that is done in it.
 #[derive(Debug, Clone)]

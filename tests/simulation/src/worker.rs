@@ -9,8 +9,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::holder::{Acquire, LockTarget};
 use crate::process::{Connected, Incarnation, Process};
+use crate::simulation::{MUTEXES, Simulation, path};
 use crate::step::{AcquireStyle, HoldPlan, Step};
-use crate::world::{MUTEXES, Simulation, path};
 
 /// The permits of the semaphore.
 const LIMIT: u32 = 3;

@@ -8,7 +8,7 @@ use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::network::Network;
 use leasehold_testkit::servers::{EtcdCluster, ServerOptions};
 
-use crate::scene::*;
+use crate::fixture::*;
 
 const TTL: Duration = Duration::from_secs(3);
 

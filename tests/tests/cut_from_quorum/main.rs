@@ -3,5 +3,5 @@
 #![cfg(target_os = "linux")]
 
 mod etcd;
-mod scene;
+mod fixture;
 mod zookeeper;

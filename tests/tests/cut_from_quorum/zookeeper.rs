@@ -10,7 +10,7 @@ use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};
 
-use crate::scene::*;
+use crate::fixture::*;
 
 /// The fixture's, as is its `syncLimit` of 10: a follower serves on for 5 s.
 const TICK: Duration = Duration::from_millis(500);

@@ -12,7 +12,7 @@ use futures::poll;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, ErrorKind, LossReason, MultiLock, Recipe, Released, ShutdownError};
 use leasehold_core::{BackendError, BackendErrorKind, Session};
-use leasehold_testkit::altered::{BackendHooks, HookedBackend};
+use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;

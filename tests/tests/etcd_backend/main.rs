@@ -6,5 +6,5 @@ mod batches;
 mod costs;
 mod faults;
 mod fixture;
-mod near;
+mod head_notify;
 mod operators;

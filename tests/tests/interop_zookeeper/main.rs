@@ -9,4 +9,4 @@ mod refusals;
 mod rw_locks;
 mod semaphore_steps;
 mod semaphores;
-mod wrapped;
+mod sequence_overflow;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{ClientLayout, ErrorKind, LossReason, Semaphore, SemaphorePermit};
-use leasehold_testkit::worlds::end_zookeeper_session;
+use leasehold_testkit::services::end_zookeeper_session;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 

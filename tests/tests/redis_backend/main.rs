@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod access;
+mod bad_data;
 mod clock_jumps;
 mod cluster;
 mod costs;
@@ -10,9 +11,8 @@ mod fairness;
 mod faults;
 mod fixture;
 mod leftovers;
-mod near;
-mod oddities;
 mod operators;
+mod predecessor;
 mod quorum_lock;
 mod sentinel;
 mod tls;

@@ -9,7 +9,7 @@ use leasehold::tls::TlsErrorKind;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions, ServerTls};
 use leasehold_tests::certificates::{Flaw, LOCAL_HOSTS};
 
-use crate::life::*;
+use crate::fixture::*;
 
 async fn tls_server(tls: ServerTls) -> EtcdServer {
     EtcdServer::start(ServerOptions::default().tls(tls)).await

@@ -7,7 +7,7 @@ use leasehold::{Coordinator, Recipe};
 use leasehold_testkit::servers::{EtcdServer, RedisClient, RedisServer, ServerOptions, ZooKeeperServer};
 use zookeeper_client::{Acls, CreateMode};
 
-use crate::life::*;
+use crate::fixture::*;
 
 /// Names of one part; two parts are more than a million bytes.
 const NAMES: usize = 5_000;

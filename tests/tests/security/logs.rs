@@ -8,7 +8,7 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
-use crate::life::SECRET;
+use crate::fixture::SECRET;
 
 static LEAKED: Mutex<Option<String>> = Mutex::new(None);
 static HEARD: AtomicUsize = AtomicUsize::new(0);

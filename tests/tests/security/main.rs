@@ -3,8 +3,8 @@
 #![cfg(target_os = "linux")]
 
 mod etcd;
+mod fixture;
 mod hostile;
-mod life;
 mod logs;
 mod redis;
 mod secrets;

@@ -3,7 +3,7 @@
 use leasehold::ErrorKind;
 use leasehold_testkit::servers::{RedisClient, RedisReply, RedisServer, ServerOptions};
 
-use crate::life::*;
+use crate::fixture::*;
 
 /// A server that demands a certificate and a user: `app` and `eve`, each with a namespace of that name.
 async fn with_users(files: &CertificateFiles) -> RedisServer {

@@ -7,7 +7,7 @@ use leasehold::{ErrorKind, Secret};
 use leasehold_core::LockBackend;
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 
-use crate::life::*;
+use crate::fixture::*;
 
 async fn server() -> RedisServer {
     let server = RedisServer::start(ServerOptions::default()).await;

@@ -11,7 +11,7 @@ use leasehold_tls::TlsClient;
 use tempfile::TempDir;
 use zookeeper_client::{Acl, Acls, Client, CreateMode, Error, Permission};
 
-use crate::life::*;
+use crate::fixture::*;
 
 fn options() -> ServerOptions {
     ServerOptions::default()

@@ -10,7 +10,7 @@ use leasehold_core::{
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
-use leasehold_testkit::worlds::end_zookeeper_session;
+use leasehold_testkit::services::end_zookeeper_session;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use zookeeper_client::Client;
 

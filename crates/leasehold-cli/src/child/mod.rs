@@ -12,9 +12,9 @@
 //! group's, cannot become another's. The [leash](leash) ends the group should we be killed; the [launch](launch), should that happen
 //! before the leash knows the group.
 
-mod launch;
-mod leash;
+pub(crate) mod launch;
 mod terminal;
+mod watchdog;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -28,9 +28,9 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(crate) use launch::launch;
-use leash::Watchdog;
-pub(crate) use leash::run_watchdog as hold_leash;
 use terminal::Terminal;
+use watchdog::Watchdog;
+pub(crate) use watchdog::run_watchdog as hold_leash;
 
 use crate::exit::{CliError, Exit};
 use crate::output::note;

@@ -4,11 +4,11 @@ use clap::Args;
 use serde_json::json;
 
 use crate::commands::force_release::requester_name;
+use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::RecipeArg;
 use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
+use crate::lock_target::LockTarget;
 use crate::output::{self, Format};
-use crate::place::LockTarget;
-use crate::target::{ConnectionArgs, close_session};
 
 /// Ask the holder of a lock to release it
 ///

@@ -7,10 +7,10 @@ use leasehold::{Coordinator, Mutex};
 use serde_json::json;
 use tokio::task::JoinSet;
 
+use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, OS};
-use crate::guarded::parse_duration;
 use crate::output::{self, Format};
-use crate::target::{ConnectionArgs, close_session};
+use crate::supervise::parse_duration;
 
 /// Measure what the service gives, in a quick way
 ///

@@ -6,10 +6,10 @@ use clap::Args;
 use leasehold::{ClockSkew, Coordinator, Error, ServerReport, Severity};
 use serde_json::json;
 
+use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, NO_PERMISSION, SOFTWARE, UNAVAILABLE, UNTRUSTED, USAGE};
-use crate::guarded::parse_duration;
 use crate::output::{self, Format};
-use crate::target::{ConnectionArgs, close_session};
+use crate::supervise::parse_duration;
 
 /// How many locks are taken and released to see how long it takes.
 const LATENCY_SAMPLES: usize = 20;

@@ -6,17 +6,16 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::claim::{AcquireTimeout, AnyGuard, LockRequest};
+use super::run::purpose_of;
+use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit, LOST};
-use crate::guarded::{self, Limits, parse_duration};
+use crate::lock_request::{AcquireTimeout, AnyGuard, LockRequest};
+use crate::lock_target::LockTarget;
 use crate::output::{self, Format};
-use crate::place::LockTarget;
+use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::service::Service;
 use crate::signals::Signals;
-use crate::target::ConnectionArgs;
-use crate::waiting::{WaitOutcome, acquire_with_progress};
-
-use super::run::purpose_of;
+use crate::supervise::{self, Limits, parse_duration};
 
 /// Stand for election, and lead
 ///
@@ -65,7 +64,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
             lead(lock_target.name_or_path(), leadership, arguments.format, &mut signals).await
         }
         Ok(WaitOutcome::Acquired(leadership)) => {
-            guarded::run(
+            supervise::run(
                 lock_target.name_or_path(),
                 leadership,
                 &arguments.command,

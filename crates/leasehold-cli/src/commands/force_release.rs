@@ -7,12 +7,12 @@ use clap::Args;
 use leasehold::{Coordinator, HolderInfo, Released};
 use serde_json::json;
 
+use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliError, CliResult, Exit};
-use crate::guarded::parse_duration;
+use crate::lock_target::LockTarget;
 use crate::output::{self, Format};
-use crate::place::LockTarget;
-use crate::target::{ConnectionArgs, close_session};
+use crate::supervise::parse_duration;
 
 /// Take a lock from its holder
 ///
@@ -76,7 +76,7 @@ async fn release(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
 
 #[cfg(feature = "redis")]
 async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
-    use crate::shared_key::{connect, summary};
+    use crate::single_key::{connect, summary};
 
     let lock = connect(connection, &arguments.lock_target, None).await?;
     let Some(holder) = lock.holder().await? else {

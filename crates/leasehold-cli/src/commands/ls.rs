@@ -3,10 +3,10 @@
 use clap::Args;
 use serde_json::json;
 
+use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::RecipeArg;
 use crate::exit::{CliError, CliResult, Exit};
 use crate::output::{self, Format};
-use crate::target::{ConnectionArgs, close_session};
 
 /// List the names that somebody holds or waits for
 ///

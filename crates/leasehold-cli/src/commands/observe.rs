@@ -4,10 +4,10 @@ use clap::Args;
 use leasehold::Leader;
 use serde_json::{Value, json};
 
+use crate::connection::ConnectionArgs;
 use crate::exit::{CliResult, Exit};
+use crate::lock_target::LockTarget;
 use crate::output::{self, Format, format_timestamp};
-use crate::place::LockTarget;
-use crate::target::ConnectionArgs;
 
 /// Show who leads an election, now and from now on
 ///
@@ -32,7 +32,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     let election = arguments.lock_target.election(&coordinator)?;
     if arguments.once {
         print(arguments.lock_target.name_or_path(), election.leader().await?.as_ref(), arguments.format)?;
-        crate::target::close_session(&coordinator).await;
+        crate::connection::close_session(&coordinator).await;
         return Ok(Exit::SUCCESS);
     }
     let mut leaders = election.observe()?;

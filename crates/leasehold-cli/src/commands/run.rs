@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::claim::{AcquireTimeout, LockRequest};
+use crate::connection::ConnectionArgs;
 use crate::exit::{CliResult, Exit};
-use crate::guarded::{self, Limits, parse_duration};
-use crate::place::LockTarget;
+use crate::lock_request::{AcquireTimeout, LockRequest};
+use crate::lock_target::LockTarget;
+use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::service::Service;
 use crate::signals::Signals;
-use crate::target::ConnectionArgs;
-use crate::waiting::{WaitOutcome, acquire_with_progress};
+use crate::supervise::{self, Limits, parse_duration};
 
 /// Run a command under a lock
 ///
@@ -100,7 +100,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     let outcome =
         match acquire_with_progress(&service, lock_target, &request, acquire_timeout, &mut signals).await {
             Ok(WaitOutcome::Acquired(guard)) => {
-                guarded::run(
+                supervise::run(
                     lock_target.name_or_path(),
                     guard,
                     &arguments.command,

@@ -8,12 +8,12 @@ use leasehold::ContenderInfo;
 use rustix::termios::{Winsize, tcgetwinsize};
 use tokio::time::sleep;
 
+use crate::connection::ConnectionArgs;
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliResult, Exit};
+use crate::lock_target::LockTarget;
 use crate::output::{self, Format, format_timestamp};
-use crate::place::LockTarget;
 use crate::status_line::truncate_to_width;
-use crate::target::ConnectionArgs;
 
 /// How often the ages on the screen are counted on.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

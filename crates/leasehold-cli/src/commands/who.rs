@@ -3,11 +3,11 @@
 use clap::Args;
 use leasehold::ContenderInfo;
 
+use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliResult, Exit, NO_HOLDER};
+use crate::lock_target::LockTarget;
 use crate::output::{self, Format};
-use crate::place::LockTarget;
-use crate::target::{ConnectionArgs, close_session};
 
 /// Show who holds a name and who waits for it
 ///
@@ -63,7 +63,7 @@ fn exit_for(is_held: bool) -> Exit {
 
 #[cfg(feature = "redis")]
 async fn show_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
-    use crate::shared_key::{connect, holder_json, summary};
+    use crate::single_key::{connect, holder_json, summary};
 
     let lock = connect(connection, &arguments.lock_target, None).await?;
     let holder = lock.holder().await?;

@@ -2,11 +2,12 @@
 
 #![cfg(target_os = "linux")]
 
+mod docs;
 mod doctor;
 mod elections;
+mod foreign_path;
 mod limits;
 mod messages;
-mod papers;
 mod redis_py;
 mod security;
 mod services;
@@ -14,4 +15,3 @@ mod support;
 mod terminal;
 mod tty;
 mod usage;
-mod wire;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::world::Postgres;
+use crate::service::Postgres;
 use leasehold::{Connector, ErrorKind};
 use leasehold_postgres::PostgresScheme;
 use leasehold_testkit::proxy::Proxy;

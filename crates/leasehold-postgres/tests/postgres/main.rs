@@ -2,10 +2,10 @@
 
 // The world's power over the service is for the conformance suite.
 #[allow(dead_code)]
-#[path = "../world/mod.rs"]
-mod world;
+#[path = "../service/mod.rs"]
+mod service;
 
-mod by_hand;
+mod advisory_lock;
 mod connector;
-mod locked;
+mod manual_edits;
 mod permissions;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::world::{Postgres, client};
+use crate::service::{Postgres, client};
 use leasehold_core::{
     AttemptIds, BackendError, BackendErrorKind, EnqueueOutcome, KeyPath, Kind, LockBackend, Mode, Namespace,
     NewEntry, Session, SessionOptions,

@@ -22,7 +22,7 @@
 //! A case that is not run is listed as ignored, with the reason; it never passes unrun. The reasons:
 //!
 //! * the backend does not [declare](leasehold_core::Capabilities) what the case is about; then a case that says how that is refused runs instead;
-//! * the case makes no sense over a recipe that [stands for the mutex](crate::mutex::exclusive);
+//! * the case makes no sense over a recipe that [stands for the mutex](crate::mutex::adapters);
 //! * over a real service the mutex's cases run over the mutex and *one* of the other recipes each, in turn; over all of them with
 //!   `LEASEHOLD_NIGHTLY=1`, and always over the memory backend.
 //!

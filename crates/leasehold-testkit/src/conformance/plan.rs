@@ -6,10 +6,10 @@ use futures::future::LocalBoxFuture;
 use leasehold_core::{Capabilities, ClientLayout};
 
 use super::record::{CaseOutcome, CaseRun};
-use crate::contract::TestService;
-use crate::mutex::exclusive::{ADAPTERS, AsCohort, MutexAdapter};
-use crate::worlds::ForeignLayoutService;
-use crate::{contract, mutex, recipes};
+use crate::contract::{self, TestService};
+use crate::mutex::adapters::{ADAPTERS, AsCohort, MutexAdapter};
+use crate::services::ForeignLayoutService;
+use crate::{mutex, recipes};
 
 /// The environment variable that has everything run.
 const NIGHTLY: &str = "LEASEHOLD_NIGHTLY";

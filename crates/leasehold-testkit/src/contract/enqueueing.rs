@@ -9,7 +9,7 @@ use leasehold_core::{
 };
 
 use super::TestService;
-use super::stage::*;
+use super::fixture::*;
 
 pub(super) async fn an_entry_goes_to_the_end(service: Arc<dyn TestService>) {
     let fixture = ContractFixture::new(service);

@@ -10,21 +10,21 @@
 //! connections and events (Queue 4, Session 3); and an enqueue that is really still on its way when it is withdrawn
 //! (Queue 5), which takes a network that holds requests back.
 
-mod disturbances;
 mod enqueueing;
-mod leaving;
-mod memory_world;
-mod modelled;
+mod entry_updates;
+mod fault_injection;
+pub(crate) mod fixture;
+mod memory_test_service;
+mod model_based;
 mod naming;
-mod publishing;
 mod registers;
 mod sessions;
-pub(crate) mod stage;
+mod test_service;
 mod waiting;
-mod world;
+mod withdrawal;
 
-pub use memory_world::MemoryTestService;
-pub use world::TestService;
+pub use memory_test_service::MemoryTestService;
+pub use test_service::TestService;
 
 use crate::conformance::{Case, body, requirement};
 
@@ -61,16 +61,16 @@ table! {
     waiting::deleting_an_entry_wakes_all_its_waiters "Queue 4"
     waiting::predecessor_lets_waiters_reach_the_head_in_order "Queue 3, Queue 4"
     waiting::a_dropped_wait_does_not_affect_other_waits "Queue 4, Queue 8"
-    leaving::a_withdrawal_removes_exactly_one_entry "Queue 5"
-    leaving::entry_of_another_session_can_be_withdrawn "Queue 5"
-    leaving::withdrawn_is_final "Queue 5"
-    leaving::a_tombstone_does_not_block_other_attempts "Queue 2, Queue 5"
-    leaving::a_dropped_enqueue_can_be_withdrawn "Queue 5, Queue 8"
-    publishing::update_entry_keeps_position_and_order "Queue 1, Queue 6"
-    publishing::update_entry_compares_versions "Queue 6"
-    publishing::update_entry_by_another_session_keeps_the_owner "Queue 6, Session 1"
-    publishing::update_entry_fails_for_a_missing_entry "Queue 6"
-    publishing::concurrent_entry_updates_do_not_overwrite_each_other "Queue 6"
+    withdrawal::a_withdrawal_removes_exactly_one_entry "Queue 5"
+    withdrawal::entry_of_another_session_can_be_withdrawn "Queue 5"
+    withdrawal::withdrawn_is_final "Queue 5"
+    withdrawal::a_tombstone_does_not_block_other_attempts "Queue 2, Queue 5"
+    withdrawal::a_dropped_enqueue_can_be_withdrawn "Queue 5, Queue 8"
+    entry_updates::update_entry_keeps_position_and_order "Queue 1, Queue 6"
+    entry_updates::update_entry_compares_versions "Queue 6"
+    entry_updates::update_entry_by_another_session_keeps_the_owner "Queue 6, Session 1"
+    entry_updates::update_entry_fails_for_a_missing_entry "Queue 6"
+    entry_updates::concurrent_entry_updates_do_not_overwrite_each_other "Queue 6"
     naming::hostile_names_are_kept_apart "Queue 7"
     naming::queues_lists_only_paths_with_contenders "Queue 7"
     naming::foreign_data_is_ignored "Queue 7"
@@ -84,13 +84,13 @@ table! {
     sessions::a_short_cut_is_survived "Session 2"
     sessions::open_session_fails_within_the_connect_timeout "LockBackend 2"
     sessions::every_operation_ends_in_time "LockBackend 3, Session 4"
-    disturbances::a_change_during_a_cut_is_not_missed "Queue 4"
-    disturbances::a_change_after_a_cut_is_not_missed "Queue 4"
-    disturbances::an_entry_deleted_by_hand_is_noticed "Queue 1, Queue 4"
-    disturbances::a_restart_loses_nothing "Queue 1, Queue 4"
-    disturbances::a_lost_reply_leaves_one_entry "Queue 1, LockBackend 3"
-    disturbances::a_lost_reply_of_a_withdrawal_can_be_repeated "Queue 5, LockBackend 3"
-    disturbances::a_write_is_never_repeated "Session 6, LockBackend 3"
+    fault_injection::a_change_during_a_cut_is_not_missed "Queue 4"
+    fault_injection::a_change_after_a_cut_is_not_missed "Queue 4"
+    fault_injection::an_entry_deleted_by_hand_is_noticed "Queue 1, Queue 4"
+    fault_injection::a_restart_loses_nothing "Queue 1, Queue 4"
+    fault_injection::a_lost_reply_leaves_one_entry "Queue 1, LockBackend 3"
+    fault_injection::a_lost_reply_of_a_withdrawal_can_be_repeated "Queue 5, LockBackend 3"
+    fault_injection::a_write_is_never_repeated "Session 6, LockBackend 3"
     registers::versions_begin_absent_and_grow "Session 5, Session 6"
     registers::one_of_many_writers_wins "Session 6"
     registers::conditional_write_succeeds_only_if_the_entry_exists "Session 6" [if conditional_writes]
@@ -98,5 +98,5 @@ table! {
     registers::register_changed_reports_each_version "Session 5"
     registers::register_changed_survives_a_cut "Session 5"
     registers::a_register_outlives_its_session "Session 5"
-    modelled::random_operations_match_the_queue_model "Queue 1, Queue 2, Queue 3, Queue 5, Queue 6, Session 1, Session 4"
+    model_based::random_operations_match_the_queue_model "Queue 1, Queue 2, Queue 3, Queue 5, Queue 6, Session 1, Session 4"
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use leasehold_core::{EnqueueStatus, KeyPath, Kind, Mode, Namespace};
 
 use super::TestService;
-use super::stage::*;
+use super::fixture::*;
 
 const HOSTILE: [&str; 24] = [
     "a",

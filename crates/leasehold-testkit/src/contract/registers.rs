@@ -10,7 +10,7 @@ use leasehold_core::{
 use tokio::time::{sleep, timeout};
 
 use super::TestService;
-use super::stage::*;
+use super::fixture::*;
 
 async fn read(session: &Arc<dyn Session>, register: &KeyPath) -> Option<VersionedValue> {
     soon("a read ends", session.read(register)).await.expect("it is read")

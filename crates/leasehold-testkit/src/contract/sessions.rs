@@ -11,7 +11,7 @@ use leasehold_core::{
 use tokio::time::{Instant, sleep};
 
 use super::TestService;
-use super::stage::*;
+use super::fixture::*;
 
 pub(super) async fn session_expiry_deletes_its_entries(service: Arc<dyn TestService>) {
     let fixture = ContractFixture::new(service);

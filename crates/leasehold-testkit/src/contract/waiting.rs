@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::TestService;
-use super::stage::*;
+use super::fixture::*;
 
 pub(super) async fn changed_reports_deleted_entries(service: Arc<dyn TestService>) {
     let fixture = ContractFixture::new(service);

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::arena::{MutexFixture, MutexTestService};
+use super::fixture::{MutexFixture, MutexTestService};
+use crate::fixture::{SHORT_TIMEOUT, assert_timed_out, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{SHORT_TIMEOUT, assert_timed_out, soon, spawn};
 
 pub(super) async fn cancelled_while_waiting(service: MutexTestService) {
     let fixture = MutexFixture::new(&service);

@@ -6,8 +6,8 @@ use leasehold_core::{FencingToken, LossReason};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::arena::{MutexFixture, MutexTestService};
-use crate::scene::{ExclusionChecker, WATCH_SETUP_TIME, soon, spawn};
+use super::fixture::{MutexFixture, MutexTestService};
+use crate::fixture::{ExclusionChecker, WATCH_SETUP_TIME, soon, spawn};
 
 pub(super) async fn many_contenders_one_holder(service: MutexTestService) {
     let fixture = MutexFixture::new(&service);

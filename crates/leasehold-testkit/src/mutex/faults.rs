@@ -5,8 +5,8 @@ use std::time::Duration;
 use leasehold_core::{ErrorKind, LossReason, SessionState};
 use tokio::time::{Instant, sleep};
 
-use super::arena::{MutexFixture, MutexTestService};
-use crate::scene::{ExclusionChecker, TEST_TIMEOUT, soon, spawn};
+use super::fixture::{MutexFixture, MutexTestService};
+use crate::fixture::{ExclusionChecker, TEST_TIMEOUT, soon, spawn};
 
 pub(super) async fn a_short_cut_while_waiting(service: MutexTestService) {
     let fixture = MutexFixture::new(&service).with_cuts();
@@ -178,7 +178,7 @@ pub(super) async fn foreign_data_is_ignored(service: MutexTestService) {
     let tried = node.mutex("one").try_lock().await.expect("answered").expect("strangers do not hold it");
     tried.release().await.expect("released");
     let checker = ExclusionChecker::default();
-    let work = async |mutex: super::exclusive::Lock| {
+    let work = async |mutex: super::adapters::Lock| {
         for _ in 0..5 {
             let guard = mutex.lock().await.expect("locked");
             checker.hold_briefly(&guard).await;

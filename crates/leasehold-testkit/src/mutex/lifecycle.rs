@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use leasehold_core::{ErrorKind, LossReason, SessionState};
 
-use super::arena::{MutexFixture, MutexTestService};
-use crate::scene::{soon, spawn};
+use super::fixture::{MutexFixture, MutexTestService};
+use crate::fixture::{soon, spawn};
 
 pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(service: MutexTestService) {
     let fixture = MutexFixture::new(&service);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use leasehold_core::{ErrorKind, LossReason, ReleaseError};
 use tokio::time::sleep;
 
-use super::arena::{MutexFixture, MutexNode, MutexTestService};
-use crate::scene::{soon, spawn};
+use super::fixture::{MutexFixture, MutexNode, MutexTestService};
+use crate::fixture::{soon, spawn};
 
 pub(super) async fn a_lost_session_is_reported_and_hands_over(service: MutexTestService) {
     let fixture = MutexFixture::new(&service).with_session_kills();

@@ -8,11 +8,11 @@
 //! Beyond those: `a_holder_outlives_its_ttl`, `a_release_wakes_one_waiter`, `a_blocked_application_keeps_its_locks`, and the coordinator's
 //! life, the group `lifecycle`.
 
-mod arena;
+pub mod adapters;
 mod cancel;
 mod exclusion;
-pub mod exclusive;
 mod faults;
+mod fixture;
 mod lifecycle;
 mod loss;
 mod names;
@@ -22,8 +22,8 @@ use std::sync::Arc;
 use futures::future::LocalBoxFuture;
 
 use crate::contract::TestService;
-use arena::MutexTestService;
-use exclusive::MutexAdapter;
+use adapters::MutexAdapter;
+use fixture::MutexTestService;
 
 /// One case of the suite.
 pub struct MutexCase {

@@ -2,7 +2,7 @@
 
 use leasehold_core::ErrorKind;
 
-use super::arena::{MutexFixture, MutexTestService};
+use super::fixture::{MutexFixture, MutexTestService};
 
 pub(super) async fn bad_names_are_refused(service: MutexTestService) {
     let fixture = MutexFixture::new(&service);

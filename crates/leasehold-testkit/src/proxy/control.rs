@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, LocalSet};
 
 use super::ProxyCounts;
-use super::door::Listener;
+use super::listener::Listener;
 use super::relay::{self, CloseMode, Direction, Flow, RelayPolicy, RelayState};
 use crate::servers::Port;
 

@@ -40,7 +40,7 @@
 //! when the [`Proxy`] is dropped, and its connections with it.
 
 mod control;
-mod door;
+mod listener;
 mod relay;
 
 use std::sync::mpsc as blocking;

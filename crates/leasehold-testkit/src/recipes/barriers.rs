@@ -25,8 +25,8 @@ use tokio::time::{Instant, sleep};
 
 use super::table;
 use crate::contract::TestService;
+use crate::fixture::{Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_pending, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_pending, soon, spawn};
 
 table! {
     a_barrier_that_was_never_set [60]

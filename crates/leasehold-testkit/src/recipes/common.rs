@@ -12,10 +12,10 @@ use leasehold_core::{
 };
 use tokio::task::JoinHandle;
 
+use crate::fixture::{Fixture, soon};
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{Fixture, soon};
 
-pub(super) use crate::scene::QUIET_PERIOD;
+pub(super) use crate::fixture::QUIET_PERIOD;
 
 /// Counts how much is inside, and fails as soon as that is more than may be. A lock's writer is as much as all its
 /// readers.

@@ -24,8 +24,8 @@ use tokio::time::{sleep, timeout};
 
 use super::table;
 use crate::contract::TestService;
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
 table! {
     all_watchers_see_joins_changes_and_leaves

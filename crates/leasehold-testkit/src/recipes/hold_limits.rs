@@ -15,7 +15,7 @@ use leasehold_core::LossReason;
 
 use super::table;
 use crate::contract::TestService;
-use crate::scene::{Fixture, soon, spawn};
+use crate::fixture::{Fixture, soon, spawn};
 
 table! {
     a_maximum_hold_is_lost_and_handed_over

@@ -20,8 +20,8 @@ use leasehold_core::{Coordinator, ErrorKind, FencingToken, LossReason, MultiHeld
 
 use super::table;
 use crate::contract::TestService;
+use crate::fixture::{ExclusionChecker, Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_timed_out, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{ExclusionChecker, Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_timed_out, soon, spawn};
 
 table! {
     opposite_orders_do_not_deadlock

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::table;
 use crate::contract::TestService;
-use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
 
 table! {
     every_item_has_one_owner [63]

@@ -15,7 +15,7 @@ use leasehold_core::{Guard, MultiLock, MutexGuard, SharedGuard};
 
 use super::table;
 use crate::contract::TestService;
-use crate::scene::{Fixture, soon, spawn};
+use crate::fixture::{Fixture, soon, spawn};
 
 table! {
     the_last_share_releases

@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 use super::error::StartError;
 use super::options::ServerOptions;
 use super::server::{Server, Service, start_members};
-use crate::patience::TEST_TIMEOUT;
+use crate::test_timeout::TEST_TIMEOUT;
 
 /// How many servers a cluster has.
 const MEMBERS: usize = 3;

@@ -9,7 +9,7 @@ use super::ports::Port;
 use super::server::kind::ServerKind;
 use super::server::{Package, Server};
 use super::watchdog::CommandLine;
-use super::{http, site, storage};
+use super::{environment, http, storage};
 
 const PACKAGE: Package = Package { what: "etcd", package: "etcd-server", variable: "LEASEHOLD_ETCD_BIN" };
 
@@ -31,7 +31,7 @@ impl ServerKind for Etcd {
         let program = PACKAGE.program(options.program.as_deref(), "etcd")?;
         let mut ports = Vec::with_capacity(members);
         for index in 0..members {
-            let host = site::host(options, index);
+            let host = environment::host(options, index);
             ports.push((Port::reserve_at(host)?, Port::reserve_at(host)?));
         }
         let cluster: Vec<String> = ports
@@ -94,7 +94,7 @@ impl ServerKind for Etcd {
                 // etcd 3.4 refuses to run there otherwise.
                 env.insert(0, ("ETCD_UNSUPPORTED_ARCH".into(), "arm64".into()));
             }
-            let line = site::in_namespace(
+            let line = environment::in_namespace(
                 options,
                 index,
                 CommandLine {

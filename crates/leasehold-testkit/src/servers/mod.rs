@@ -31,6 +31,7 @@
 //! not serving yet. A request to a server that is dropped may be carried out. What only looks or waits changes nothing.
 
 mod cluster;
+mod environment;
 mod error;
 mod etcd;
 mod http;
@@ -43,7 +44,6 @@ mod redis_cluster;
 mod resp;
 mod sentinel;
 mod server;
-mod site;
 mod small_disk;
 mod storage;
 mod sync_fault;

@@ -10,7 +10,7 @@ use super::resp::{RedisClient, RedisReply};
 use super::server::kind::ServerKind;
 use super::server::{Package, Server, Service};
 use super::watchdog::CommandLine;
-use super::{site, storage};
+use super::{environment, storage};
 
 pub(super) const PACKAGE: Package =
     Package { what: "Redis", package: "redis-server", variable: "LEASEHOLD_REDIS_BIN" };
@@ -101,7 +101,7 @@ pub(super) async fn launch<S: Service>(
     let line = CommandLine {
         program,
         args,
-        env: site::env(options),
+        env: environment::env(options),
         foreign_env_prefix: Some("REDIS_"),
         stop_signal: "KILL",
         network: None,

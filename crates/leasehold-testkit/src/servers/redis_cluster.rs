@@ -7,7 +7,7 @@ use super::redis::{Redis, RedisProtocol, launch, try_command};
 use super::resp::RedisReply;
 use super::server::kind::ServerKind;
 use super::server::{POLL_INTERVAL, Server, start_members};
-use crate::patience::TEST_TIMEOUT;
+use crate::test_timeout::TEST_TIMEOUT;
 
 const SLOTS: usize = 16_384;
 

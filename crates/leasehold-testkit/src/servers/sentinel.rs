@@ -10,7 +10,7 @@ use super::server::kind::ServerKind;
 use super::server::{POLL_INTERVAL, Server, start_members};
 use super::storage;
 use super::watchdog::CommandLine;
-use crate::patience::TEST_TIMEOUT;
+use crate::test_timeout::TEST_TIMEOUT;
 
 /// How many sentinels there are, of which the greater part agrees on a failover.
 const SENTINELS: usize = 3;

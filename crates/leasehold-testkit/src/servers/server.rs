@@ -15,8 +15,8 @@ use super::options::{ServerOptions, Storage};
 use super::ports::Port;
 use super::storage;
 use super::watchdog::{CommandLine, Watchdog};
-use crate::patience::TEST_TIMEOUT;
 use crate::signals;
+use crate::test_timeout::TEST_TIMEOUT;
 
 /// Between two questions whether it serves.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);

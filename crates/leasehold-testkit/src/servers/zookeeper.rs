@@ -14,7 +14,7 @@ use super::ports::Port;
 use super::server::kind::ServerKind;
 use super::server::{Package, Server};
 use super::watchdog::CommandLine;
-use super::{site, storage};
+use super::{environment, storage};
 
 const JAVA: Package =
     Package { what: "Java", package: "default-jre-headless", variable: "LEASEHOLD_JAVA_BIN" };
@@ -55,7 +55,7 @@ impl ServerKind for ZooKeeper {
         let classpath = classpath()?;
         let mut ports = Vec::with_capacity(members);
         for index in 0..members {
-            let host = site::host(options, index);
+            let host = environment::host(options, index);
             ports.push(Ports {
                 client: Port::reserve_at(host)?,
                 quorum: Port::reserve_at(host)?,
@@ -75,13 +75,13 @@ impl ServerKind for ZooKeeper {
             };
             let config = configure(&placed.0, index + 1, &ports.client, &format!("{cluster}{more}"), options)
                 .map_err(StartError::io("cannot write ZooKeeper's configuration"))?;
-            let line = site::in_namespace(
+            let line = environment::in_namespace(
                 options,
                 index,
                 CommandLine {
                     program: java.clone(),
                     args: arguments(&classpath, config, options),
-                    env: site::env(options),
+                    env: environment::env(options),
                     foreign_env_prefix: Some("JAVA_TOOL_OPTIONS"),
                     stop_signal: "KILL",
                     network: None,

@@ -3,12 +3,12 @@
 #![cfg(feature = "memory")]
 
 mod admin;
+mod async_interop;
 mod double_barriers;
 mod elections;
 mod groups;
 mod locks;
 mod records;
-mod two_worlds;
 
 use std::thread;
 use std::time::{Duration, Instant};

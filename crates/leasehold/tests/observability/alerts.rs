@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::LossReason;
 use leasehold::observability::{Alert, Alerts};
 
-use crate::world::{TTL, TestService, run_until_idle};
+use crate::test_service::{TTL, TestService, run_until_idle};
 
 /// A hook that keeps what it is told.
 fn recording_alerts() -> (Alerts, Arc<Mutex<Vec<Alert>>>) {

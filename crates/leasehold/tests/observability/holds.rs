@@ -6,7 +6,7 @@ use leasehold::Recipe;
 use leasehold::memory::{Fault, Operation};
 use tracing::{Instrument, Level};
 
-use crate::world::{TestService, run_until_idle};
+use crate::test_service::{TestService, run_until_idle};
 
 const LABELS: &str = r#"backend="memory",kind="locks""#;
 

@@ -6,4 +6,4 @@ mod holds;
 mod names;
 mod recording;
 mod sessions;
-mod world;
+mod test_service;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::recording::Trace;
-use crate::world::{TestService, run_until_idle};
+use crate::test_service::{TestService, run_until_idle};
 
 const TABLE: &str = include_str!("../../../leasehold-core/src/observability/names.md");
 

@@ -7,7 +7,7 @@ use leasehold::{Coordinator, ErrorKind};
 use tokio::runtime::Handle;
 use tracing::Level;
 
-use crate::world::{TTL, TestService, run_until_idle};
+use crate::test_service::{TTL, TestService, run_until_idle};
 
 fn changes(test_service: &TestService, change: &str) -> f64 {
     test_service

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use leasehold_chaos::dice::SeededRng;
 use leasehold_chaos::nemesis::registry;
 use leasehold_chaos::run::{Options, run};
 use leasehold_chaos::scenario::{CommonOptions, Scenario};
+use leasehold_chaos::seeded_rng::SeededRng;
 use leasehold_chaos::service::ServiceKind;
 use leasehold_chaos::worker::Recipe;
 use lexopt::{Arg, Parser, ValueExt};

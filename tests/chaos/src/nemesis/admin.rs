@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::fault::{Fault, FaultClass, FaultContext, Injection};
-use crate::dice::SeededRng;
-use crate::tap::ObservedEntry;
+use crate::event_log::ObservedEntry;
+use crate::seeded_rng::SeededRng;
 
 /// A session that an administrator ends: a lease that is revoked, a ZooKeeper session that a second connection closes.
 #[derive(Debug, Default)]

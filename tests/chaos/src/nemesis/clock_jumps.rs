@@ -9,7 +9,7 @@ use leasehold_testkit::servers::{ClockOffset, ServerOptions, WallClock};
 use tokio::sync::OwnedMutexGuard;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
-use crate::dice::SeededRng;
+use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
 /// Forward, in milliseconds: past every TTL.

@@ -7,7 +7,7 @@ use leasehold_testkit::proxy::Proxy;
 use tokio::time::sleep;
 
 use super::fault::{Fault, FaultClass, FaultContext, Injection};
-use crate::dice::SeededRng;
+use crate::seeded_rng::SeededRng;
 
 /// What happens to a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use leasehold_testkit::servers::{ServerOptions, Storage, SyncFault, fill_disk, f
 use tokio::sync::OwnedMutexGuard;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection, LONGER_THAN_A_TTL};
-use crate::dice::SeededRng;
+use crate::seeded_rng::SeededRng;
 
 /// A server that ends, starts, and catches up; and for as long nobody may lead.
 const RECOVERY: Duration = Duration::from_secs(10);

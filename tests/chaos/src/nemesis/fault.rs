@@ -10,10 +10,10 @@ use leasehold_history::Recorder;
 use leasehold_testkit::servers::ServerOptions;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::crew::WorkerPool;
-use crate::dice::SeededRng;
+use crate::event_log::EventLog;
+use crate::seeded_rng::SeededRng;
 use crate::service::{Service, ServiceKind};
-use crate::tap::EventLog;
+use crate::worker_pool::WorkerPool;
 
 /// The milliseconds of a fault that outlasts the TTL that a coordinator has by default.
 pub(super) const LONGER_THAN_A_TTL: RangeInclusive<u64> = 17_000..=25_000;

@@ -7,7 +7,7 @@ mod clock_jumps;
 mod connections;
 mod disks;
 pub mod fault;
-mod keeping;
+mod maintenance;
 mod partitions;
 mod pauses;
 pub mod registry;
@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 pub use fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
 
-use crate::dice::SeededRng;
+use crate::seeded_rng::SeededRng;
 
 /// How long a strand rests between two faults.
 #[derive(Debug, Clone, Copy)]

@@ -11,7 +11,7 @@ use leasehold_testkit::servers::ServerOptions;
 use tokio::sync::OwnedMutexGuard;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
-use crate::dice::SeededRng;
+use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
 /// What is sent again after a cut comes some seconds after it, and then a member has to catch up.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
-use crate::crew::{ReservedWorker, WorkerHandle};
-use crate::dice::SeededRng;
+use crate::seeded_rng::SeededRng;
+use crate::worker_pool::{ReservedWorker, WorkerHandle};
 
 /// Beyond this the service is too disturbed to end anything.
 const LONGEST_PAUSE: Duration = Duration::from_secs(12);

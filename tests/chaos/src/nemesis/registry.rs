@@ -8,7 +8,7 @@ use super::clock_jumps::ClockJump;
 use super::connections::{ConnectionFault, ConnectionFaultKind};
 use super::disks::{DiskFull, Eio, SlowFsync};
 use super::fault::{Fault, FaultClass};
-use super::keeping::{Compact, DeleteQueue};
+use super::maintenance::{Compact, DeleteQueue};
 use super::partitions::{MemberRole, Partition};
 use super::pauses::{Kill, Pause};
 use super::servers::{ServerAction, ServerFault, ServerSelection};

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Servers, Service, ServiceKind, any};
-use crate::tap::{EventLog, ObservedEntry};
+use crate::event_log::{EventLog, ObservedEntry};
 
 /// The number of a lease that does not exist.
 const NO_LEASE: i64 = 1;
@@ -165,7 +165,7 @@ impl Service for EtcdService {
     }
 
     fn start_event_log(&self, event_log: EventLog) {
-        crate::tap::etcd::start(self.cluster.endpoints(), &event_log);
+        crate::event_log::etcd::start(self.cluster.endpoints(), &event_log);
     }
 
     async fn leftovers(&self, namespace: &str) -> Result<Vec<String>, String> {

@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_testkit::servers::ServerOptions;
 use serde::{Deserialize, Serialize};
 
-use crate::tap::{EventLog, ObservedEntry};
+use crate::event_log::{EventLog, ObservedEntry};
 
 pub use etcd::EtcdService;
 pub(crate) use etcd::connect as etcd_connect;

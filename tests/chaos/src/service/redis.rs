@@ -2,7 +2,7 @@ use async_trait::async_trait;
 use leasehold_testkit::servers::{RedisClient, RedisReply, RedisServer, ServerOptions};
 
 use super::{Servers, Service, ServiceKind};
-use crate::tap::{EventLog, ObservedEntry};
+use crate::event_log::{EventLog, ObservedEntry};
 
 /// Removes one entry, as an administrator might: without telling anybody.
 const REMOVE: &str = r"
@@ -72,7 +72,7 @@ impl Service for RedisService {
     }
 
     fn start_event_log(&self, event_log: EventLog) {
-        crate::tap::redis::start(self.server.dir().join("data"), &event_log);
+        crate::event_log::redis::start(self.server.dir().join("data"), &event_log);
     }
 
     /// All keys but the counters, which stay.

@@ -4,14 +4,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::sync::Mutex;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
-use leasehold_testkit::worlds::end_zookeeper_session;
+use leasehold_testkit::services::end_zookeeper_session;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zookeeper_client::Client;
 
 use super::{Servers, Service, ServiceKind, ZOOKEEPER_TICK, any};
-use crate::tap::{EventLog, ObservedEntry};
+use crate::event_log::{EventLog, ObservedEntry};
 
 /// How long an administrator's request may take.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -152,7 +152,7 @@ impl Service for ZooKeeperService {
 
     fn start_event_log(&self, event_log: EventLog) {
         let logs = (0..self.cluster.endpoints().len()).map(|server| self.data(server));
-        crate::tap::zookeeper::start(logs.collect(), &event_log);
+        crate::event_log::zookeeper::start(logs.collect(), &event_log);
     }
 
     /// The leader knows all sessions, and every server all ephemeral nodes.

@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 
 use super::Io;
 use super::plan::WorkerPlan;
-use super::watched::Sessions;
-use crate::dice::SeededRng;
+use super::recording::Sessions;
 use crate::resource::ResourceClient;
+use crate::seeded_rng::SeededRng;
 
 /// What acquires: for ever (`None`), at once (no time) or for that time.
 pub(super) type Acquire<'a, G> = Box<

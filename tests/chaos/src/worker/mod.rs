@@ -11,8 +11,8 @@
 mod access;
 mod holder;
 mod plan;
+mod recording;
 mod rounds;
-mod watched;
 
 use std::error::Error;
 use std::io;
@@ -24,20 +24,20 @@ use leasehold_core::{Clock, Coordinator, HolderInfo, LockBackend, Namespace};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_history::{EventKind, Recorder};
 use leasehold_redis::{RedisBackend, RedisConfig};
-use leasehold_testkit::altered::HookedBackend;
+use leasehold_testkit::hooks::HookedBackend;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 pub use plan::{Recipe, WorkerPlan};
-pub(crate) use watched::CLOSED;
+pub(crate) use recording::CLOSED;
 
-use crate::dice::SeededRng;
 use crate::resource::ResourceClient;
+use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 use holder::Actor;
-use watched::{SessionRecorder, Sessions};
+use recording::{SessionRecorder, Sessions};
 
 /// How long it may take to let go of everything once nothing is disturbed any more.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(20);
@@ -94,7 +94,7 @@ fn connect(
     plan: &WorkerPlan,
     session: usize,
     recorder: &Recorder,
-) -> Result<(Coordinator, Arc<watched::Sessions>), Box<dyn Error>> {
+) -> Result<(Coordinator, Arc<recording::Sessions>), Box<dyn Error>> {
     let inner: Arc<dyn LockBackend> = match plan.service {
         ServiceKind::Etcd => {
             // One in two waits to be told of its turn, however short the queue is.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::CheckInput;
 use super::accesses::{Access, AccessKind, ResourceHistory, resources};
-use super::marks::HighestTokens;
+use super::highest_tokens::HighestTokens;
 use super::versions::writes_by_version;
 use crate::violation::{Violation, ViolationKind};
 

@@ -1,15 +1,15 @@
 //! The checks, one promise a file.
 
 pub(super) mod accesses;
-pub(super) mod beliefs;
 pub(super) mod errors;
 pub(super) mod fence;
+pub(super) mod highest_tokens;
+pub(super) mod leftovers;
 pub(super) mod linearizability;
 pub(super) mod losses;
-pub(super) mod marks;
+pub(super) mod mutual_exclusion;
 pub(super) mod order;
 pub(super) mod progress;
-pub(super) mod quiescence;
 pub(super) mod sections;
 pub(super) mod tokens;
 pub(super) mod versions;
@@ -19,9 +19,9 @@ use std::collections::HashMap;
 use leasehold_core::Mode;
 
 use super::checker::Checker;
+use super::event_log::QueueHistory;
 use super::holds::Hold;
 use super::operations::History;
-use super::tap::QueueHistory;
 
 /// What the checks look at.
 pub(super) struct CheckInput<'a> {

@@ -19,9 +19,9 @@ use leasehold_core::Mode;
 
 use super::{CheckInput, exclude_each_other};
 use crate::event::RemovalCause;
+use crate::event_log::{EntryHistory, QueueHistory};
 use crate::holds::Hold;
 use crate::operations::Moment;
-use crate::tap::{EntryHistory, QueueHistory};
 use crate::violation::{Violation, ViolationKind};
 
 /// Was anybody ahead of this entry at that moment whom it excludes?

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 use leasehold_core::{FencingToken, Mode};
 
 use super::CheckInput;
-use super::marks::HighestTokens;
+use super::highest_tokens::HighestTokens;
 use crate::event::RemovalCause;
 use crate::holds::Hold;
 use crate::operations::Moment;

@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use crate::run::runtime;
-use crate::world::queues;
+use crate::simulation::queues;
 
 type OperationFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 

@@ -1,6 +1,6 @@
 //! How holds begin and end, on paused time, over the memory service with injected faults: limits, breaking, what is counted.
 
-mod breaking;
+mod force_release;
 mod limits;
 mod pauses;
 

@@ -2,9 +2,9 @@
 //!
 //! Over real servers it is tested in `redis_backend`.
 
-mod asking;
+mod acquire;
 mod cancelling;
 mod contending;
 mod fixture;
-mod keeping;
 mod losing;
+mod maintenance;

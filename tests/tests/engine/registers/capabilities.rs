@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::LockBackend;
-use leasehold_testkit::altered::HookedBackend;
+use leasehold_testkit::hooks::HookedBackend;
 
 use super::TTL;
 use crate::fixture::builder_for;

@@ -18,30 +18,29 @@
 //! | `force_races_the_release` | the next holder's entry is never touched |
 //! | `a_waiter_is_removed_and_queues_again` | at the end |
 
-mod asking;
-mod breaking;
-mod showing;
+mod ask_to_release;
+mod force_release;
+mod listing;
 
-use asking::{
+use leasehold_core::{Coordinator, EntryId};
+
+use super::table;
+use ask_to_release::{
     admin_reports_free_locks_and_rejects_bad_arguments, an_asked_holder_is_notified_once_and_keeps_the_lock,
     release_request_keeps_the_entry_in_its_owners_session,
     release_request_merges_with_concurrent_entry_updates, release_request_right_after_the_grant_is_delivered,
     release_request_to_a_waiter_is_delivered_after_the_grant,
 };
-use breaking::{
+use force_release::{
     a_cut_holder_is_released_by_force, a_dead_holder_is_released_by_force,
     a_live_holder_is_released_by_force, a_waiter_is_removed_and_queues_again, an_asked_holder_ends_its_work,
     force_races_the_release,
 };
-use showing::{
+use listing::{
     admin_treats_all_granted_readers_as_holders, contenders_are_listed_with_their_details,
     foreign_entries_are_listed_as_foreign, names_are_listed_by_recipe_and_prefix,
     observe_streams_queue_changes,
 };
-
-use leasehold_core::{Coordinator, EntryId};
-
-use super::table;
 
 table! {
     contenders_are_listed_with_their_details

@@ -8,9 +8,9 @@ use tokio::task::JoinSet;
 
 use super::unlimited_cohort;
 use crate::contract::TestService;
+use crate::fixture::{Fixture, soon, spawn};
 use crate::polls::poll_times;
 use crate::recipes::common;
-use crate::scene::{Fixture, soon, spawn};
 
 pub(super) async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

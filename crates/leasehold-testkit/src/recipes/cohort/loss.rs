@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::unlimited_cohort;
 use crate::contract::TestService;
-use crate::scene::{ExclusionChecker, Fixture, soon, spawn};
+use crate::fixture::{ExclusionChecker, Fixture, soon, spawn};
 
 fn spawn_lock(mutex: &CohortMutex) -> JoinHandle<Result<CohortMutexGuard, Error>> {
     let mutex = mutex.clone();

@@ -13,26 +13,25 @@
 //! | `nothing_is_left_behind`, `a_shutdown_ends_the_lingering` | no entry outlives its members |
 
 mod cancel;
+mod fairness;
 mod loss;
-mod others;
 mod turns;
 
 use std::time::Duration;
 
 use leasehold_core::Cohort;
 
+use super::table;
 use cancel::{dropped_at_every_poll, handovers_dropped_at_every_poll, nothing_is_left_behind};
+use fairness::{
+    an_uncontended_cohort_lingers_beyond_max_time, lingering_ends_on_a_release_request,
+    lingering_ends_when_another_contender_enqueues, other_contenders_wait_at_most_max_turns,
+};
 use loss::{
     a_loss_is_reported_to_the_task_that_has_the_turn, a_pending_write_is_not_applied_in_the_next_turn,
     a_shutdown_ends_the_lingering, waiting_tasks_outlive_a_lost_session,
 };
-use others::{
-    an_uncontended_cohort_lingers_beyond_max_time, lingering_ends_on_a_release_request,
-    lingering_ends_when_another_contender_enqueues, other_contenders_wait_at_most_max_turns,
-};
 use turns::{a_lock_that_lingers_takes_no_request, many_tasks_of_two_nodes_one_holder};
-
-use super::table;
 
 table! {
     many_tasks_of_two_nodes_one_holder [1, 34]

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use super::unlimited_cohort;
 use crate::contract::TestService;
-use crate::scene::{ExclusionChecker, Fixture, soon};
+use crate::fixture::{ExclusionChecker, Fixture, soon};
 
 pub(super) async fn many_tasks_of_two_nodes_one_holder(service: Arc<dyn TestService>) {
     const TASKS: usize = 6;

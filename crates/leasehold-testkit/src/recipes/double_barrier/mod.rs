@@ -15,11 +15,20 @@
 //! | `invalid_or_differing_party_counts_are_refused` | other numbers are refused, none at all too |
 //! | `dropped_at_every_poll` | what is left behind, and that the barrier can be used afterwards |
 
-mod dying;
+mod foreign_data;
+mod loss;
 mod rounds;
-mod strangers;
 
-use dying::{
+use leasehold_core::{Coordinator, DoubleBarrierGuard, Error, ErrorKind, Kind};
+use tokio::task::JoinHandle;
+
+use super::table;
+use crate::fixture::{Fixture, soon, spawn};
+use foreign_data::{
+    dropped_at_every_poll, foreign_data_and_spurious_wake_ups_let_no_party_pass,
+    foreign_round_data_is_reported_as_corrupt, invalid_or_differing_party_counts_are_refused,
+};
+use loss::{
     a_lost_session_is_reported_to_the_party_and_its_peers, a_party_that_dies_inside,
     a_party_that_dies_while_it_waits, a_party_that_gives_up,
     the_barrier_is_usable_after_all_parties_die_inside,
@@ -28,16 +37,6 @@ use rounds::{
     a_restart_while_waiting, extra_parties_wait_for_the_next_round,
     parties_enter_and_leave_together_in_every_round,
 };
-use strangers::{
-    dropped_at_every_poll, foreign_data_and_spurious_wake_ups_let_no_party_pass,
-    foreign_round_data_is_reported_as_corrupt, invalid_or_differing_party_counts_are_refused,
-};
-
-use leasehold_core::{Coordinator, DoubleBarrierGuard, Error, ErrorKind, Kind};
-use tokio::task::JoinHandle;
-
-use super::table;
-use crate::scene::{Fixture, soon, spawn};
 
 table! {
     parties_enter_and_leave_together_in_every_round

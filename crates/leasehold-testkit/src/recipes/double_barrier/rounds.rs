@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::{KIND, abort_party, join_party, leave_all, spawn_enter, spawn_leave, wait_until_empty};
 use crate::contract::TestService;
-use crate::scene::{Fixture, soon, spawn};
+use crate::fixture::{Fixture, soon, spawn};
 
 pub(super) async fn parties_enter_and_leave_together_in_every_round(service: Arc<dyn TestService>) {
     const PARTIES: usize = 3;

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::contract::TestService;
-use crate::scene::{QUIET_PERIOD, TEST_TIMEOUT, spawn};
+use crate::fixture::{QUIET_PERIOD, TEST_TIMEOUT, spawn};
 
 pub(super) async fn lead_campaigns_again_after_a_loss(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_expiry();

@@ -19,10 +19,10 @@
 //! `observers_tolerate_a_restart_of_the_service`, `a_stream_ends_with_its_coordinator`), and the loop around a leader's work
 //! (`lead_campaigns_again_after_a_loss`, `lead_waits_for_the_work_at_its_shutdown`, `lead_ends_with_the_work_or_an_error`).
 
+mod campaigning;
 mod leading;
 mod observing;
 mod proclaiming;
-mod standing;
 
 use std::sync::Arc;
 
@@ -31,11 +31,11 @@ use leasehold_core::{Coordinator, Election, Error, Held, Kind, Leader, LeaderStr
 use tokio::task::JoinHandle;
 
 use super::table;
-use crate::scene::{Fixture, Observer, soon, spawn};
+use crate::fixture::{Fixture, Observer, soon, spawn};
+use campaigning::*;
 use leading::*;
 use observing::*;
 use proclaiming::*;
-use standing::*;
 
 table! {
     next_candidate_leads_after_crash_expiry_or_resignation [50]

@@ -8,8 +8,8 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::contract::TestService;
+use crate::fixture::{TEST_TIMEOUT, spawn};
 use crate::polls::poll_times;
-use crate::scene::{TEST_TIMEOUT, spawn};
 
 pub(super) async fn an_election_without_candidates_has_no_leader(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

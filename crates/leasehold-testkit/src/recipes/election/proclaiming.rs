@@ -9,8 +9,8 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::contract::TestService;
+use crate::fixture::spawn;
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::spawn;
 
 async fn value(node: &Coordinator) -> Vec<u8> {
     let leader = soon("an answer", election(node).leader()).await.expect("answered");

@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 use super::{Runner, expect_completed, run};
 use crate::contract::TestService;
+use crate::fixture::{Fixture, assert_pending, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{Fixture, assert_pending, soon, spawn};
 
 pub(super) async fn the_next_waiter_runs_after_a_failure(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

@@ -15,16 +15,26 @@
 //! | `a_completion_over_lost_replies` | the record is found, or in doubt, but never made twice |
 //! | `bad_names_and_results_are_refused` | typed errors, nothing left |
 
-mod disturbed;
 mod failing;
+mod fault_injection;
 mod occurrences;
 mod running;
 
-use disturbed::{a_completion_over_lost_replies, a_shutdown_waits_for_the_run, waits_outlast_a_restart};
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use leasehold_core::{Completion, Coordinator, Once};
+use tokio::sync::oneshot;
+
+use super::table;
+use crate::fixture::{soon, spawn};
 use failing::{
     a_paused_runner_cannot_complete, a_runner_that_lost_its_entry_cannot_complete, dropped_at_every_poll,
     the_next_waiter_runs_after_a_crash, the_next_waiter_runs_after_a_dropped_run,
     the_next_waiter_runs_after_a_failure,
+};
+use fault_injection::{
+    a_completion_over_lost_replies, a_shutdown_waits_for_the_run, waits_outlast_a_restart,
 };
 use occurrences::{
     occurrences_completed_together_are_all_recorded, occurrences_do_not_block_each_other,
@@ -34,15 +44,6 @@ use running::{
     a_late_caller_gets_the_recorded_result, a_try_does_not_wait, bad_names_and_results_are_refused,
     one_of_many_callers_runs_the_work,
 };
-
-use std::convert::Infallible;
-
-use bytes::Bytes;
-use leasehold_core::{Completion, Coordinator, Once};
-use tokio::sync::oneshot;
-
-use super::table;
-use crate::scene::{soon, spawn};
 
 table! {
     one_of_many_callers_runs_the_work {if conditional_writes}

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::{expect_completed, run};
 use crate::contract::TestService;
-use crate::scene::{Fixture, soon};
+use crate::fixture::{Fixture, soon};
 
 pub(super) async fn occurrences_do_not_block_each_other(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{Runner, expect_completed, run};
 use crate::contract::TestService;
-use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
 
 pub(super) async fn one_of_many_callers_runs_the_work(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

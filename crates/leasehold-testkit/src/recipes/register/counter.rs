@@ -9,7 +9,7 @@ use leasehold_core::ErrorKind;
 use tokio::time::sleep;
 
 use crate::contract::TestService;
-use crate::scene::{Fixture, soon};
+use crate::fixture::{Fixture, soon};
 
 pub(super) async fn a_counter_is_exact_under_contention(service: Arc<dyn TestService>) {
     const ROUNDS: i64 = 8;

@@ -18,26 +18,25 @@
 //! | `a_counter_rejects_overflow_and_non_numeric_values` | overflow, compare-and-set, no number |
 
 mod counter;
-mod following;
-mod holding;
+mod guarded_writes;
+mod watching;
 mod writing;
 
+use super::table;
 use counter::{
     a_counter_is_exact_over_lost_replies, a_counter_is_exact_under_contention,
     a_counter_rejects_overflow_and_non_numeric_values,
 };
-use following::watch_continues_across_cuts_restarts_and_lost_sessions;
-use holding::{
+use guarded_writes::{
     a_holder_can_write_during_a_shutdown, a_late_holder_writes_nothing, a_write_depends_on_a_lock,
 };
+use watching::watch_continues_across_cuts_restarts_and_lost_sessions;
 use writing::{
     a_dropped_update_is_applied_at_most_once, a_lost_reply_is_indeterminate,
     an_update_retries_on_conflict_until_its_timeout, bad_names_and_values_are_refused,
     foreign_data_is_reported_as_corrupt, one_of_many_writers_wins, updates_under_contention_are_exact,
     versions_and_conditions,
 };
-
-use super::table;
 
 table! {
     versions_and_conditions

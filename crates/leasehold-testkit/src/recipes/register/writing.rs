@@ -11,8 +11,8 @@ use leasehold_core::{ErrorKind, Kind, RegisterWrite, Updated, VersionedValue};
 use tokio::time::sleep;
 
 use crate::contract::TestService;
+use crate::fixture::{Fixture, SHORT_TIMEOUT, soon};
 use crate::polls::{poll_counts, poll_times};
-use crate::scene::{Fixture, SHORT_TIMEOUT, soon};
 
 pub(super) async fn versions_and_conditions(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

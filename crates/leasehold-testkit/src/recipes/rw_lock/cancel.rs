@@ -8,9 +8,9 @@ use leasehold_core::{Kind, RwLock};
 
 use super::sharing::{expect_granted, spawn_read, spawn_write};
 use crate::contract::TestService;
+use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_timed_out, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
 use crate::recipes::common::dropped_at_every_poll;
-use crate::scene::{Fixture, SHORT_TIMEOUT, assert_timed_out, soon, spawn};
 
 pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

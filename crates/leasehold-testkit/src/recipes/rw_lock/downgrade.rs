@@ -8,8 +8,8 @@ use leasehold_core::{ErrorKind, Kind, LossReason};
 
 use super::sharing::{expect_granted, spawn_read, spawn_write};
 use crate::contract::TestService;
+use crate::fixture::{Fixture, soon, spawn};
 use crate::recipes::common::assert_still_waiting;
-use crate::scene::{Fixture, soon, spawn};
 
 pub(super) async fn a_downgrade_keeps_the_hold(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

@@ -6,8 +6,8 @@ use leasehold_core::{Kind, LossReason};
 
 use super::sharing::{expect_granted, spawn_read, spawn_write};
 use crate::contract::TestService;
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
 use crate::recipes::common::ConcurrencyCounter;
-use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
 pub(super) async fn a_dead_reader_is_cleaned_up(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();

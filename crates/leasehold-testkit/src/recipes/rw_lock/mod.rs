@@ -19,10 +19,11 @@
 
 mod cancel;
 mod downgrade;
+mod foreign_data;
 mod loss;
 mod sharing;
-mod strangers;
 
+use super::table;
 use cancel::{
     cancelled_while_waiting, downgrading_dropped_at_every_poll, reading_dropped_at_every_poll,
     timeout_while_waiting, writing_dropped_at_every_poll,
@@ -31,6 +32,7 @@ use downgrade::{
     a_downgrade_keeps_the_hold, a_downgrade_lets_no_writer_in_between, a_downgrade_of_a_lost_hold,
     a_downgrade_whose_reply_is_lost, a_fence_rejects_only_stale_read_and_write_tokens, an_upgrade_is_refused,
 };
+use foreign_data::{bad_names_are_refused, entries_of_another_mode_are_waited_for, foreign_data_is_ignored};
 use loss::{
     a_dead_reader_is_cleaned_up, a_lost_session_is_reported_and_hands_over,
     an_expired_session_is_granted_nothing, waiters_outlive_a_restart,
@@ -40,9 +42,6 @@ use sharing::{
     a_stream_of_readers_does_not_starve_a_writer, first_come_first_served, many_nodes_read_and_write,
     readers_do_not_wait_for_each_other, readers_share_and_writers_are_alone, tries_neither_overtake_nor_wait,
 };
-use strangers::{bad_names_are_refused, entries_of_another_mode_are_waited_for, foreign_data_is_ignored};
-
-use super::table;
 
 table! {
     many_nodes_read_and_write [35]

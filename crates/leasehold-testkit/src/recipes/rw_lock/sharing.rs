@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::contract::TestService;
+use crate::fixture::{ExclusionChecker, Fixture, WATCH_SETUP_TIME, soon, spawn};
 use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting};
-use crate::scene::{ExclusionChecker, Fixture, WATCH_SETUP_TIME, soon, spawn};
 
 /// A task that waits to read.
 pub(super) fn spawn_read(lock: RwLock) -> JoinHandle<RwLockReadGuard> {

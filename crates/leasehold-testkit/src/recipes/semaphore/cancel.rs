@@ -9,8 +9,8 @@ use tokio::task::JoinSet;
 
 use super::sharing::{expect_granted, spawn_acquire};
 use crate::contract::TestService;
+use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_timed_out, soon, spawn};
 use crate::recipes::common;
-use crate::scene::{Fixture, SHORT_TIMEOUT, assert_timed_out, soon, spawn};
 
 pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

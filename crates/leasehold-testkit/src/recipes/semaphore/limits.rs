@@ -7,8 +7,8 @@ use leasehold_core::{ErrorKind, Kind, Mode};
 
 use super::sharing::{expect_granted, spawn_acquire};
 use crate::contract::TestService;
+use crate::fixture::{Fixture, soon};
 use crate::recipes::common::{ForeignEntry, assert_still_waiting};
-use crate::scene::{Fixture, soon};
 
 pub(super) async fn differing_limits_are_an_error(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

@@ -6,8 +6,8 @@ use leasehold_core::{ErrorKind, Kind, LossReason};
 
 use super::sharing::{expect_granted, spawn_acquire};
 use crate::contract::TestService;
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
 use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting};
-use crate::scene::{Fixture, TEST_TIMEOUT, soon, spawn};
 
 pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();

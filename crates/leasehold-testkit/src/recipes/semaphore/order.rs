@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 
 use super::sharing::{expect_granted, spawn_acquire};
 use crate::contract::TestService;
+use crate::fixture::{Fixture, soon, spawn};
 use crate::recipes::common::assert_still_waiting;
-use crate::scene::{Fixture, soon, spawn};
 
 pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);

@@ -7,8 +7,8 @@ use leasehold_core::{Semaphore, SemaphorePermit};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::contract::TestService;
+use crate::fixture::{Fixture, soon, spawn};
 use crate::recipes::common::ConcurrencyCounter;
-use crate::scene::{Fixture, soon, spawn};
 
 /// A task that waits for so many permits.
 pub(super) fn spawn_acquire(semaphore: Semaphore, count: u32) -> JoinHandle<SemaphorePermit> {

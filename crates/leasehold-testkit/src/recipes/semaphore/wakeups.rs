@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 
 use super::sharing::{expect_granted, spawn_acquire};
 use crate::contract::TestService;
+use crate::fixture::{Fixture, WATCH_SETUP_TIME, soon, spawn};
 use crate::recipes::common::{ForeignEntry, assert_still_waiting};
-use crate::scene::{Fixture, WATCH_SETUP_TIME, soon, spawn};
 
 pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
     const WAITERS: usize = 50;

@@ -1,0 +1,196 @@
+//! What is claimed under a name, and what one has then.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use leasehold::{
+    Coordinator, Error, FencingToken, Held, Leadership, LossReason, MutexGuard, Recipe, ReleaseError,
+    RwLockReadGuard, RwLockWriteGuard, SemaphorePermit,
+};
+
+use crate::exit::CliError;
+use crate::lock_target::LockTarget;
+use crate::service::Service;
+
+/// What is claimed.
+#[derive(Debug, Clone)]
+pub(crate) enum LockRequest {
+    Mutex,
+    Shared,
+    Exclusive,
+    Permits { count: u32, limit: u32 },
+    Leadership { value: String },
+}
+
+/// How long to wait for it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum AcquireTimeout {
+    Never,
+    After(Duration),
+    Immediate,
+}
+
+/// What one has.
+pub(crate) enum AnyGuard {
+    Mutex(MutexGuard),
+    Shared(RwLockReadGuard),
+    Exclusive(RwLockWriteGuard),
+    Permits(SemaphorePermit),
+    Leadership(Leadership),
+    #[cfg(feature = "redis")]
+    SingleKey(leasehold::redis::SingleKeyGuard),
+}
+
+/// What others decide when.
+type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+impl LockRequest {
+    pub(crate) fn recipe(&self) -> Recipe {
+        match self {
+            LockRequest::Mutex => Recipe::Mutex,
+            LockRequest::Shared | LockRequest::Exclusive => Recipe::RwLock,
+            LockRequest::Permits { .. } => Recipe::Semaphore,
+            LockRequest::Leadership { .. } => Recipe::Election,
+        }
+    }
+
+    /// Claims it; `Immediate` if others had it for as long as patience lasted.
+    pub(crate) async fn acquire(
+        &self,
+        service: &Service,
+        lock_target: &LockTarget,
+        acquire_timeout: AcquireTimeout,
+    ) -> Result<Option<AnyGuard>, CliError> {
+        match service {
+            Service::Queues(coordinator) => {
+                Ok(self.acquire_queued(coordinator, lock_target, acquire_timeout).await?)
+            }
+            #[cfg(feature = "redis")]
+            Service::SingleKey(lock) => {
+                lock_target.check_supports(self)?;
+                let guard = match acquire_timeout {
+                    AcquireTimeout::Never => Some(lock.lock().await?),
+                    AcquireTimeout::After(time) => lock.try_lock_for(time).await?,
+                    AcquireTimeout::Immediate => lock.try_lock().await?,
+                };
+                Ok(guard.map(AnyGuard::SingleKey))
+            }
+        }
+    }
+
+    async fn acquire_queued(
+        &self,
+        coordinator: &Coordinator,
+        lock_target: &LockTarget,
+        acquire_timeout: AcquireTimeout,
+    ) -> Result<Option<AnyGuard>, Error> {
+        let any_guard = match self {
+            LockRequest::Mutex => {
+                let mutex = lock_target.mutex(coordinator)?;
+                let guard = match acquire_timeout {
+                    AcquireTimeout::Never => Some(mutex.lock().await?),
+                    AcquireTimeout::After(time) => mutex.try_lock_for(time).await?,
+                    AcquireTimeout::Immediate => mutex.try_lock().await?,
+                };
+                guard.map(AnyGuard::Mutex)
+            }
+            LockRequest::Shared => {
+                let lock = lock_target.rw_lock(coordinator)?;
+                let guard = match acquire_timeout {
+                    AcquireTimeout::Never => Some(lock.read().await?),
+                    AcquireTimeout::After(time) => lock.try_read_for(time).await?,
+                    AcquireTimeout::Immediate => lock.try_read().await?,
+                };
+                guard.map(AnyGuard::Shared)
+            }
+            LockRequest::Exclusive => {
+                let lock = lock_target.rw_lock(coordinator)?;
+                let guard = match acquire_timeout {
+                    AcquireTimeout::Never => Some(lock.write().await?),
+                    AcquireTimeout::After(time) => lock.try_write_for(time).await?,
+                    AcquireTimeout::Immediate => lock.try_write().await?,
+                };
+                guard.map(AnyGuard::Exclusive)
+            }
+            LockRequest::Permits { count, limit } => {
+                let semaphore = lock_target.semaphore(coordinator, *limit)?;
+                let permit = match acquire_timeout {
+                    AcquireTimeout::Never => Some(semaphore.acquire_many(*count).await?),
+                    AcquireTimeout::After(time) => semaphore.try_acquire_many_for(*count, time).await?,
+                    AcquireTimeout::Immediate => semaphore.try_acquire_many(*count).await?,
+                };
+                permit.map(AnyGuard::Permits)
+            }
+            LockRequest::Leadership { value } => {
+                let (election, value) = (lock_target.election(coordinator)?, value.clone());
+                let leadership = match acquire_timeout {
+                    AcquireTimeout::Never => Some(election.campaign(value).await?),
+                    AcquireTimeout::After(time) => election.try_campaign_for(value, time).await?,
+                    AcquireTimeout::Immediate => election.try_campaign(value).await?,
+                };
+                leadership.map(AnyGuard::Leadership)
+            }
+        };
+        Ok(any_guard)
+    }
+}
+
+impl AnyGuard {
+    /// `Immediate` at a key, which knows no more than its guard.
+    fn held(&self) -> Option<Held> {
+        Some(match self {
+            AnyGuard::Mutex(guard) => guard.held(),
+            AnyGuard::Shared(guard) => guard.held(),
+            AnyGuard::Exclusive(guard) => guard.held(),
+            AnyGuard::Permits(permit) => permit.held(),
+            AnyGuard::Leadership(leadership) => leadership.held(),
+            #[cfg(feature = "redis")]
+            AnyGuard::SingleKey(_) => return None,
+        })
+    }
+
+    /// `Immediate` at a key, which has no such token.
+    pub(crate) fn fencing_token(&self) -> Option<FencingToken> {
+        self.held().map(|held| held.fencing_token())
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        match self {
+            #[cfg(feature = "redis")]
+            AnyGuard::SingleKey(guard) => guard.is_held(),
+            other => other.held().is_some_and(|held| held.is_held()),
+        }
+    }
+
+    /// Resolves when it is held no longer.
+    pub(crate) fn lost(&self) -> BoxedFuture<LossReason> {
+        match self {
+            #[cfg(feature = "redis")]
+            AnyGuard::SingleKey(guard) => Box::pin(guard.lost()),
+            other => match other.held() {
+                Some(held) => Box::pin(held.lost()),
+                None => Box::pin(std::future::pending()),
+            },
+        }
+    }
+
+    /// Resolves when somebody asks for it, with who that is.
+    pub(crate) fn asked_to_release(&self) -> BoxedFuture<String> {
+        match self.held() {
+            Some(held) => Box::pin(held.asked_to_release()),
+            None => Box::pin(std::future::pending()),
+        }
+    }
+
+    pub(crate) async fn release(self) -> Result<(), ReleaseError> {
+        match self {
+            AnyGuard::Mutex(guard) => guard.release().await,
+            AnyGuard::Shared(guard) => guard.release().await,
+            AnyGuard::Exclusive(guard) => guard.release().await,
+            AnyGuard::Permits(permit) => permit.release().await,
+            AnyGuard::Leadership(leadership) => leadership.resign().await,
+            #[cfg(feature = "redis")]
+            AnyGuard::SingleKey(guard) => guard.release().await,
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Waiting for one's turn, and saying meanwhile how it stands.
+
+use std::time::{Duration, Instant};
+
+use leasehold::{ContenderInfo, HolderInfo};
+use rustix::process::Signal;
+use tokio::time::sleep;
+
+use crate::exit::{CliError, NOT_OBTAINED};
+use crate::lock_request::{AcquireTimeout, AnyGuard, LockRequest};
+use crate::lock_target::LockTarget;
+use crate::output::format_duration;
+use crate::service::Service;
+use crate::signals::Signals;
+use crate::status_line::StatusLine;
+
+/// How long the command waits before it says that it waits.
+const PROGRESS_DELAY: Duration = Duration::from_millis(300);
+
+/// How often the ages on the screen are counted on.
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How the waiting ended.
+pub(crate) enum WaitOutcome {
+    Acquired(AnyGuard),
+    Signalled(Signal),
+}
+
+/// Waits for the turn, or for a signal that ends it.
+pub(crate) async fn acquire_with_progress(
+    service: &Service,
+    place: &LockTarget,
+    request: &LockRequest,
+    acquire_timeout: AcquireTimeout,
+    signals: &mut Signals,
+) -> Result<WaitOutcome, CliError> {
+    let (name, line) = (place.name_or_path(), StatusLine::new());
+    let acquired = tokio::select! {
+        acquired = request.acquire(service, place, acquire_timeout) => acquired?,
+        signal = signals.next_terminating(|| line.clear()) => return Ok(WaitOutcome::Signalled(signal)),
+        never = show_progress(service, place, request, &line) => never?,
+    };
+    acquired.map(WaitOutcome::Acquired).ok_or_else(|| {
+        let message = match acquire_timeout {
+            AcquireTimeout::After(time) => {
+                let time = Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+                format!("{name:?} was not obtained within {}", humantime::format_duration(time))
+            }
+            AcquireTimeout::Immediate | AcquireTimeout::Never => format!("{name:?} is taken"),
+        };
+        CliError::new(NOT_OBTAINED, message)
+    })
+}
+
+/// Shows on a terminal how it stands, for as long as it is polled; elsewhere it only waits.
+async fn show_progress<T>(
+    service: &Service,
+    place: &LockTarget,
+    request: &LockRequest,
+    line: &StatusLine,
+) -> Result<T, CliError> {
+    if !line.is_visible() {
+        return std::future::pending().await;
+    }
+    sleep(PROGRESS_DELAY).await;
+    let coordinator = match service {
+        Service::Queues(coordinator) => coordinator,
+        #[cfg(feature = "redis")]
+        Service::SingleKey(lock) => return crate::single_key::show_waiting(lock, line).await,
+    };
+    let mut queue = place.admin(coordinator).observe(request.recipe(), place.name_or_path())?;
+    let us = HolderInfo::this_process();
+    let mut seen: Option<(Vec<ContenderInfo>, Instant)> = None;
+    loop {
+        tokio::select! {
+            state = queue.next() => match state {
+                Some(state) => seen = Some((state, Instant::now())),
+                None => return std::future::pending().await,
+            },
+            () = sleep(REFRESH_INTERVAL) => {}
+        }
+        if let Some((contenders, at)) = &seen {
+            line.show(&progress_text(place.name_or_path(), contenders, at.elapsed(), &us));
+        }
+    }
+}
+
+/// The place in the queue, who holds it and since when; `later` is how long ago that was seen.
+fn progress_text(name: &str, contenders: &[ContenderInfo], later: Duration, us: &HolderInfo) -> String {
+    let is_us = |contender: &ContenderInfo| {
+        let holder = contender.details.as_ref().map(|details| &details.holder);
+        holder.is_some_and(|holder| (&holder.host, holder.pid) == (&us.host, us.pid))
+    };
+    let mut text = format!("waiting for {name:?}");
+    if let Some(place) = contenders.iter().position(|contender| is_us(contender) && !contender.holds()) {
+        text += &format!(", place {} of {}", place + 1, contenders.len());
+    }
+    if let Some(holder) = contenders.iter().find(|contender| contender.holds()) {
+        text += &match &holder.details {
+            Some(details) => {
+                let host = details.holder.host.escape_debug();
+                format!(
+                    "; held by {host} pid {} for {}",
+                    details.holder.pid,
+                    format_duration(details.age + later)
+                )
+            }
+            None => "; held by another program".to_owned(),
+        };
+    }
+    text
+}

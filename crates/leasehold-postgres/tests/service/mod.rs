@@ -1,0 +1,234 @@
+//! PostgreSQL as a [`TestService`]: a server of its own behind a proxy, and an administrator's connection to it.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use leasehold_core::sync::Mutex;
+use leasehold_core::{KeyPath, LockBackend};
+use leasehold_postgres::{PostgresBackend, PostgresConfig};
+use leasehold_testkit::contract::TestService;
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::servers::{
+    LaunchContext, Program, ProgramServer, ServerOptions, StartError, find_program,
+};
+use leasehold_testkit::services::{PooledServer, ServerPool};
+use tokio_postgres::{Client, Error, NoTls, types::ToSql};
+
+#[derive(Debug)]
+pub(crate) struct Postgres;
+
+/// Debian keeps the programs of each version out of `PATH`.
+fn postgres_program() -> Result<PathBuf, StartError> {
+    let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let newest =
+        versions.map(|version| version.path().join("bin/postgres")).filter(|path| path.is_file()).max();
+    let usual = newest.unwrap_or_else(|| "postgres".into());
+    find_program("PostgreSQL", "postgresql", "LEASEHOLD_POSTGRES_BIN", &usual.to_string_lossy())
+}
+
+/// It refuses to run as root.
+fn as_postgres(program: PathBuf) -> Command {
+    if std::fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0) {
+        let mut command = Command::new("setpriv");
+        command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups"]).arg(program);
+        command
+    } else {
+        Command::new(program)
+    }
+}
+
+/// Makes a data directory: the first one by `initdb`, which takes a second or more, the others as copies of what that made, which is kept with what
+/// cargo builds.
+fn create_data_dir(server_dir: &LaunchContext, program: &Path) -> Result<(), StartError> {
+    static MADE: Mutex<()> = Mutex::new(());
+    let _alone = MADE.lock();
+    let version: String = program.to_string_lossy().chars().filter(char::is_ascii_alphanumeric).collect();
+    let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("data-of-{version}"));
+    if !kept.exists() {
+        let mut owned = as_postgres("true".into());
+        let owner: &[&str] = if owned.get_program() == "setpriv" { &["-o", "postgres"] } else { &[] };
+        server_dir.prepare(
+            Command::new("install").args(["-d", "-m", "700"]).args(owner).arg(server_dir.data_dir()),
+        )?;
+        server_dir.prepare(&mut owned)?;
+        let mut initdb = as_postgres(program.with_file_name("initdb"));
+        initdb.args(["--no-sync", "--wal-segsize=1", "-A", "trust", "-U", "leasehold", "-D"]);
+        server_dir.prepare(initdb.arg(server_dir.data_dir()))?;
+        let making = kept.with_extension(std::process::id().to_string());
+        server_dir.prepare(Command::new("cp").arg("-a").arg(server_dir.data_dir()).arg(&making))?;
+        // Another process may have been as quick; its copy is as good.
+        return server_dir.prepare(Command::new("mv").arg("-T").arg(&making).arg(&kept)).or_else(|error| {
+            server_dir.prepare(Command::new("rm").arg("-r").arg(making))?;
+            if kept.exists() { Ok(()) } else { Err(error) }
+        });
+    }
+    server_dir.prepare(Command::new("cp").arg("-a").arg(kept).arg(server_dir.data_dir()))
+}
+
+impl Program for Postgres {
+    const NAME: &'static str = "postgres";
+
+    /// Of a killed postmaster the children run on for a while, and keep the next one from starting; at this it ends all of them at
+    /// once, without writing anything more.
+    const STOP_SIGNAL: &'static str = "QUIT";
+
+    fn command(server_dir: &LaunchContext) -> Result<Command, StartError> {
+        let program = postgres_program()?;
+        create_data_dir(server_dir, &program)?;
+        let mut command = as_postgres(program);
+        command.arg("-D").arg(server_dir.data_dir()).args(["-k", "", "-c", "listen_addresses=127.0.0.1"]);
+        command.args(["-p", &server_dir.port().to_string()]);
+        // Cases with hundreds of sessions, and machines with little memory.
+        command.args(["-c", "max_connections=500", "-c", "shared_buffers=16MB"]);
+        Ok(command)
+    }
+
+    async fn is_serving(endpoint: &str) -> bool {
+        client(endpoint).await.is_ok()
+    }
+}
+
+pub(crate) async fn client(endpoint: &str) -> Result<Client, Error> {
+    let (host, port) = endpoint.split_once(':').expect("host:port");
+    let config = format!("host={host} port={port} user=leasehold dbname=postgres");
+    let (client, connection) = tokio_postgres::connect(&config, NoTls).await?;
+    tokio::spawn(connection);
+    Ok(client)
+}
+
+/// The backend over one server, which need not be there yet.
+pub(crate) fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
+    let config = PostgresConfig::new([endpoint]).user("leasehold", "").database("postgres");
+    Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
+}
+
+static SERVER_POOL: ServerPool<ProgramServer<Postgres>> = ServerPool::new();
+
+struct PostgresTestService {
+    server: PooledServer<ProgramServer<Postgres>>,
+    proxy: Proxy,
+}
+
+pub(crate) async fn postgres() -> Arc<dyn TestService> {
+    let server =
+        SERVER_POOL.reuse_or_start(reset_server, ProgramServer::start(ServerOptions::default())).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    // So that the witness finds its tables before the first session is opened.
+    let admin = client(&server.endpoint()).await.expect("it serves");
+    admin.batch_execute(include_str!("../../src/layout.sql")).await.expect("the layout is made");
+    Arc::new(PostgresTestService { server, proxy })
+}
+
+/// Ends whoever is connected, and drops the tables.
+async fn reset_server(server: &ProgramServer<Postgres>) -> Result<(), Error> {
+    let others = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+        WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
+    let admin = client(&server.endpoint()).await?;
+    admin.batch_execute(others).await?;
+    admin.batch_execute("DROP SCHEMA leasehold CASCADE").await
+}
+
+impl PostgresTestService {
+    /// What an administrator says, behind the backend's back.
+    async fn admin_query(&self, statement: &str, with: &[&(dyn ToSql + Sync)]) -> Vec<tokio_postgres::Row> {
+        let admin = client(&self.server.endpoint()).await.expect("the server serves");
+        admin.query(statement, with).await.unwrap_or_else(|error| panic!("{statement}: {error}"))
+    }
+}
+
+#[async_trait]
+impl TestService for PostgresTestService {
+    fn name(&self) -> &'static str {
+        "postgres"
+    }
+
+    fn backend(&self) -> Arc<dyn LockBackend> {
+        connect(&self.proxy.endpoint())
+    }
+
+    fn direct_backend(&self) -> Arc<dyn LockBackend> {
+        connect(&self.server.endpoint())
+    }
+
+    /// A request may take half of it: with a seventh of a core, the first ones after a restart take more than a second.
+    fn ttl(&self) -> Duration {
+        Duration::from_secs(4)
+    }
+
+    /// Its time is up; burying it is the backend's task, as ever.
+    async fn expire_session(&self, id: &str) {
+        self.admin_query(
+            "UPDATE leasehold.sessions SET expires_at = clock_timestamp() WHERE id = $1",
+            &[&id],
+        )
+        .await;
+    }
+
+    async fn remove_queue(&self, path: &KeyPath) {
+        for table in ["entries", "tombstones"] {
+            self.admin_query(&format!("DELETE FROM leasehold.{table} WHERE queue = $1"), &[&path.as_str()])
+                .await;
+        }
+    }
+
+    /// The tables take nothing that is not of their form; what they take is a queue *below* the path, of a stranger, and what
+    /// anybody may tell the channel.
+    async fn insert_foreign_data(&self, path: &KeyPath) {
+        self.admin_query(
+            "INSERT INTO leasehold.sessions VALUES ('stranger', '1 s', now() + '1 day') ON CONFLICT DO NOTHING",
+            &[],
+        )
+        .await;
+        let below = format!("{}/below", path.as_str());
+        self.admin_query(
+            "INSERT INTO leasehold.entries VALUES ($1, repeat('e', 32), 1, 1, 'stranger', 'x', '') ON CONFLICT DO NOTHING",
+            &[&below],
+        )
+        .await;
+        for payload in
+            ["", "hello", "- 1 2", "+ x", "- 99999999999999999999 00000000000000000000000000000001", "\u{7f}"]
+        {
+            self.admin_query("SELECT pg_notify(leasehold.channel($1), $2)", &[&path.as_str(), &payload])
+                .await;
+        }
+    }
+
+    /// An entry is `<path>/<attempt>`, a tombstone has a `!`, a register is its path; a prefix is no pattern. What belongs to a session
+    /// whose time is up stands for nothing, and is there until somebody comes by, whom a test does not always have.
+    async fn list_keys(&self, prefix: &str) -> Vec<String> {
+        let everything = "WITH living AS (SELECT id FROM leasehold.sessions
+                WHERE expires_at > clock_timestamp() AND id <> 'stranger')
+            SELECT line FROM (
+                SELECT queue || '/' || attempt AS line FROM leasehold.entries JOIN living ON id = session
+                UNION ALL SELECT queue || '/!' || attempt FROM leasehold.tombstones JOIN living ON id = session
+                UNION ALL SELECT path FROM leasehold.registers
+            ) AS lines WHERE starts_with(line, $1)";
+        self.admin_query(everything, &[&prefix]).await.iter().map(|row| row.get(0)).collect()
+    }
+
+    async fn cut(&self) {
+        self.proxy.cut();
+    }
+
+    async fn heal(&self) {
+        self.proxy.heal();
+    }
+
+    /// Whoever connects anew hears as little.
+    async fn cut_replies(&self) {
+        self.proxy.cut_after_reply_bytes(0);
+        self.proxy.drop_replies();
+    }
+
+    async fn restart(&self) {
+        self.server.kill().await;
+        self.server.restart().await;
+    }
+
+    /// There is no history: after a gap in the notifications the present state is loaded.
+    async fn compact(&self) {}
+}

@@ -1,0 +1,160 @@
+//! Counts what the engine asks of a backend.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use async_trait::async_trait;
+use leasehold_core::{
+    AttemptId, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, NewEntry, Queue,
+    Session, UpdateEntry, UpdateEntryOutcome, VisitContenders, WatchTarget, WithdrawOutcome,
+};
+
+use crate::hooks::BackendHooks;
+
+/// How often each operation was asked for.
+#[derive(Debug, Default)]
+pub(crate) struct CallCounter {
+    enqueues: AtomicUsize,
+    reads: AtomicUsize,
+    wake_ups: AtomicUsize,
+    withdrawals: AtomicUsize,
+    waiting: AtomicUsize,
+    last_read_len: AtomicUsize,
+    watched_queue_len: AtomicUsize,
+    register_waits: AtomicUsize,
+}
+
+/// Somebody who waits for a change.
+struct WaiterGuard<'a>(&'a CallCounter);
+
+impl Drop for WaiterGuard<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl CallCounter {
+    /// Calls of `enqueue`.
+    pub(crate) fn enqueues(&self) -> usize {
+        self.enqueues.load(Ordering::SeqCst)
+    }
+
+    /// Calls of `contenders`.
+    pub(crate) fn reads(&self) -> usize {
+        self.reads.load(Ordering::SeqCst)
+    }
+
+    /// How often `changed` resolved: how many waiters were woken.
+    pub(crate) fn wake_ups(&self) -> usize {
+        self.wake_ups.load(Ordering::SeqCst)
+    }
+
+    /// How many wait for a change now, holders included.
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting.load(Ordering::SeqCst)
+    }
+
+    /// Calls of `withdraw`.
+    pub(crate) fn withdrawals(&self) -> usize {
+        self.withdrawals.load(Ordering::SeqCst)
+    }
+
+    /// How many contenders had been seen by whoever waited last for a change of a whole queue.
+    pub(crate) fn watched_queue_len(&self) -> usize {
+        self.watched_queue_len.load(Ordering::SeqCst)
+    }
+
+    /// Calls of `register_changed`.
+    pub(crate) fn register_waits(&self) -> usize {
+        self.register_waits.load(Ordering::SeqCst)
+    }
+
+    /// Waits for a change, and counts that.
+    async fn count_wait(
+        &self,
+        change: impl Future<Output = Result<(), BackendError>>,
+    ) -> Result<(), BackendError> {
+        self.waiting.fetch_add(1, Ordering::SeqCst);
+        let waiting = WaiterGuard(self);
+        let changed = change.await;
+        drop(waiting);
+        self.wake_ups.fetch_add(1, Ordering::SeqCst);
+        changed
+    }
+
+    /// Passes a look on, and counts it and what it shows.
+    fn count_read<'a>(&'a self, look: VisitContenders<'a>) -> impl FnMut(&Contenders) + Send + 'a {
+        self.reads.fetch_add(1, Ordering::SeqCst);
+        |contenders| {
+            look(contenders);
+            self.last_read_len.store(contenders.len(), Ordering::SeqCst);
+        }
+    }
+}
+
+/// Counts the operations on queues, and the waits for registers.
+#[async_trait]
+impl BackendHooks for Arc<CallCounter> {
+    fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
+        Arc::new(CountingQueue { inner: session.queue(path), counts: self.clone() })
+    }
+
+    fn on_register_wait(&self) {
+        self.register_waits.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+struct CountingQueue {
+    inner: Arc<dyn Queue>,
+    counts: Arc<CallCounter>,
+}
+
+#[async_trait]
+impl Queue for CountingQueue {
+    async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
+        self.counts.enqueues.fetch_add(1, Ordering::SeqCst);
+        self.inner.enqueue(entry).await
+    }
+
+    async fn contenders(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.inner.contenders(&mut self.counts.count_read(look)).await
+    }
+
+    async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+        if matches!(interest, WatchTarget::Queue { .. }) {
+            self.counts
+                .watched_queue_len
+                .store(self.counts.last_read_len.load(Ordering::SeqCst), Ordering::SeqCst);
+        }
+        self.counts.count_wait(self.inner.changed(interest)).await
+    }
+
+    async fn predecessor(&self, look: VisitContenders<'_>) -> Result<(), BackendError> {
+        self.inner.predecessor(&mut self.counts.count_read(look)).await
+    }
+
+    async fn predecessor_changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
+        self.counts.count_wait(self.inner.predecessor_changed(interest)).await
+    }
+
+    async fn withdraw(
+        &self,
+        attempt: AttemptId,
+        certainty: EnqueueStatus,
+    ) -> Result<WithdrawOutcome, BackendError> {
+        self.counts.withdrawals.fetch_add(1, Ordering::SeqCst);
+        self.inner.withdraw(attempt, certainty).await
+    }
+
+    async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
+        self.inner.update_entry(change).await
+    }
+
+    async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
+        self.inner.entry(attempt).await
+    }
+
+    async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
+        self.inner.entries().await
+    }
+}

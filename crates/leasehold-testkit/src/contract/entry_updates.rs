@@ -1,0 +1,131 @@
+//! `publish`: in place, by compare-and-set, by anybody.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use leasehold_core::{BackendErrorKind, Mode, UpdateEntry, UpdateEntryOutcome};
+
+use super::TestService;
+use super::fixture::*;
+
+pub(super) async fn update_entry_keeps_position_and_order(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let [a, b, c] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
+    for attempt in [a, b, c] {
+        client.enqueue_exclusive(attempt).await;
+    }
+    let (before, position) =
+        (client.entry(b).await, client.contenders().await.get(b).expect("it is there").position);
+    let mut version = before.version;
+    let changes = [
+        (Mode::Shared, "shared"),
+        (Mode::Shared, ""),
+        (Mode::Permits { count: 2, limit: 5, granted: true }, "permits"),
+        (Mode::Exclusive, "exclusive again"),
+    ];
+    for (mode, value) in changes {
+        let published = client.update_entry(b, mode, value).await;
+        assert!(published > version, "the version grows");
+        version = published;
+        for client in [&client, &other] {
+            client.wait_for_entry(b, "the mode is seen", |seen| seen == Some(mode)).await;
+            let entry = client.entry(b).await;
+            assert_eq!((entry.order, entry.mode, entry.version), (before.order, mode, version));
+            assert_eq!(entry.value, value);
+            assert_eq!(client.attempts().await, [a, b, c]);
+        }
+        let now = client.contenders().await.get(b).expect("it is there");
+        assert_eq!(now.position, position);
+    }
+    assert_eq!(
+        client.enqueue_exclusive(b).await,
+        before.order,
+        "a repeated enqueue finds its entry all the same"
+    );
+    assert_eq!(client.attempts().await, [a, b, c]);
+    client.withdraw(b).await;
+    assert_eq!(client.attempts().await, [a, c], "and so does a withdrawal");
+}
+
+pub(super) async fn update_entry_compares_versions(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let client = fixture.client().await;
+    let attempt = fixture.attempt();
+    client.enqueue_exclusive(attempt).await;
+    let first = client.entry(attempt).await.version;
+    let change = |mode, value: &'static str, version| UpdateEntry {
+        attempt,
+        mode,
+        value: value.into(),
+        if_version: Some(version),
+    };
+    let done = client.try_update_entry(change(Mode::Exclusive, "second", first)).await.expect("published");
+    let UpdateEntryOutcome::Done { version: second } = done else { panic!("the version was right") };
+    for mode in [Mode::Exclusive, Mode::Shared] {
+        let stale = client.try_update_entry(change(mode, "stale", first)).await.expect("answered");
+        assert_eq!(stale, UpdateEntryOutcome::VersionDiffers);
+    }
+    let entry = client.entry(attempt).await;
+    assert_eq!((entry.version, &entry.value[..], entry.mode), (second, &b"second"[..], Mode::Exclusive));
+    let done = client.try_update_entry(change(Mode::Shared, "third", second)).await.expect("published");
+    assert!(matches!(done, UpdateEntryOutcome::Done { version } if version > second));
+}
+
+pub(super) async fn update_entry_by_another_session_keeps_the_owner(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (owner, revoker) = (fixture.client().await, fixture.client().await);
+    let attempt = fixture.attempt();
+    let order = owner.enqueue_exclusive(attempt).await;
+    let version = revoker.update_entry(attempt, Mode::Exclusive, "please leave").await;
+    let entry = owner.entry(attempt).await;
+    assert_eq!((entry.order, entry.version, &entry.value[..]), (order, version, &b"please leave"[..]));
+    revoker.session.close().await;
+    assert_eq!(owner.entry(attempt).await, entry, "it is tied to its owner's session still");
+    fixture.service.expire_session(&owner.session.id()).await;
+    fixture.wait_until_no_keys_of(attempt).await;
+}
+
+pub(super) async fn update_entry_fails_for_a_missing_entry(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let client = fixture.client().await;
+    let (never, left) = (fixture.attempt(), fixture.attempt());
+    client.enqueue_exclusive(left).await;
+    client.withdraw(left).await;
+    for attempt in [never, left] {
+        for mode in [Mode::Exclusive, Mode::Shared] {
+            let change = UpdateEntry { attempt, mode, value: "v".into(), if_version: None };
+            let error = client.try_update_entry(change).await.expect_err("there is no entry");
+            assert_eq!(error.kind(), BackendErrorKind::NoEntry, "{error:?}");
+        }
+    }
+    assert_eq!(client.attempts().await, []);
+    assert_eq!(client.entries().await, []);
+}
+
+pub(super) async fn concurrent_entry_updates_do_not_overwrite_each_other(service: Arc<dyn TestService>) {
+    const EACH: usize = 8;
+    let fixture = ContractFixture::new(service);
+    let clients = join_all((0..3).map(|_| fixture.client())).await;
+    let attempt = fixture.attempt();
+    clients[0].enqueue_exclusive(attempt).await;
+    clients[0].update_entry(attempt, Mode::Exclusive, "").await;
+    join_all(clients.iter().map(async |client| {
+        for _ in 0..EACH {
+            loop {
+                let seen = client.entry(attempt).await;
+                // Also where nothing else waits, the others read in between.
+                tokio::task::yield_now().await;
+                let value = [&seen.value[..], b"+"].concat().into();
+                let change = UpdateEntry { attempt, mode: seen.mode, value, if_version: Some(seen.version) };
+                if let UpdateEntryOutcome::Done { .. } =
+                    client.try_update_entry(change).await.expect("answered")
+                {
+                    break;
+                }
+            }
+        }
+    }))
+    .await;
+    assert_eq!(clients[0].entry(attempt).await.value.len(), EACH * clients.len());
+}

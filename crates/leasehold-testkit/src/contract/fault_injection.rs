@@ -1,0 +1,191 @@
+//! Cuts, restarts and lost replies.
+
+use std::sync::Arc;
+
+use leasehold_core::{BackendErrorKind, EnqueueStatus, Mode, WatchTarget, WithdrawOutcome};
+use tokio::time::sleep;
+
+use super::TestService;
+use super::fixture::*;
+
+pub(super) async fn a_change_during_a_cut_is_not_missed(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service).with_cuts();
+    let (client, other) = (fixture.client().await, fixture.direct_client().await);
+    let [first, second] = [fixture.attempt(), fixture.attempt()];
+    other.enqueue_exclusive(first).await;
+    other.enqueue_exclusive(second).await;
+    client.wait_for_attempts("both are there", &[first, second]).await;
+    let revision = client.contenders().await.revision();
+    let wait = async |interest| soon("the wait survives the cut", client.queue.changed(interest)).await;
+    let second_s = WatchTarget::Entry { attempt: second, mode: Mode::Exclusive, version: None };
+    let (by_entry, by_mode, by_queue, ()) = futures::join!(
+        wait(deletion_of(first)),
+        wait(second_s),
+        wait(WatchTarget::Queue { revision }),
+        async {
+            sleep(QUIET_PERIOD / 5).await;
+            fixture.service.cut().await;
+            other.withdraw(first).await;
+            other.update_entry(second, Mode::Shared, "v").await;
+            sleep(QUIET_PERIOD / 5).await;
+            fixture.service.heal().await;
+        }
+    );
+    for wait in [by_entry, by_mode, by_queue] {
+        wait.expect("waiting on is not in vain");
+    }
+    soon("and the change is seen", async {
+        while client.try_contenders().await.map_or(true, |seen| seen.len() != 1) {
+            sleep(QUIET_PERIOD / 50).await;
+        }
+    })
+    .await;
+    assert_eq!(client.contenders().await.get(second).map(|entry| entry.mode), Some(Mode::Shared));
+}
+
+pub(super) async fn a_change_after_a_cut_is_not_missed(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service).with_cuts();
+    let (client, other) = (fixture.client().await, fixture.direct_client().await);
+    let theirs = fixture.attempt();
+    other.enqueue_exclusive(theirs).await;
+    client.wait_for_attempts("it is there", &[theirs]).await;
+    let waits = async {
+        // A wait may end early while the connection is broken.
+        while client.try_contenders().await.map_or(true, |seen| seen.get(theirs).is_some()) {
+            client.changed(deletion_of(theirs)).await;
+            sleep(QUIET_PERIOD / 50).await;
+        }
+    };
+    futures::join!(soon("it is gone", waits), async {
+        for _ in 0..3 {
+            fixture.service.cut().await;
+            sleep(QUIET_PERIOD / 10).await;
+            fixture.service.heal().await;
+            sleep(QUIET_PERIOD / 10).await;
+        }
+        sleep(QUIET_PERIOD).await;
+        other.withdraw(theirs).await;
+    });
+}
+
+pub(super) async fn an_entry_deleted_by_hand_is_noticed(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let client = fixture.client().await;
+    let [first, second] = [fixture.attempt(), fixture.attempt()];
+    let order = client.enqueue_exclusive(first).await;
+    client.enqueue_exclusive(second).await;
+    let path = fixture.path("q");
+    futures::join!(
+        client.wait_until_deleted(first),
+        client.wait_until_deleted(second),
+        fixture.service.remove_queue(&path)
+    );
+    assert_eq!(client.attempts().await, []);
+    assert_eq!(client.withdraw(first).await, WithdrawOutcome::NotFound);
+    assert!(client.session.liveness().is_alive());
+    let third = fixture.attempt();
+    assert!(client.enqueue_exclusive(third).await > order, "the queue goes on");
+    futures::join!(client.wait_until_deleted(third), fixture.service.remove_queue(&path));
+}
+
+pub(super) async fn a_restart_loses_nothing(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service).with_cuts();
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let [first, second] = [fixture.attempt(), fixture.attempt()];
+    let register = fixture.register("r");
+    let order = client.enqueue_exclusive(first).await;
+    other.enqueue_exclusive(second).await;
+    other.wait_for_attempts("both are there", &[first, second]).await;
+    client.session.write(&register, write("kept", None)).await.expect("written");
+    let waits = soon("it is gone", async {
+        while other.try_contenders().await.map_or(true, |seen| seen.get(first).is_some()) {
+            // A wait may fail while the service is away.
+            let _ = other.queue.changed(deletion_of(first)).await;
+            sleep(QUIET_PERIOD / 50).await;
+        }
+    });
+    futures::join!(waits, async {
+        fixture.service.restart().await;
+        let again = retry_transient("a repeated enqueue", async || {
+            client.queue.enqueue(entry(first, Mode::Exclusive)).await.map(|placed| order_of(&placed))
+        });
+        assert_eq!(again.await, order, "the same entry");
+        let read = retry_transient("a read", async || other.session.read(&register).await).await;
+        assert_eq!(read.map(|read| read.value), Some("kept".into()));
+        retry_transient("a withdrawal", async || {
+            client.queue.withdraw(first, EnqueueStatus::Confirmed).await
+        })
+        .await;
+    });
+    let later = fixture.client().await;
+    assert!(later.enqueue_exclusive(fixture.attempt()).await > order, "orders grow over a restart");
+}
+
+pub(super) async fn a_lost_reply_leaves_one_entry(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service).with_cuts();
+    let (client, observer) = (fixture.client().await, fixture.direct_client().await);
+    let [mine, theirs, earlier] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
+    // A backend may have to make the queue's place first; the reply that is lost shall be the entry's.
+    observer.enqueue_exclusive(earlier).await;
+    observer.withdraw(earlier).await;
+    // The session begins with a fresh deadline; the request gives up before that passes.
+    fixture.service.cut_replies().await;
+    let error = client.try_enqueue(entry(mine, Mode::Exclusive)).await.expect_err("nobody answers");
+    assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "it may have arrived: {error:?}");
+    fixture.service.heal().await;
+    observer.wait_for_entry(mine, "the request arrived", |mode| mode.is_some()).await;
+    let order = retry_transient("the enqueue is repeated", async || {
+        client.queue.enqueue(entry(mine, Mode::Exclusive)).await.map(|placed| order_of(&placed))
+    })
+    .await;
+    observer.enqueue_exclusive(theirs).await;
+    assert_eq!(observer.attempts().await, [mine, theirs], "one entry, whose place is kept");
+    assert_eq!(observer.entry(mine).await.order, order);
+    assert!(client.session.liveness().is_alive());
+}
+
+pub(super) async fn a_lost_reply_of_a_withdrawal_can_be_repeated(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service).with_cuts();
+    let (client, observer) = (fixture.client().await, fixture.direct_client().await);
+    let [mine, theirs] = [fixture.attempt(), fixture.attempt()];
+    client.enqueue_exclusive(mine).await;
+    observer.enqueue_exclusive(theirs).await;
+    fixture.service.cut_replies().await;
+    let error = soon("a withdrawal ends", client.queue.withdraw(mine, EnqueueStatus::Confirmed)).await;
+    let error = error.expect_err("nobody answers");
+    assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
+    fixture.service.heal().await;
+    retry_transient("the withdrawal is repeated", async || {
+        client.queue.withdraw(mine, EnqueueStatus::Confirmed).await
+    })
+    .await;
+    observer.wait_for_attempts("it is gone", &[theirs]).await;
+    assert!(client.session.liveness().is_alive());
+}
+
+pub(super) async fn a_write_is_never_repeated(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service).with_cuts();
+    let (client, observer) = (fixture.client().await, fixture.open_direct().await);
+    let register = fixture.register("r");
+    // A backend may have to make the register's place first; the reply that is lost shall be the write's.
+    observer.write(&register, write("before", None)).await.expect("written");
+    fixture.service.cut_replies().await;
+    let error = soon("a write ends", client.session.write(&register, write("once", None))).await;
+    let error = error.expect_err("nobody answers");
+    assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
+    soon("the request arrived", async {
+        loop {
+            let read = observer.read(&register).await.expect("read").expect("it is there");
+            if read.value == "once" {
+                return;
+            }
+            observer.register_changed(&register, read.version).await.expect("the wait ends well");
+        }
+    })
+    .await;
+    observer.write(&register, write("since then", None)).await.expect("written");
+    fixture.service.heal().await;
+    sleep(fixture.service.ttl()).await;
+    let read = observer.read(&register).await.expect("read").expect("it is there");
+    assert_eq!(read.value, "since then", "nobody wrote it a second time");
+}

@@ -1,0 +1,180 @@
+//! A random history of one queue, step by step beside a model.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use leasehold_core::{
+    AttemptId, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry,
+    UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
+};
+
+use super::TestService;
+use super::fixture::*;
+use crate::conformance::SeededRng;
+
+const CLIENTS: usize = 3;
+const STEPS: usize = 80;
+
+/// An entry as it has to be.
+#[derive(Debug, Clone, PartialEq)]
+struct ModelEntry {
+    attempt: AttemptId,
+    client: usize,
+    order: u64,
+    mode: Mode,
+    value: Bytes,
+    version: u64,
+}
+
+/// What the queue has to be.
+#[derive(Default)]
+struct Model {
+    entries: Vec<ModelEntry>,
+    /// Attempts that had an entry and have none, or never had one.
+    absent_attempts: Vec<AttemptId>,
+    highest_order: u64,
+}
+
+impl Model {
+    fn admits(&self, mode: Mode) -> bool {
+        let weight = |other: Mode, limit| match other {
+            Mode::Permits { count, limit: theirs, .. } if theirs == limit => count,
+            _ => limit,
+        };
+        match mode {
+            Mode::Exclusive => self.entries.is_empty(),
+            Mode::Shared => self.entries.iter().all(|entry| entry.mode == Mode::Shared),
+            Mode::Permits { count, limit, .. } => {
+                count + self.entries.iter().map(|entry| weight(entry.mode, limit)).sum::<u32>() <= limit
+            }
+        }
+    }
+
+    fn remove_entry(&mut self, at: usize) {
+        self.absent_attempts.push(self.entries.remove(at).attempt);
+    }
+}
+
+fn random_mode(rng: &mut SeededRng) -> Mode {
+    let permits = |count, limit| Mode::Permits { count, limit, granted: false };
+    rng.choose(&[Mode::Exclusive, Mode::Shared, Mode::Shared, permits(1, 3), permits(2, 3), permits(1, 4)])
+}
+
+pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn TestService>) {
+    let mut rng = SeededRng::from_env("random_operations_match_the_queue_model");
+    let fixture = ContractFixture::new(service);
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        clients.push(fixture.client().await);
+    }
+    let mut model = Model::default();
+    let mut history = Vec::new();
+    for step in 0..STEPS {
+        let acting = rng.below(CLIENTS);
+        let client = &clients[acting];
+        let what = rng.below(12);
+        history.push((acting, what));
+        wait_until_matches_model(client, &model).await;
+        let at = (!model.entries.is_empty()).then(|| rng.below(model.entries.len()));
+        match (what, at) {
+            (0..=3, _) => {
+                let (attempt, mode, only_if_free) =
+                    (fixture.attempt(), random_mode(&mut rng), rng.below(3) == 0);
+                let value = Bytes::from(format!("step {step}"));
+                let new = NewEntry { attempt, mode, value: value.clone(), only_if_free };
+                match client.try_enqueue(new).await.expect("an enqueue succeeds") {
+                    EnqueueOutcome::Placed { order, .. } => {
+                        assert!(!only_if_free || model.admits(mode), "{mode} got in: {history:?}");
+                        assert!(order > model.highest_order, "orders grow: {history:?}");
+                        model.highest_order = order;
+                        let version = order;
+                        model.entries.push(ModelEntry {
+                            attempt,
+                            client: acting,
+                            order,
+                            mode,
+                            value,
+                            version,
+                        });
+                    }
+                    EnqueueOutcome::Busy { .. } => {
+                        assert!(only_if_free && !model.admits(mode), "{mode} was kept out: {history:?}");
+                        model.absent_attempts.push(attempt);
+                    }
+                }
+            }
+            (4, Some(at)) => {
+                // By the session that has it; of another's attempts nobody is asked.
+                let entry = &model.entries[at];
+                let again = clients[entry.client].enqueue_exclusive(entry.attempt).await;
+                assert_eq!(again, entry.order, "the same place: {history:?}");
+            }
+            (5 | 6, Some(at)) => {
+                let certainty = rng.choose(&[EnqueueStatus::Confirmed, EnqueueStatus::Unknown]);
+                let withdrawn = client.withdraw_as(model.entries[at].attempt, certainty).await;
+                assert_eq!(withdrawn, WithdrawOutcome::Removed, "{history:?}");
+                model.remove_entry(at);
+            }
+            (7, _) if !model.absent_attempts.is_empty() => {
+                let attempt = model.absent_attempts[rng.below(model.absent_attempts.len())];
+                assert_eq!(client.withdraw(attempt).await, WithdrawOutcome::NotFound, "{history:?}");
+                let change =
+                    UpdateEntry { attempt, mode: Mode::Shared, value: Bytes::new(), if_version: None };
+                let refused = client.try_update_entry(change).await.expect_err("there is no entry");
+                assert_eq!(refused.kind(), BackendErrorKind::NoEntry, "{history:?}");
+            }
+            (8 | 9, Some(at)) => {
+                let entry = &mut model.entries[at];
+                let if_version = rng.choose(&[None, Some(entry.version), Some(entry.version + 1)]);
+                // Whose entry it is not leaves the mode as it is.
+                let mode = if entry.client == acting { random_mode(&mut rng) } else { entry.mode };
+                let value = Bytes::from(format!("changed in step {step}"));
+                let change = UpdateEntry { attempt: entry.attempt, mode, value: value.clone(), if_version };
+                match client.try_update_entry(change).await.expect("a publication succeeds") {
+                    UpdateEntryOutcome::Done { version } => {
+                        assert_ne!(if_version, Some(entry.version + 1), "{history:?}");
+                        assert!(version > entry.version, "versions grow: {history:?}");
+                        model.highest_order = model.highest_order.max(entry.order);
+                        (entry.mode, entry.value, entry.version) = (mode, value, version);
+                    }
+                    UpdateEntryOutcome::VersionDiffers => {
+                        assert_eq!(if_version, Some(entry.version + 1), "{history:?}");
+                    }
+                }
+            }
+            (10, _) => {
+                soon("close ends", client.session.close()).await;
+                clients[acting] = fixture.client().await;
+                while let Some(at) = model.entries.iter().position(|entry| entry.client == acting) {
+                    model.remove_entry(at);
+                }
+            }
+            _ => {}
+        }
+        // Any session reads what is there.
+        let read = clients[rng.below(CLIENTS)].entries().await;
+        let read: Vec<_> =
+            read.into_iter().map(|e| (e.attempt, e.order, e.mode, e.value, e.version)).collect();
+        let expected = model.entries.iter().cloned();
+        let expected: Vec<_> = expected.map(|e| (e.attempt, e.order, e.mode, e.value, e.version)).collect();
+        assert_eq!(read, expected, "{history:?}");
+    }
+    for client in &clients {
+        wait_until_matches_model(client, &model).await;
+    }
+}
+
+/// Waits until the session's copy of the queue is as the model.
+async fn wait_until_matches_model(client: &QueueClient, model: &Model) {
+    let expected = || model.entries.iter().map(|entry| (entry.attempt, entry.mode));
+    soon("the copy follows", async {
+        loop {
+            let seen = client.contenders().await;
+            if seen.iter().map(|entry| (entry.attempt, entry.mode)).eq(expected()) {
+                return;
+            }
+            client.changed(WatchTarget::Queue { revision: seen.revision() }).await;
+        }
+    })
+    .await;
+}

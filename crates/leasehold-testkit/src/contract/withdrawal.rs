@@ -1,0 +1,104 @@
+//! Withdrawal, of one's own entry and another's; withdrawn is final.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::{BackendErrorKind, EnqueueStatus, Mode, NewEntry, WithdrawOutcome};
+use tokio::time::sleep;
+
+use super::TestService;
+use super::fixture::*;
+use crate::polls::poll_times;
+
+pub(super) async fn a_withdrawal_removes_exactly_one_entry(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let [a, b, c] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
+    for attempt in [a, b, c] {
+        client.enqueue_exclusive(attempt).await;
+    }
+    assert_eq!(client.withdraw(b).await, WithdrawOutcome::Removed);
+    assert_eq!(client.attempts().await, [a, c]);
+    assert_eq!(client.withdraw(b).await, WithdrawOutcome::NotFound);
+    assert_eq!(other.withdraw(b).await, WithdrawOutcome::NotFound);
+    assert_eq!(client.withdraw(fixture.attempt()).await, WithdrawOutcome::NotFound);
+    other.wait_for_attempts("others see it too", &[a, c]).await;
+    fixture.wait_until_no_keys_of(b).await;
+}
+
+pub(super) async fn entry_of_another_session_can_be_withdrawn(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (owner, breaker) = (fixture.client().await, fixture.client().await);
+    let [broken, behind] = [fixture.attempt(), fixture.attempt()];
+    owner.enqueue_exclusive(broken).await;
+    owner.enqueue_exclusive(behind).await;
+    owner.wait_for_attempts("both are there", &[broken, behind]).await;
+    let (withdrawn, ()) = futures::join!(breaker.withdraw(broken), owner.wait_until_deleted(broken));
+    assert_eq!(withdrawn, WithdrawOutcome::Removed);
+    assert_eq!(owner.attempts().await, [behind]);
+    assert_eq!(owner.withdraw(broken).await, WithdrawOutcome::NotFound);
+    assert!(owner.session.liveness().is_alive(), "its session is not concerned");
+}
+
+pub(super) async fn withdrawn_is_final(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let [never_there, was_there, bystander] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
+    client.enqueue_exclusive(was_there).await;
+    client.enqueue_exclusive(bystander).await;
+    assert_eq!(client.withdraw_as(never_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
+    assert_eq!(client.withdraw_as(was_there, EnqueueStatus::Unknown).await, WithdrawOutcome::Removed);
+    assert_eq!(client.withdraw_as(was_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
+    for attempt in [never_there, was_there] {
+        for only_if_free in [false, true] {
+            // What a request does that was on its way all the time.
+            let late = NewEntry { only_if_free, ..entry(attempt, Mode::Exclusive) };
+            let error = client.try_enqueue(late).await.expect_err("it is withdrawn");
+            assert_eq!(error.kind(), BackendErrorKind::Withdrawn, "{error:?}");
+        }
+    }
+    for client in [&client, &other] {
+        client.wait_for_attempts("what keeps them out is no contender", &[bystander]).await;
+        assert_eq!(client.entries().await.len(), 1);
+    }
+    client.session.close().await;
+    for attempt in [never_there, was_there, bystander] {
+        fixture.wait_until_no_keys_of(attempt).await;
+    }
+}
+
+pub(super) async fn a_tombstone_does_not_block_other_attempts(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    client.withdraw_as(fixture.attempt(), EnqueueStatus::Unknown).await;
+    assert_eq!(client.session.queues(leasehold_core::Kind::Lock).await.expect("listed"), []);
+    assert!(client.enqueue_if_free(fixture.attempt(), Mode::Exclusive).await.is_some(), "the queue is free");
+    assert!(other.enqueue_exclusive(fixture.attempt()).await > 0);
+}
+
+pub(super) async fn a_dropped_enqueue_can_be_withdrawn(service: Arc<dyn TestService>) {
+    let fixture = ContractFixture::new(service);
+    let (client, other) = (fixture.client().await, fixture.client().await);
+    let mut dropped = Vec::new();
+    for polls in 0..64 {
+        let attempt = fixture.attempt();
+        let new = NewEntry { only_if_free: polls % 2 == 1, ..entry(attempt, Mode::Exclusive) };
+        let finished = poll_times(client.queue.enqueue(new), polls, QUIET_PERIOD / 10).await;
+        dropped.push(attempt);
+        client.withdraw_as(attempt, EnqueueStatus::Unknown).await;
+        assert!(client.contenders().await.get(attempt).is_none(), "dropped after {polls} polls");
+        if let Some(finished) = finished {
+            finished.expect("an enqueue succeeds");
+            break;
+        }
+        assert!(polls < 63, "an enqueue ends");
+    }
+    // Whatever was on its way has arrived by now.
+    sleep(QUIET_PERIOD + Duration::from_millis(100)).await;
+    assert_eq!(client.attempts().await, []);
+    other.wait_for_attempts("nothing is there", &[]).await;
+    client.session.close().await;
+    for attempt in dropped {
+        fixture.wait_until_no_keys_of(attempt).await;
+    }
+}

@@ -1,0 +1,172 @@
+//! A holder that is asked to give up.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use leasehold_core::{
+    AttemptIds, EntryId, ErrorKind, MAX_NAME_BYTES, Recipe, Released, UpdateEntry, UpdateEntryOutcome,
+};
+
+use super::ids;
+use crate::contract::TestService;
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+
+pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let guard = node.mutex("one").lock().await.expect("locked");
+    let waiting = spawn(async move { other.mutex("one").lock().await });
+    fixture.observer().await.wait_for_len("one", 2).await;
+    assert!(!guard.is_asked_to_release());
+    let who = "ops: deployment & more = %\n";
+    assert!(admin.mutex("one").ask_to_release(who).await.expect("asked"));
+    assert_eq!(soon("the holder hears it", guard.asked_to_release()).await, who);
+    assert!(guard.is_asked_to_release() && guard.is_held() && !guard.cancellation_token().is_cancelled());
+    assert!(admin.mutex("one").ask_to_release("somebody else").await.expect("asked"));
+    let listed = admin.mutex("one").contenders().await.expect("listed");
+    let asked = listed[0].details.as_ref().and_then(|details| details.asked_to_release.as_deref());
+    assert_eq!(asked, Some(who), "the first one stays");
+    assert_eq!(guard.while_held(async { 7 }).await.expect("it may go on"), 7);
+    assert!(!waiting.is_finished());
+    guard.release().await.expect("and release as ever");
+    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    assert!(next.is_held() && !next.is_asked_to_release(), "it was not asked");
+    next.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn release_request_right_after_the_grant_is_delivered(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, admin) = (fixture.node().await, fixture.node().await);
+    for round in 0..5 {
+        let guard = node.mutex("one").lock().await.expect("locked");
+        assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"), "{round}");
+        assert_eq!(soon("it is heard", guard.asked_to_release()).await, "a test");
+        guard.release().await.expect("released");
+        let guard = node.mutex("one").lock().await.expect("locked");
+        let admin = admin.admin().grace(TEST_TIMEOUT);
+        let asking = admin.force_release(Recipe::Mutex, "one", "a test");
+        let hearing = async {
+            guard.asked_to_release().await;
+            guard.release().await
+        };
+        let (broken, released) = soon("it is heard", async { futures::join!(asking, hearing) }).await;
+        released.expect("released");
+        assert_eq!(broken.expect("answered"), Released::ByHolder, "{round}");
+    }
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let guard = node.mutex("one").lock().await.expect("locked");
+    let waiting = spawn(async move { other.mutex("one").lock().await });
+    fixture.observer().await.wait_for_len("one", 2).await;
+    let waiter = ids(&admin, "one").await[1];
+    let asked = admin.admin().ask_entry_to_release(Recipe::Mutex, "one", waiter, "a test").await;
+    assert!(asked.expect("asked"));
+    assert!(!guard.is_asked_to_release(), "it was the other that was asked");
+    guard.release().await.expect("released");
+    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    assert_eq!(soon("and hears it now", next.asked_to_release()).await, "a test");
+    assert!(next.is_held());
+    next.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}
+
+/// Somebody else writes into the entry all the while, by compare-and-set as its holder does.
+pub(super) async fn release_request_merges_with_concurrent_entry_updates(service: Arc<dyn TestService>) {
+    const ROUNDS: usize = 6;
+    const WRITES: usize = 8;
+    let fixture = Fixture::new(&service);
+    let (node, admin, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let queue = observer.queue("one");
+    for round in 0..ROUNDS {
+        let guard = node.mutex("one").lock().await.expect("locked");
+        let attempt = queue.entries().await.expect("listed").first().expect("it is there").attempt;
+        let read = async || queue.entry(attempt).await.expect("read").expect("it is there");
+        let writing = async {
+            for number in 0..WRITES {
+                loop {
+                    let seen = read().await;
+                    let value = [&seen.value[..], format!("&w{number}=x").as_bytes()].concat().into();
+                    let if_version = Some(seen.version);
+                    let change = UpdateEntry { attempt, mode: seen.mode, value, if_version };
+                    if let UpdateEntryOutcome::Done { .. } =
+                        queue.update_entry(change).await.expect("answered")
+                    {
+                        break;
+                    }
+                }
+                tokio::task::yield_now().await;
+            }
+        };
+        let asking = async { admin.mutex("one").ask_to_release("a test").await };
+        let ((), asked) = soon("both get through", async { futures::join!(writing, asking) }).await;
+        assert!(asked.expect("asked"));
+        let value = read().await.value;
+        let text = std::str::from_utf8(&value).expect("text");
+        let fields: BTreeSet<_> = text.split('&').map(str::to_owned).collect();
+        for number in 0..WRITES {
+            assert!(fields.contains(&format!("w{number}=x")), "round {round}: {text}");
+        }
+        assert!(fields.contains("asked=a%20test"), "round {round}: {text}");
+        assert_eq!(soon("the holder hears it", guard.asked_to_release()).await, "a test");
+        assert!(guard.is_held());
+        guard.release().await.expect("released");
+    }
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let guard = node.mutex("one").lock().await.expect("locked");
+    assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"));
+    soon("the holder hears it", guard.asked_to_release()).await;
+    let before = fixture.list_keys().await;
+    admin.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    assert_eq!(fixture.list_keys().await, before, "it does not go with the asker's session");
+    let lost = tokio::time::timeout(fixture.longer_than_the_ttl(), guard.lost()).await;
+    assert!(lost.is_err(), "{lost:?}");
+    fixture.expire(&node).await;
+    let next = soon("it goes with its owner's", other.mutex("one").lock()).await.expect("locked");
+    next.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
+    let admin = node.admin();
+    let mutex = node.mutex("free");
+    assert_eq!(mutex.contenders().await.expect("listed"), []);
+    assert!(!mutex.ask_to_release("a test").await.expect("answered"));
+    assert_eq!(mutex.force_release("a test").await.expect("answered"), Released::WasFree);
+    let gone: EntryId = AttemptIds::new().expect("randomness").next().to_string().parse().expect("an id");
+    let asked = admin.ask_entry_to_release(Recipe::Mutex, "free", gone, "a test").await;
+    assert!(!asked.expect("answered"));
+    let released = admin.force_release_entry(Recipe::Mutex, "free", gone, "a test").await;
+    assert_eq!(released.expect("answered"), Released::WasFree);
+    for bad in ["", "a\0b", &"x".repeat(MAX_NAME_BYTES + 1)] {
+        let mutex = node.mutex(bad);
+        let errors = [
+            mutex.contenders().await.map(drop).expect_err("refused"),
+            mutex.ask_to_release("a test").await.map(drop).expect_err("refused"),
+            mutex.force_release("a test").await.map(drop).expect_err("refused"),
+        ];
+        assert_eq!(errors.map(|error| error.kind()), [ErrorKind::InvalidName; 3]);
+    }
+    let guard = node.mutex("held").lock().await.expect("locked");
+    let long = "x".repeat(MAX_NAME_BYTES + 1);
+    let errors = [
+        node.mutex("held").ask_to_release(&long).await.map(drop).expect_err("refused"),
+        node.mutex("held").force_release(&long).await.map(drop).expect_err("refused"),
+    ];
+    assert_eq!(errors.map(|error| error.kind()), [ErrorKind::InvalidArgument; 2]);
+    assert!(node.mutex("held").ask_to_release(&long[1..]).await.expect("asked"));
+    assert_eq!(soon("all of it", guard.asked_to_release()).await, long[1..]);
+    guard.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}

@@ -1,0 +1,204 @@
+//! A lock that is taken away.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::{LossReason, Recipe, ReleaseError, Released};
+
+use super::ids;
+use crate::contract::TestService;
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+
+pub(super) async fn an_asked_holder_ends_its_work(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    // All the time that a loaded machine may need.
+    let admin = fixture.node().await.admin().grace(TEST_TIMEOUT);
+    let guard = node.mutex("one").lock().await.expect("locked");
+    let held = guard.held();
+    let waiting = spawn(async move { other.mutex("one").lock().await });
+    fixture.observer().await.wait_for_len("one", 2).await;
+    let working = async {
+        assert_eq!(guard.asked_to_release().await, "a test");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        assert!(guard.is_held() && !waiting.is_finished(), "it may end its work");
+        guard.release().await.expect("released");
+    };
+    let asking = admin.force_release(Recipe::Mutex, "one", "a test");
+    let (released, ()) = soon("it is released", async { futures::join!(asking, working) }).await;
+    assert_eq!(released.expect("released"), Released::ByHolder);
+    assert_eq!(held.lost().await, LossReason::Released);
+    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    next.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}
+
+/// Whether a holder was told so when its lock was taken. A holder on a slow machine finds its entry removed before it has read the mark.
+fn is_forced_loss(reason: LossReason) -> bool {
+    matches!(reason, LossReason::ForceReleased | LossReason::EntryRemoved)
+}
+
+pub(super) async fn a_live_holder_is_released_by_force(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let guard = node.mutex("one").lock().await.expect("locked");
+    let held = guard.held();
+    let waiting = spawn(async move { other.mutex("one").lock().await });
+    fixture.observer().await.wait_for_len("one", 2).await;
+    let working = spawn(async move { (guard.while_held(std::future::pending::<()>()).await, guard) });
+    let admin = admin.admin().grace(Duration::ZERO);
+    let broken = admin.force_release(Recipe::Mutex, "one", "a test").await;
+    assert_eq!(broken.expect("broken"), Released::ByForce);
+    let (worked, guard) = soon("the work is dropped", working).await.expect("no panic");
+    let reason = soon("it is told", held.lost()).await;
+    assert!(is_forced_loss(reason), "{reason}");
+    assert_eq!(worked.expect_err("lost").loss_reason(), Some(reason));
+    assert!(!held.is_held());
+    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    assert!(next.fencing_token() > held.fencing_token());
+    let error = guard.release().await.expect_err("lost");
+    assert_eq!(error.error().loss_reason(), Some(reason));
+    assert!(next.is_held() && next.fencing_token() > held.fencing_token());
+    next.release().await.expect("released");
+    let again = soon("its session lives", node.mutex("one").lock()).await.expect("locked");
+    assert!(again.is_held());
+    again.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_dead_holder_is_released_by_force(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, admin) = (fixture.node().await, fixture.node().await);
+    let mut killable = fixture.killable_node().await;
+    let guard = killable.coordinator.mutex("one").lock().await.expect("locked");
+    let waiting = spawn(async move { node.mutex("one").lock().await });
+    fixture.observer().await.wait_for_len("one", 2).await;
+    let entry = ids(&admin, "one").await[0];
+    killable.kill();
+    // The TTL is long, so it is not the service that frees it.
+    let admin = admin.admin().grace(Duration::from_millis(50));
+    let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
+    assert_eq!(released, Released::ByForce);
+    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    assert!(next.fencing_token() > guard.fencing_token());
+    let again = admin.force_release_entry(Recipe::Mutex, "one", entry, "a test").await.expect("answered");
+    assert_eq!(again, Released::WasFree, "its entry, not the next one's");
+    assert!(next.is_held());
+    next.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_cut_holder_is_released_by_force(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let cut = fixture.node().await;
+    let (node, admin) = (fixture.direct_node().await, fixture.direct_node().await);
+    let guard = cut.mutex("one").lock().await.expect("locked");
+    service.cut().await;
+    let admin = admin.admin().grace(Duration::from_millis(50));
+    let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
+    assert_eq!(released, Released::ByForce);
+    let next = soon("the next is granted", node.mutex("one").lock()).await.expect("locked");
+    assert!(
+        next.fencing_token() > guard.fencing_token(),
+        "which is what rejects the one that does not know yet"
+    );
+    service.heal().await;
+    let reason = soon("it is told", guard.lost()).await;
+    assert_ne!(reason, LossReason::Released);
+    assert!(guard.release().await.expect_err("lost").is_lost());
+    assert!(next.is_held(), "its late release is not the next one's");
+    next.release().await.expect("released");
+    let again = soon("it goes on", cut.mutex("one").lock()).await.expect("locked");
+    again.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn force_races_the_release(service: Arc<dyn TestService>) {
+    const ROUNDS: usize = 20;
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let admin = fixture.node().await.admin();
+    for round in 0..ROUNDS {
+        let guard = node.mutex("one").lock().await.expect("locked");
+        let token = guard.fencing_token();
+        let waiting = spawn({
+            let mutex = other.mutex("one");
+            async move { mutex.lock().await }
+        });
+        observer.wait_for_len("one", 2).await;
+        let entry = ids(&node, "one").await[0];
+        // Now one, now the other has a start.
+        let head_start = Duration::from_micros(100 * round as u64);
+        let is_asked = round % 4 < 2;
+        let admin = admin.clone().grace(if is_asked { TEST_TIMEOUT } else { Duration::ZERO });
+        let by_entry = admin.force_release_entry(Recipe::Mutex, "one", entry, "a test");
+        let released = async {
+            if round % 2 == 0 {
+                tokio::time::sleep(head_start).await;
+            }
+            guard.release().await
+        };
+        let broken = async {
+            if round % 2 == 1 {
+                tokio::time::sleep(head_start).await;
+            }
+            by_entry.await
+        };
+        let (released, broken) = soon("both end", async { futures::join!(released, broken) }).await;
+        let broken = broken.expect("answered");
+        match &released {
+            Ok(()) => assert!(!is_asked || broken != Released::ByForce, "round {round}"),
+            Err(ReleaseError::Lost(error)) => {
+                assert!(error.loss_reason().is_some_and(is_forced_loss), "round {round}: {error}");
+                assert_eq!((is_asked, broken), (false, Released::ByForce), "round {round}");
+            }
+            Err(error) => panic!("round {round}: {error}"),
+        }
+        let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+        assert!(next.fencing_token() > token);
+        let listed = other.mutex("one").contenders().await.expect("listed");
+        let details = listed[0].details.as_ref().expect("of our making");
+        assert_eq!((listed.len(), &details.released_by_force), (1, &None), "round {round}");
+        assert!(next.is_held(), "round {round}: the next one is not touched");
+        next.release().await.expect("still its own to release");
+    }
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_waiter_is_removed_and_queues_again(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let nodes = [fixture.node().await, fixture.node().await];
+    let held = node.mutex("one").lock().await.expect("locked");
+    let mut waiting = Vec::new();
+    for (place, node) in nodes.iter().enumerate() {
+        let mutex = node.mutex("one");
+        waiting.push(spawn(async move { mutex.lock().await }));
+        observer.wait_for_len("one", place + 2).await;
+    }
+    let before = ids(&node, "one").await;
+    let removed = before[1];
+    let released = node.admin().force_release_entry(Recipe::Mutex, "one", removed, "a test").await;
+    assert_eq!(released.expect("removed"), Released::ByForce);
+    let after = soon("it queues again", async {
+        loop {
+            let now = ids(&node, "one").await;
+            if now.len() == 3 {
+                return now;
+            }
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    assert_eq!(after[..2], [before[0], before[2]], "the others stay in their places");
+    assert!(!before.contains(&after[2]), "as a new entry, at the end");
+    assert!(held.is_held());
+    held.release().await.expect("released");
+    let [first, second] = <[_; 2]>::try_from(waiting).expect("two");
+    let next = soon("the other is next", second).await.expect("no panic").expect("locked");
+    assert!(!first.is_finished());
+    next.release().await.expect("released");
+    let last = soon("then the one that was removed", first).await.expect("no panic").expect("locked");
+    last.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}

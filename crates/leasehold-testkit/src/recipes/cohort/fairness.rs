@@ -1,0 +1,131 @@
+//! Who else wants the lock.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use leasehold_core::{Cohort, Kind, Mode};
+use tokio::sync::watch;
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::sleep;
+
+use super::{LONG, unlimited_cohort};
+use crate::contract::TestService;
+use crate::fixture::{Fixture, soon, spawn};
+use crate::recipes::common::ForeignEntry;
+
+/// Counted are the turns that begin between the answer to somebody else's enqueue and the moment when nobody is ahead of him.
+pub(super) async fn other_contenders_wait_at_most_max_turns(service: Arc<dyn TestService>) {
+    const MAX_TURNS: u32 = 5;
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    for linger in [Duration::ZERO, LONG] {
+        let mutex =
+            node.mutex("one").cohort(Cohort::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
+        // One that comes back at once, so that the lock also rests at times, or several that always wait.
+        for tasks in [1, 4] {
+            let ((turns, mut told), enough) = (watch::channel(0_u32), Arc::new(AtomicBool::new(false)));
+            let mut workers = JoinSet::new();
+            for _ in 0..tasks {
+                let (mutex, turns, enough) = (mutex.clone(), turns.clone(), enough.clone());
+                workers.spawn(async move {
+                    while !enough.load(Ordering::SeqCst) {
+                        let guard = mutex.lock().await.expect("locked");
+                        turns.send_modify(|turns| *turns += 1);
+                        yield_now().await;
+                        drop(guard);
+                    }
+                });
+            }
+            for _ in 0..10 {
+                // He comes while they take turns, not before.
+                told.mark_unchanged();
+                soon("a turn begins", told.changed()).await.expect("there is more to come");
+                let other =
+                    ForeignEntry::enqueue(observer.queue_of(Kind::Lock, "one"), Mode::Exclusive).await;
+                let before = *told.borrow();
+                soon("his turn comes", other.wait_until_first()).await;
+                let waited = *told.borrow() - before;
+                assert!(waited <= MAX_TURNS, "waited for {waited} turns");
+                other.remove().await;
+            }
+            enough.store(true, Ordering::SeqCst);
+            soon("they end", workers.join_all()).await;
+        }
+    }
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn lingering_ends_when_another_contender_enqueues(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let (mutex, plain) = (node.mutex("one").cohort(unlimited_cohort()), other.mutex("one"));
+    let mut last = None;
+    for round in 0..10 {
+        let guard = mutex.lock().await.expect("locked");
+        assert!(last < Some(guard.fencing_token()));
+        guard.release().await.expect("released");
+        if round % 2 == 0 {
+            // It has lingered for a while, or only just begun to.
+            sleep(Duration::from_millis(100)).await;
+        }
+        let guard = soon("it is given up", plain.lock()).await.expect("locked");
+        last = Some(guard.fencing_token());
+        guard.release().await.expect("released");
+    }
+    // A task of the same process that is no member is somebody else too.
+    drop(mutex.lock().await.expect("locked"));
+    soon("it is given up", node.mutex("one").lock())
+        .await
+        .expect("locked")
+        .release()
+        .await
+        .expect("released");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn lingering_ends_on_a_release_request(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let (mutex, plain) = (node.mutex("one").cohort(unlimited_cohort()), other.mutex("one"));
+    drop(mutex.lock().await.expect("locked"));
+    assert!(plain.ask_to_release("a test").await.expect("answered"));
+    fixture.wait_until_empty().await;
+    // Whose turn it is hears of it, and it ends with that turn, whoever waits.
+    let guard = mutex.lock().await.expect("locked");
+    let waiting = spawn({
+        let mutex = mutex.clone();
+        async move { mutex.lock().await }
+    });
+    assert!(plain.ask_to_release("a test").await.expect("answered"));
+    assert_eq!(soon("the holder hears of it", guard.asked_to_release()).await, "a test");
+    assert!(guard.is_held() && guard.is_asked_to_release());
+    let asked = guard.fencing_token();
+    guard.release().await.expect("released");
+    let next = soon("the wait goes on", waiting).await.expect("no panic").expect("locked");
+    assert!(next.fencing_token().order() > asked.order() && !next.is_asked_to_release());
+    drop((next, mutex));
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(service: Arc<dyn TestService>) {
+    const MAX_TIME: Duration = Duration::from_millis(600);
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
+    let mutex = node.mutex("one").cohort(Cohort::new().max_time(MAX_TIME).linger(LONG));
+    let lingers = async {
+        loop {
+            let before = mutex.lock().await.expect("locked").fencing_token();
+            sleep(MAX_TIME * 2).await;
+            let after = mutex.lock().await.expect("locked").fencing_token();
+            assert!(after > before);
+            // A service that answers too late has it given up, which is sound too.
+            if after.order() == before.order() {
+                return;
+            }
+        }
+    };
+    soon("the service is asked whether somebody else is there, and answers in time", lingers).await;
+    drop(mutex);
+    fixture.wait_until_empty().await;
+}

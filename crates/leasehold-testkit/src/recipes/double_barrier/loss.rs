@@ -1,0 +1,157 @@
+//! Parties that die, give up, or lose their session.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::ErrorKind;
+use tokio::time::sleep;
+
+use super::{
+    KIND, abort_party, assert_peer_lost, enter_all, join_party, leave_all, spawn_enter, spawn_leave,
+    wait_until_empty,
+};
+use crate::call_counter::CallCounter;
+use crate::contract::TestService;
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon};
+use crate::polls::poll_times;
+
+/// The parties that wait, one a coordinator, do so knowing of so many: who has never seen another one does not miss it.
+async fn wait_until_parties_seen<const N: usize>(waiting: [&Arc<CallCounter>; N], parties: usize) {
+    soon("those that wait have seen each other", async {
+        while waiting.iter().any(|party| party.watched_queue_len() != parties) {
+            sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}
+
+pub(super) async fn a_party_that_dies_inside(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let mut killable = fixture.killable_node().await;
+    let [a, b, dead] = enter_all([&node, &other, &killable.coordinator]).await;
+    let early = spawn_leave(a);
+    killable.kill();
+    assert_peer_lost(join_party("the one that waits to be out", early).await);
+    assert_peer_lost(join_party("and the one that works on", spawn_leave(b)).await);
+    assert!(!dead.is_held());
+    drop(dead);
+    let parties = enter_all([&node, &other, &node]).await;
+    leave_all(parties).await;
+    wait_until_empty(&fixture).await;
+}
+
+pub(super) async fn a_party_that_dies_while_it_waits(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let ((node, here), (other, there)) = (fixture.counting_node().await, fixture.counting_node().await);
+    let observer = fixture.observer().await;
+    let mut killable = fixture.killable_node().await;
+    let dead = spawn_enter(&killable.coordinator, 4);
+    observer.wait_for_len_of(KIND, "one", 1).await;
+    let waiting = [spawn_enter(&node, 4), spawn_enter(&other, 4)];
+    observer.wait_for_len_of(KIND, "one", 3).await;
+    wait_until_parties_seen([&here, &there], 3).await;
+    killable.kill();
+    for party in waiting {
+        assert_peer_lost(join_party("those that wait are told", party).await);
+    }
+    assert_eq!(dead.await.expect("no panic").expect_err("its driver is gone").kind(), ErrorKind::DriverGone);
+    a_party_dies_before_its_round(&fixture).await;
+    // All of them at once, while the entries of before may still be there.
+    let parties = enter_all([&node, &other, &node, &other]).await;
+    leave_all(parties).await;
+    wait_until_empty(&fixture).await;
+}
+
+/// It waits for the end of a round that it is not in; the one beside it must not wait for it afterwards.
+async fn a_party_dies_before_its_round(fixture: &Fixture) {
+    let ((node, here), other) = (fixture.counting_node().await, fixture.node().await);
+    let observer = fixture.observer().await;
+    observer.wait_for_len_of(KIND, "one", 0).await;
+    let mut killable = fixture.killable_node().await;
+    let [a, b] = enter_all([&node, &other]).await;
+    let dead = spawn_enter(&killable.coordinator, 2);
+    observer.wait_for_len_of(KIND, "one", 3).await;
+    let waits = spawn_enter(&node, 2);
+    observer.wait_for_len_of(KIND, "one", 4).await;
+    wait_until_parties_seen([&here], 4).await;
+    killable.kill();
+    observer.wait_for_len_of(KIND, "one", 3).await;
+    assert!(!waits.is_finished(), "the round before is not over");
+    leave_all([a, b]).await;
+    assert_peer_lost(join_party("it is told", waits).await);
+    assert_eq!(dead.await.expect("no panic").expect_err("its driver is gone").kind(), ErrorKind::DriverGone);
+    observer.wait_for_len_of(KIND, "one", 0).await;
+}
+
+pub(super) async fn a_party_that_gives_up(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    for _ in 0..3 {
+        // Anew, so that it has seen nobody yet.
+        let (other, there) = fixture.counting_node().await;
+        let (impatient, waits) = (spawn_enter(&node, 3), spawn_enter(&other, 3));
+        observer.wait_for_len_of(KIND, "one", 2).await;
+        wait_until_parties_seen([&there], 2).await;
+        abort_party(impatient);
+        assert_peer_lost(join_party("the one that waits is told", waits).await);
+        observer.wait_for_len_of(KIND, "one", 0).await;
+        // Out without a word.
+        let [a, b] = enter_all([&node, &other]).await;
+        drop(a);
+        assert_peer_lost(join_party("the one that leaves is told", spawn_leave(b)).await);
+        // Out with a word, whoever waits for the answer.
+        let [a, b] = enter_all([&node, &other]).await;
+        assert!(poll_times(a.leave(), 1, Duration::ZERO).await.is_none(), "not before the other one");
+        join_party("all are out", spawn_leave(b)).await.expect("the other one has left");
+        observer.wait_for_len_of(KIND, "one", 0).await;
+    }
+    wait_until_empty(&fixture).await;
+}
+
+pub(super) async fn the_barrier_is_usable_after_all_parties_die_inside(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let node = fixture.node().await;
+    let (mut first, mut second) = (fixture.killable_node().await, fixture.killable_node().await);
+    let parties = enter_all([&first.coordinator, &second.coordinator]).await;
+    first.kill();
+    second.kill();
+    // While the service still believes in the dead, and afterwards.
+    let [a, b] = enter_all([&node, &node]).await;
+    assert!(a.round() > parties[0].round());
+    leave_all([a, b]).await;
+    drop(parties);
+    wait_until_empty(&fixture).await;
+}
+
+pub(super) async fn a_lost_session_is_reported_to_the_party_and_its_peers(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let ((node, here), (other, there)) = (fixture.counting_node().await, fixture.counting_node().await);
+    let observer = fixture.observer().await;
+    let (lost, waits) = (spawn_enter(&node, 3), spawn_enter(&other, 3));
+    observer.wait_for_len_of(KIND, "one", 2).await;
+    // Whoever loses a session before that comes again, as after any wait.
+    wait_until_parties_seen([&here, &there], 2).await;
+    fixture.expire(&node).await;
+    let error = join_party("the loss is told", lost).await.expect_err("lost");
+    assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
+    assert!(error.loss_reason().is_some());
+    assert_peer_lost(join_party("and to the other", waits).await);
+    // Their entries count three parties as long as they are there.
+    observer.wait_for_len_of(KIND, "one", 0).await;
+    let [a, b] = enter_all([&node, &other]).await;
+    let held = a.held();
+    fixture.expire(&node).await;
+    soon("the one inside is told", held.lost()).await;
+    let error = join_party("an answer", spawn_leave(a)).await.expect_err("lost");
+    assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
+    assert_peer_lost(join_party("and the other", spawn_leave(b)).await);
+    let parties = enter_all([&node, &other]).await;
+    leave_all(parties).await;
+    // A shutdown ends the wait.
+    let waits = spawn_enter(&node, 2);
+    observer.wait_for_len_of(KIND, "one", 1).await;
+    node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    assert_eq!(join_party("an answer", waits).await.expect_err("shut down").kind(), ErrorKind::Closed);
+    wait_until_empty(&fixture).await;
+}

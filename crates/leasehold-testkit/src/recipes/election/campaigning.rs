@@ -1,0 +1,232 @@
+//! Candidacies, and how leaderships end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_core::{ErrorKind, LossReason};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::contract::TestService;
+use crate::fixture::{SHORT_TIMEOUT, TEST_TIMEOUT, assert_timed_out, spawn};
+use crate::polls::{poll_counts, poll_times};
+
+pub(super) async fn next_candidate_leads_after_crash_expiry_or_resignation(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let observer = fixture.observer().await;
+    let mut killable = fixture.killable_node().await;
+    let (second, third, fourth) = (fixture.node().await, fixture.node().await, fixture.node().await);
+    let leaders = LeaderHistory::default();
+    let dies = become_leader(&killable.coordinator, "first").await;
+    leaders.record(&dies);
+    let second_stands = spawn_campaign(&second, "second");
+    wait_for_candidates(&observer, 2).await;
+    let third_stands = spawn_campaign(&third, "third");
+    wait_for_candidates(&observer, 3).await;
+    let fourth_stands = spawn_campaign(&fourth, "fourth");
+    wait_for_candidates(&observer, 4).await;
+    let listed = election(&fourth).candidates().await.expect("answered");
+    let values: Vec<_> = listed.iter().map(|candidate| candidate.value()).collect();
+    assert_eq!(values, [&b"first"[..], b"second", b"third", b"fourth"], "in order");
+    assert_eq!(listed[0].fencing_token(), dies.fencing_token());
+    assert_eq!(listed[0].holder().pid, std::process::id());
+
+    killable.kill();
+    let expires = wait_until_elected(second_stands).await;
+    leaders.record(&expires);
+    fixture.expire(&second).await;
+    let resigns = wait_until_elected(third_stands).await;
+    // Ended from outside and not by its deadline, so it has to be told, and that takes its time.
+    let reason = soon("the loss is told", expires.lost()).await;
+    leaders.record(&resigns);
+    let reasons = [LossReason::SessionEnded, LossReason::EntryRemoved, LossReason::DeadlinePassed];
+    assert!(reasons.contains(&reason), "{reason:?}");
+    assert!(expires.resign().await.expect_err("lost").is_lost());
+    resigns.resign().await.expect("resigned");
+    let last = wait_until_elected(fourth_stands).await;
+    leaders.record(&last);
+    drop(last);
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_candidates_lost_session_grants_no_leadership(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let (leader, loser) = (fixture.node().await, fixture.node().await);
+    let observer = fixture.observer().await;
+    let leads = become_leader(&leader, "leader").await;
+    let losing = spawn_campaign(&loser, "loser");
+    wait_for_candidates(&observer, 2).await;
+    let mut sessions = loser.status();
+    let lost = sessions.borrow_and_update().session.clone();
+    fixture.expire(&loser).await;
+    soon("the next session", sessions.wait_for(|s| s.session.is_some() && s.session != lost))
+        .await
+        .expect("open");
+    wait_for_candidates(&observer, 2).await;
+    assert!(leads.is_held() && !losing.is_finished());
+    leads.resign().await.expect("resigned");
+    let next = wait_until_elected(losing).await;
+    assert!(next.is_held());
+    next.resign().await.expect("resigned");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_campaign_that_fails_leaves_nothing(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
+    for refused in [
+        election(&node).campaign(too_large.clone()).await,
+        election(&node).try_campaign(too_large.clone()).await.map(|_| unreachable!("too large")),
+    ] {
+        let error = refused.expect_err("too large");
+        assert_eq!((error.kind(), error.name()), (ErrorKind::TooLarge, Some(NAME)), "{error}");
+    }
+    let unnamed = node.election("");
+    assert_eq!(unnamed.campaign("x").await.expect_err("no name").kind(), ErrorKind::InvalidName);
+    assert_eq!(unnamed.leader().await.expect_err("no name").kind(), ErrorKind::InvalidName);
+    assert_eq!(unnamed.observe().expect_err("no name").kind(), ErrorKind::InvalidName);
+    fixture.wait_until_empty().await;
+
+    let leads = become_leader(&other, "leader").await;
+    assert!(election(&node).try_campaign("x").await.expect("answered").is_none());
+    assert_timed_out(election(&node).try_campaign_for("x", SHORT_TIMEOUT).await);
+    wait_for_candidates(&observer, 1).await;
+    let cancelled = spawn_campaign(&node, "x");
+    wait_for_candidates(&observer, 2).await;
+    cancelled.abort();
+    wait_for_candidates(&observer, 1).await;
+    let shut_down = spawn_campaign(&node, "x");
+    wait_for_candidates(&observer, 2).await;
+    node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    assert_eq!(shut_down.await.expect("no panic").expect_err("shut down").kind(), ErrorKind::Closed);
+    wait_for_candidates(&observer, 1).await;
+    assert!(leads.is_held());
+    leads.resign().await.expect("resigned");
+    fixture.wait_until_empty().await;
+}
+
+/// For each of the [`poll_counts`]: the future is dropped after so many polls, paced so that the polls fall into every stage of it.
+pub(super) async fn campaigns_dropped_at_every_poll(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let pace = Duration::from_micros(150);
+    for polls in poll_counts() {
+        let led = poll_times(election(&node).campaign("dropped"), polls, pace).await;
+        let finished = led.is_some();
+        drop(led.map(|led| led.expect("elected")));
+        become_leader(&other, "next").await.resign().await.expect("resigned");
+        if finished {
+            break;
+        }
+    }
+    fixture.wait_until_empty().await;
+    for polls in (1..30).chain([60, 120, 240, 480]) {
+        let leads = become_leader(&other, "leader").await;
+        let dropped = poll_times(election(&node).campaign("dropped"), polls, pace).await;
+        assert!(dropped.is_none(), "elected while another leads");
+        let next = spawn_campaign(&node, "next");
+        leads.resign().await.expect("resigned");
+        wait_until_elected(next).await.resign().await.expect("resigned");
+    }
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn resign_succeeds_after_a_failed_proclamation(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let leads = become_leader(&node, "leader").await;
+    let next = spawn_campaign(&other, "next");
+    wait_for_candidates(&fixture.observer().await, 2).await;
+    let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
+    let error = leads.proclaim(too_large).await.expect_err("too large");
+    assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
+    assert!(error.to_string().starts_with("proclaim \"one\" on "), "{error}");
+    assert!(leads.is_held());
+    service.cut().await;
+    let hung = tokio::time::timeout(service.ttl() / 8, leads.proclaim("unheard")).await;
+    assert!(hung.is_err(), "nobody answers, and the leadership lasts: {hung:?}");
+    service.heal().await;
+    assert!(leads.is_held(), "shorter than the TTL");
+    let leader = election(&other).leader().await.expect("answered").expect("somebody leads");
+    assert_eq!(leader.fencing_token(), leads.fencing_token());
+    leads.resign().await.expect("it knows what it resigns");
+    wait_until_elected(next).await.resign().await.expect("resigned");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_leader_removed_by_hand_can_campaign_again(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_session_kills();
+    let node = fixture.node().await;
+    let session = node.status().borrow().session.clone();
+    let mut before = become_leader(&node, "leader").await;
+    for _ in 0..3 {
+        wait_for_candidates(&fixture.observer().await, 1).await;
+        service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
+        assert_eq!(soon("the loss is told", before.lost()).await, LossReason::EntryRemoved);
+        assert!(!before.is_held());
+        let error = before.proclaim("x").await.expect_err("lost");
+        assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
+        let again = become_leader(&node, "again").await;
+        assert!(again.fencing_token() > before.fencing_token());
+        assert!(before.resign().await.expect_err("lost").is_lost());
+        assert!(again.is_held(), "the stale resignation is not its own");
+        before = again;
+    }
+    assert_eq!(node.status().borrow().session, session, "all on one session");
+    before.resign().await.expect("resigned");
+    fixture.wait_until_empty().await;
+}
+
+/// Candidates on both sides of a network that is cut for shorter and for longer than the TTL, while leaders resign, each of
+/// them at its own pace. (Who is ended by an administrator, not by its own deadline, has to be told; that is no case of these.)
+pub(super) async fn never_two_leaders_at_once_across_cuts(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_expiry();
+    let (leaders, stop) = (LeaderHistory::default(), CancellationToken::new());
+    let mut candidates = Vec::new();
+    for nth in 0_u32..4 {
+        let node = if nth < 3 { fixture.node().await } else { fixture.direct_node().await };
+        let (leaders, stop) = (leaders.clone(), stop.clone());
+        candidates.push(spawn(async move {
+            let election = election(&node);
+            while !stop.is_cancelled() {
+                let leadership = tokio::select! {
+                    leadership = election.campaign("candidate") => leadership.expect("elected"),
+                    () = stop.cancelled() => break,
+                };
+                leaders.record(&leadership);
+                // Some are lost, some resigned, some dropped.
+                let tenure = Duration::from_millis(40 + 90 * u64::from(nth));
+                tokio::select! {
+                    _ = leadership.lost() => {}
+                    () = sleep(tenure) => {}
+                    () = stop.cancelled() => {}
+                }
+                match nth % 2 {
+                    0 => drop(leadership),
+                    _ => drop(leadership.resign().await),
+                }
+            }
+            drop(election);
+            node
+        }));
+    }
+    for _ in 0..2 {
+        service.cut().await;
+        sleep(service.ttl() / 6).await;
+        service.heal().await;
+        sleep(service.ttl() / 6).await;
+        service.cut().await;
+        sleep(fixture.longer_than_the_ttl()).await;
+        service.heal().await;
+        sleep(service.ttl() / 4).await;
+    }
+    stop.cancel();
+    for candidate in candidates {
+        let node = soon("the candidate ends", candidate).await.expect("no two leaders");
+        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    }
+    assert!(leaders.count() > 6, "{} leaders are no test", leaders.count());
+    fixture.wait_until_empty().await;
+}

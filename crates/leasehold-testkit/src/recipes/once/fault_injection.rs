@@ -1,0 +1,125 @@
+//! A service that restarts or loses replies, a coordinator that shuts down.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use leasehold_core::{Coordinator, ErrorKind, Kind};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::sleep;
+
+use super::{Runner, expect_completed, run};
+use crate::contract::TestService;
+use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+
+pub(super) async fn waits_outlast_a_restart(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
+    let mut runner = Runner::start(&nodes[0]);
+    runner.wait_until_started().await;
+    let insist = |node: &Coordinator| {
+        let once = node.once("billing");
+        // Who finds its own place lost, or does not know whether its completion was recorded, comes again.
+        spawn(async move {
+            loop {
+                match run(&once, async { "another" }).await {
+                    Ok(done) => return done,
+                    Err(error) => assert!(
+                        matches!(
+                            error.kind(),
+                            ErrorKind::Lost | ErrorKind::Unavailable | ErrorKind::Indeterminate
+                        ),
+                        "{error}"
+                    ),
+                }
+            }
+        })
+    };
+    let others = [insist(&nodes[1]), insist(&nodes[2])];
+    let only_waiting = spawn({
+        let once = nodes[1].once("billing");
+        async move { once.wait().await }
+    });
+    fixture.observer().await.wait_for_len_of(Kind::OnceRun, "billing/", 3).await;
+    service.restart().await;
+    let first = runner.finish_with("first").await;
+    let mut done = Vec::new();
+    for other in others {
+        done.push(soon("everybody has it", other).await.expect("no panic"));
+    }
+    done.push(soon("everybody has it", only_waiting).await.expect("no panic").expect("the wait ends well"));
+    // A restart that takes longer than the TTL costs it its place; then it finds what another one has completed.
+    done.extend(first);
+    assert!(
+        done.iter()
+            .all(|each| each.result() == done[0].result() && each.completed_at() == done[0].completed_at())
+    );
+    assert!(done.iter().filter(|each| each.ran_here()).count() <= 1);
+    for node in &nodes {
+        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    }
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_shutdown_waits_for_the_run(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, other) = (fixture.node().await, fixture.node().await);
+    let once = node.once("billing");
+    let (begun, beginning) = oneshot::channel();
+    let running = spawn(async move {
+        once.run(|held| async move {
+            let _ = begun.send(());
+            held.cancellation_token().cancelled().await;
+            Ok::<_, Infallible>("brought to its end")
+        })
+        .await
+    });
+    soon("the work begins", beginning).await.expect("begun");
+    soon("the shutdown waits", node.shutdown(TEST_TIMEOUT)).await.expect("the work has ended");
+    let done = running.await.expect("no panic").expect("recorded").expect("done");
+    assert!(done.ran_here());
+    assert_eq!(expect_completed(&other.once("billing")).await.result(), "brought to its end");
+    let error = run(&node.once("next"), async { "" }).await.expect_err("closed");
+    assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn a_completion_over_lost_replies(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    for round in 0..3 {
+        let name = round.to_string();
+        let (mine, theirs) =
+            (node.once("billing").occurrence(&name), other.once("billing").occurrence(&name));
+        let cut = Notify::new();
+        let healing = async {
+            cut.notified().await;
+            sleep(service.ttl() / 10).await;
+            service.heal().await;
+        };
+        let running = run(&mine, async {
+            service.cut_replies().await;
+            cut.notify_one();
+            "mine"
+        });
+        let (ran, ()) = soon("it is answered", async { tokio::join!(running, healing) }).await;
+        let done = soon("it is done", run(&theirs, async { "theirs" })).await.expect("done");
+        match ran {
+            Ok(mine) => assert!(mine.ran_here() && done.result() == "mine"),
+            Err(error) => {
+                assert!(
+                    matches!(
+                        error.kind(),
+                        ErrorKind::Lost | ErrorKind::Unavailable | ErrorKind::Indeterminate
+                    ),
+                    "{error}"
+                );
+                let recorded = done.result() == "mine";
+                assert!(
+                    !recorded || error.kind() == ErrorKind::Indeterminate,
+                    "recorded, and yet told: {error}"
+                );
+            }
+        }
+        assert_eq!(expect_completed(&mine).await.result(), done.result());
+    }
+}

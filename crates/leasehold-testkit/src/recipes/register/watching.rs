@@ -1,0 +1,56 @@
+//! Changes that are followed.
+
+use std::sync::Arc;
+
+use futures::StreamExt;
+use leasehold_core::{ErrorKind, VersionedValue};
+
+use crate::contract::TestService;
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_pending, soon, spawn};
+
+pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_cuts();
+    let (node, other) = (fixture.node().await, fixture.direct_node().await);
+    let (register, theirs) = (node.register("one"), other.register("one"));
+    let mut watch = std::pin::pin!(register.watch());
+    assert_eq!(soon("the value as it is", watch.next()).await.expect("goes on").expect("read"), None);
+    assert_pending("nothing has changed", watch.next()).await;
+    assert_pending("nothing has changed", register.changed(0)).await;
+    for disturb in ["nothing", "a cut", "a restart", "a lost session"] {
+        let before = theirs.read().await.expect("read").map_or(0, |seen| seen.version);
+        let changed = spawn({
+            let register = register.clone();
+            async move { register.changed(before).await }
+        });
+        match disturb {
+            "a cut" => service.cut().await,
+            "a restart" => service.restart().await,
+            "a lost session" => fixture.expire(&node).await,
+            _ => {}
+        }
+        let version = soon("written", async {
+            loop {
+                match theirs.write(disturb).await {
+                    Ok(version) => return version,
+                    Err(error) => assert!(
+                        matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate),
+                        "{error}"
+                    ),
+                }
+            }
+        })
+        .await;
+        service.heal().await;
+        let expected = VersionedValue { value: disturb.into(), version };
+        let changed = soon("it is told", changed).await.expect("no panic").expect("the wait goes on");
+        assert_eq!(changed.expect("written").value, disturb);
+        soon("the stream comes to it", async {
+            while watch.next().await.expect("goes on").expect("read").as_ref() != Some(&expected) {}
+        })
+        .await;
+    }
+    soon("the coordinator is shut down", node.shutdown(TEST_TIMEOUT)).await.expect("nothing is held");
+    let error = soon("told", watch.next()).await.expect("an error first").expect_err("closed");
+    assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
+    assert!(soon("the end", watch.next()).await.is_none());
+}

@@ -1,0 +1,73 @@
+//! What others put into the queue, and names that cannot be used.
+
+use std::sync::Arc;
+
+use leasehold_core::{ErrorKind, Kind, Mode};
+
+use super::sharing::{expect_granted, spawn_read, spawn_write};
+use crate::contract::TestService;
+use crate::fixture::Fixture;
+use crate::recipes::common::{ForeignEntry, assert_still_waiting};
+
+pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let (node, observer) = (fixture.node().await, fixture.observer().await);
+    let lock = node.rw_lock("one");
+    for granted_says_the_stranger in [false, true] {
+        let mode = Mode::Permits { count: 1, limit: 9, granted: granted_says_the_stranger };
+        let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::RwLock, "one"), mode).await;
+        assert!(lock.try_read().await.expect("answered").is_none());
+        assert!(lock.try_write().await.expect("answered").is_none());
+        let mut reader = spawn_read(lock.clone());
+        observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+        let mut writer = spawn_write(lock.clone());
+        observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+        assert_still_waiting("a reader beside what is neither", &mut reader).await;
+        foreign.remove().await;
+        let reader = expect_granted("the stranger is gone", reader).await;
+        assert_still_waiting("a writer beside a reader", &mut writer).await;
+        reader.release().await.expect("released");
+        expect_granted("everybody is gone", writer).await.release().await.expect("released");
+        observer.wait_for_len_of(Kind::RwLock, "one", 0).await;
+    }
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let lock = fixture.node().await.rw_lock("one");
+    service.insert_foreign_data(&fixture.path_of(Kind::RwLock, "one")).await;
+    let foreign = fixture.list_keys().await;
+    let tried = lock.try_write().await.expect("answered").expect("strangers do not hold it");
+    let reader = tried.downgrade().await.expect("still held");
+    let beside = lock.try_read().await.expect("answered").expect("nor do they write");
+    reader.release().await.expect("released");
+    beside.release().await.expect("released");
+    assert_eq!(fixture.list_keys().await, foreign, "and are left alone");
+}
+
+pub(super) async fn bad_names_are_refused(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    let node = fixture.node().await;
+    let too_long = "n".repeat(256);
+    for bad in ["", &too_long, "a\0b", "a\nb"] {
+        let lock = node.rw_lock(bad);
+        for error in [
+            lock.read().await.expect_err(bad),
+            lock.write().await.expect_err(bad),
+            lock.try_read().await.expect_err(bad),
+            lock.try_write().await.expect_err(bad),
+            lock.with_write(|_held| async {}).await.expect_err(bad),
+        ] {
+            assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(bad)));
+        }
+    }
+    // The names of the kinds are kept apart.
+    let lock = node.rw_lock("one").try_write().await.expect("answered").expect("free");
+    let mutex = node.mutex("one").try_lock().await.expect("answered").expect("another thing of that name");
+    let permit = node.semaphore("one", 1).try_acquire().await.expect("answered").expect("another again");
+    lock.release().await.expect("released");
+    mutex.release().await.expect("released");
+    permit.release().await.expect("released");
+    fixture.wait_until_empty().await;
+}

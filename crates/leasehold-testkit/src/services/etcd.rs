@@ -1,0 +1,135 @@
+//! The world of etcd.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use leasehold_core::{KeyPath, LockBackend};
+
+use super::server_pool::{PooledServer, ServerPool};
+use crate::base64;
+use crate::contract::TestService;
+use crate::proxy::Proxy;
+use crate::servers::{EtcdServer, ServerOptions};
+
+static POOL: ServerPool<EtcdServer> = ServerPool::new();
+
+/// An etcd server of its own, behind a proxy.
+pub struct EtcdTestService {
+    server: PooledServer<EtcdServer>,
+    proxy: Proxy,
+    connect: fn(&str) -> Arc<dyn LockBackend>,
+}
+
+impl EtcdTestService {
+    /// Reuses a server that an earlier world of this process has left, after emptying it. If there is none, starts one.
+    /// `connect` makes the backend for a server at `host:port`.
+    pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
+        let server = POOL.reuse_or_start(reset_server, EtcdServer::start(ServerOptions::default())).await;
+        let proxy = Proxy::start(&server.endpoint()).await;
+        Self { server, proxy, connect }
+    }
+
+    async fn put(&self, key: &str, value: &[u8]) {
+        let (key, value) = (base64::encode(key.as_bytes()), base64::encode(value));
+        self.server.gateway("/v3/kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#)).await;
+    }
+}
+
+/// Revokes all leases, and deletes all keys.
+async fn reset_server(server: &EtcdServer) -> io::Result<()> {
+    let leases = server.try_gateway("/v3/lease/leases", "{}").await?;
+    for lease in leases.split(r#""ID":""#).skip(1).filter_map(|rest| rest.split_once('"')) {
+        server.try_gateway("/v3/lease/revoke", &format!(r#"{{"ID":"{}"}}"#, lease.0)).await?;
+    }
+    // From the first key to the last.
+    server.try_gateway("/v3/kv/deleterange", r#"{"key":"AA==","range_end":"AA=="}"#).await.map(drop)
+}
+
+/// The range of the keys that begin with `prefix`, as members of a JSON object. The prefix is no run of 0xff bytes.
+fn range(prefix: &str) -> String {
+    let mut end = prefix.as_bytes().to_vec();
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    format!(r#""key":"{}","range_end":"{}""#, base64::encode(prefix.as_bytes()), base64::encode(&end))
+}
+
+#[async_trait]
+impl TestService for EtcdTestService {
+    fn name(&self) -> &'static str {
+        "etcd"
+    }
+
+    fn backend(&self) -> Arc<dyn LockBackend> {
+        (self.connect)(&self.proxy.endpoint())
+    }
+
+    fn direct_backend(&self) -> Arc<dyn LockBackend> {
+        (self.connect)(&self.server.endpoint())
+    }
+
+    /// Long enough for a busy machine to renew the session in time.
+    fn ttl(&self) -> Duration {
+        Duration::from_secs(5)
+    }
+
+    async fn expire_session(&self, id: &str) {
+        let id = i64::from_str_radix(id, 16).unwrap_or_else(|_| panic!("{id:?} is no lease's"));
+        self.server.gateway("/v3/kv/lease/revoke", &format!(r#"{{"ID":"{id}"}}"#)).await;
+    }
+
+    async fn remove_queue(&self, path: &KeyPath) {
+        self.server.gateway("/v3/kv/deleterange", &format!("{{{}}}", range(&format!("{path}/")))).await;
+    }
+
+    async fn insert_foreign_data(&self, path: &KeyPath) {
+        self.put(&format!("{path}/"), b"").await;
+        self.put(&format!("{path}/694d7f0d8ac2a31e"), b"an entry of Go's").await;
+        self.put(&format!("{path}/1-0"), b"\xff\0\n").await;
+        self.put(&format!("{path}/1-0/x"), b"x\n").await;
+        self.put(&format!("{path}/01-0"), b"0123456789abcdef0123456789abcdef x\n").await;
+    }
+
+    async fn list_keys(&self, prefix: &str) -> Vec<String> {
+        let query = format!(r#"{{{},"keys_only":true}}"#, range(prefix));
+        let answer = self.server.gateway("/v3/kv/range", &query).await;
+        let keys = answer.split(r#""key":""#).skip(1).filter_map(|rest| rest.split_once('"'));
+        keys.map(|(key, _)| {
+            let bytes = base64::decode(key).unwrap_or_else(|| panic!("{key:?} is not in base64"));
+            String::from_utf8_lossy(&bytes).into_owned()
+        })
+        .filter(|key| !key.contains("/!sessions/"))
+        .collect()
+    }
+
+    async fn cut(&self) {
+        self.proxy.cut();
+    }
+
+    async fn heal(&self) {
+        self.proxy.heal();
+    }
+
+    /// Whoever connects anew hears as little.
+    async fn cut_replies(&self) {
+        self.proxy.cut_after_reply_bytes(0);
+        self.proxy.drop_replies();
+    }
+
+    async fn restart(&self) {
+        self.server.kill().await;
+        self.server.restart().await;
+    }
+
+    /// Up to the newest revision.
+    async fn compact(&self) {
+        let query = format!(r#"{{{},"count_only":true}}"#, range("x"));
+        let answer = self.server.gateway("/v3/kv/range", &query).await;
+        let revision = answer.split_once(r#""revision":""#).and_then(|(_, rest)| rest.split_once('"'));
+        let (revision, _) = revision.unwrap_or_else(|| panic!("{answer} has no revision"));
+        let compaction = format!(r#"{{"revision":"{revision}","physical":true}}"#);
+        self.server.gateway("/v3/kv/compaction", &compaction).await;
+    }
+}

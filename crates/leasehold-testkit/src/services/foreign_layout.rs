@@ -1,0 +1,123 @@
+//! A world whose queues lie where another program has them, in that program's layout.
+//!
+//! # Implementation
+//!
+//! What is asked of a queue of the namespace goes to a queue of the service's at `laid-out/<path>`, in the layout; everything else goes to
+//! the world as it is. So the cases, which know names and no paths, run over the layout unchanged.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use leasehold_core::{
+    ClientLayout, ForeignQueueLayout, KeyPath, Kind, LockBackend, Namespace, Queue, Session,
+};
+
+use crate::contract::TestService;
+use crate::hooks::{BackendHooks, HookedBackend};
+
+/// Above the paths of all queues.
+const PATH_PREFIX: &str = "laid-out";
+
+/// A world, seen through a profile's layouts.
+pub struct ForeignLayoutService {
+    inner: Arc<dyn TestService>,
+    layout: ClientLayout,
+}
+
+impl ForeignLayoutService {
+    /// Of a world whose backends speak the profile.
+    pub fn new(service: Arc<dyn TestService>, layout: ClientLayout) -> Self {
+        Self { inner: service, layout }
+    }
+
+    fn with_layout(&self, backend: Arc<dyn LockBackend>) -> Arc<dyn LockBackend> {
+        Arc::new(HookedBackend::new(backend, self.layout))
+    }
+}
+
+/// Where the queue lies, as a path of ours.
+fn prefixed_path(path: &KeyPath) -> KeyPath {
+    let (namespace, kind, segment) = parts(path);
+    let namespace = Namespace::parse(&format!("{PATH_PREFIX}/{namespace}")).expect("a sound namespace");
+    KeyPath::from_listing(&namespace, kind, segment).expect("a sound name")
+}
+
+fn parts(path: &KeyPath) -> (&str, Kind, &str) {
+    let (rest, segment) = path.as_str().rsplit_once('/').expect("a path of a namespace");
+    let (namespace, kind) = rest.rsplit_once('/').expect("a path of a namespace");
+    let kind = Kind::QUEUES.into_iter().find(|known| known.segment() == kind).expect("a queue's path");
+    (namespace, kind, segment)
+}
+
+#[async_trait]
+impl TestService for ForeignLayoutService {
+    fn name(&self) -> &'static str {
+        self.inner.name()
+    }
+
+    fn backend(&self) -> Arc<dyn LockBackend> {
+        self.with_layout(self.inner.backend())
+    }
+
+    fn direct_backend(&self) -> Arc<dyn LockBackend> {
+        self.with_layout(self.inner.direct_backend())
+    }
+
+    fn ttl(&self) -> Duration {
+        self.inner.ttl()
+    }
+
+    async fn expire_session(&self, id: &str) {
+        self.inner.expire_session(id).await;
+    }
+
+    async fn remove_queue(&self, path: &KeyPath) {
+        self.inner.remove_queue(&prefixed_path(path)).await;
+    }
+
+    async fn insert_foreign_data(&self, path: &KeyPath) {
+        self.inner.insert_foreign_data(&prefixed_path(path)).await;
+    }
+
+    async fn list_keys(&self, prefix: &str) -> Vec<String> {
+        let above = format!("{PATH_PREFIX}/");
+        let laid_out = self.inner.list_keys(&format!("{above}{prefix}")).await;
+        let laid_out = laid_out.into_iter().filter_map(|key| Some(key.strip_prefix(&above)?.to_owned()));
+        // Tombstones are kept in the namespace.
+        self.inner.list_keys(prefix).await.into_iter().chain(laid_out).collect()
+    }
+
+    async fn cut(&self) {
+        self.inner.cut().await;
+    }
+
+    async fn heal(&self) {
+        self.inner.heal().await;
+    }
+
+    async fn cut_replies(&self) {
+        self.inner.cut_replies().await;
+    }
+
+    async fn restart(&self) {
+        self.inner.restart().await;
+    }
+
+    async fn compact(&self) {
+        self.inner.compact().await;
+    }
+}
+
+/// Puts the queues of a backend into the layout of this profile.
+impl BackendHooks for ClientLayout {
+    fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
+        let (namespace, kind, _) = parts(path);
+        let namespace = Namespace::parse(namespace).expect("a namespace of ours");
+        // Only the prefix of etcd's layout may do without the slash.
+        let slash = if *self == Self::EtcdV3 { "" } else { "/" };
+        let there = format!("{slash}{}", prefixed_path(path));
+        let layout = ForeignQueueLayout::new(*self, kind);
+        session.queue(&KeyPath::verbatim(&namespace, layout, &there).expect("a sound path"))
+    }
+}

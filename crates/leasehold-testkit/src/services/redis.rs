@@ -1,0 +1,317 @@
+//! The worlds of Redis.
+
+use std::collections::{BTreeSet, HashSet};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use leasehold_core::{KeyPath, LockBackend};
+
+use super::server_pool::{PooledServer, ServerPool};
+use crate::contract::TestService;
+use crate::proxy::Proxy;
+use crate::servers::{
+    Redis, RedisClient, RedisCluster, RedisNode, RedisProtocol, RedisReply, RedisServer, Server,
+    ServerOptions,
+};
+use crate::test_timeout::TEST_TIMEOUT;
+
+/// Removes what begins with a queue's name, as an administrator might: without telling anybody.
+const REMOVE_QUEUE: &str = r"
+local members = redis.call('ZRANGEBYLEX', KEYS[1], '[' .. ARGV[1] .. '/', '(' .. ARGV[1] .. '0')
+for _, member in ipairs(members) do
+    local attempt = string.match(member, '[^/]*$')
+    local owner = string.match(redis.call('HGET', KEYS[2], attempt) or '', '^%d+ %d+ (%x+) ')
+    if owner then
+        redis.call('ZREM', KEYS[1], '!' .. owner .. '/e/' .. ARGV[1] .. '/' .. attempt)
+    end
+    redis.call('HDEL', KEYS[2], attempt, '=' .. attempt)
+    redis.call('ZREM', KEYS[1], member)
+end
+";
+
+/// Where a server is, as `host:port`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RedisAddress {
+    /// As the servers tell it.
+    pub advertised: String,
+    /// Where it is reached.
+    pub actual: String,
+}
+
+/// Makes a backend for servers.
+type Connect = Box<dyn Fn(&[RedisAddress]) -> Arc<dyn LockBackend> + Send + Sync>;
+
+static CLUSTER_POOL: ServerPool<Vec<Server<RedisNode>>> = ServerPool::new();
+
+/// One Redis server of its own, or a cluster, behind proxies.
+pub struct RedisTestService<S: RedisProtocol> {
+    servers: PooledServer<Vec<Server<S>>>,
+    proxies: Vec<Proxy>,
+    connect: Connect,
+    /// Which server had the keys that were asked for last.
+    last_server_index: AtomicUsize,
+}
+
+impl RedisTestService<Redis> {
+    /// Starts a server. `connect` makes the backend for one at `host:port`.
+    pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
+        let server = RedisServer::start(ServerOptions::default()).await;
+        Self::with_proxies(vec![server].into(), Box::new(move |servers| connect(&servers[0].actual))).await
+    }
+}
+
+impl RedisTestService<RedisNode> {
+    /// Reuses a cluster of three primaries that an earlier world of this process has left, after emptying it. If there is none, starts one.
+    /// `connect` makes the backend for its nodes.
+    pub async fn start_cluster(connect: fn(&[RedisAddress]) -> Arc<dyn LockBackend>) -> Self {
+        let start = async { RedisCluster::start(ServerOptions::default(), 0).await.into_nodes() };
+        let nodes = CLUSTER_POOL.reuse_or_start(async |nodes| reset_cluster(nodes).await, start).await;
+        Self::with_proxies(nodes, Box::new(connect)).await
+    }
+}
+
+impl<S: RedisProtocol> RedisTestService<S> {
+    async fn with_proxies(servers: PooledServer<Vec<Server<S>>>, connect: Connect) -> Self {
+        let mut proxies = Vec::new();
+        for server in servers.iter() {
+            proxies.push(Proxy::start(&server.endpoint()).await);
+        }
+        Self { servers, proxies, connect, last_server_index: AtomicUsize::new(0) }
+    }
+
+    /// Sends a command to the server that has its keys.
+    async fn command(&self, words: &[impl AsRef<[u8]>]) -> RedisReply {
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        let mut refusal = String::new();
+        while Instant::now() < deadline {
+            match self.try_command(words).await {
+                RedisReply::Error(told) => refusal = told,
+                reply => return reply,
+            }
+            // Nodes that were restarted serve nobody until they have agreed.
+            assert!(refusal.starts_with("CLUSTERDOWN"), "refused: {refusal}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        panic!("still refused after {TEST_TIMEOUT:?}: {refusal}");
+    }
+
+    async fn try_command(&self, words: &[impl AsRef<[u8]>]) -> RedisReply {
+        let known = self.last_server_index.load(Ordering::Relaxed);
+        for (at, server) in self.servers.iter().enumerate().cycle().skip(known).take(self.servers.len()) {
+            match RedisClient::connect(&server.endpoint()).await.expect("it runs").command(words).await {
+                Ok(RedisReply::Error(refusal)) if refusal.starts_with("MOVED") => continue,
+                reply => {
+                    self.last_server_index.store(at, Ordering::Relaxed);
+                    return reply.expect("an answer");
+                }
+            }
+        }
+        panic!("nobody has these keys");
+    }
+
+    /// The keys of all servers that match a pattern of Redis's.
+    async fn keys(&self, pattern: &str) -> Vec<String> {
+        let mut keys = Vec::new();
+        for server in self.servers.iter() {
+            keys.extend(server.keys(pattern).await);
+        }
+        keys
+    }
+
+    /// What stands in a namespace, as paths: an entry, whatever there is of it, is one line;
+    /// tombstones have a `!`. What belongs to the sessions themselves is left out, as it is for services that keep it
+    /// elsewhere.
+    async fn entries(&self, namespace: &str) -> Vec<String> {
+        let key = |name: &str| key_of(namespace, name);
+        let mut members = self.command(&["ZRANGE", &key("index"), "0", "-1"]).await.texts();
+        members.extend(self.command(&["HKEYS", &key("entries")]).await.texts());
+        members
+            .retain(|member| !(member.starts_with('!') && member.ends_with('/') || member.starts_with('.')));
+        let attempt = |member: &str| member.rsplit(['/', '!', '=']).next().unwrap_or_default().to_owned();
+        let queued: HashSet<String> =
+            members.iter().filter(|m| !m.starts_with('!') && m.contains('/')).map(|m| attempt(m)).collect();
+        let lines = members.iter().filter_map(|member| {
+            let is_tombstone = member.starts_with('!') && !member.contains("/e/");
+            let is_queued = !member.starts_with('!') && member.contains('/');
+            match (is_tombstone, is_queued) {
+                (true, _) => Some(format!("{namespace}/!{}", attempt(member))),
+                (_, true) => Some(format!("{namespace}/{member}")),
+                // A trace of an entry that is listed, or of one that is not whole.
+                _ => (!queued.contains(&attempt(member))).then(|| format!("{namespace}/traces/{member}")),
+            }
+        });
+        lines.collect::<BTreeSet<String>>().into_iter().collect()
+    }
+}
+
+/// Deletes all keys, once the cluster is whole: a world may have restarted its nodes.
+async fn reset_cluster(nodes: &[Server<RedisNode>]) -> io::Result<()> {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    for node in nodes {
+        let mut client = RedisClient::connect(&node.endpoint()).await?;
+        while !is_cluster_healthy(&client.command(&["CLUSTER", "INFO"]).await?) {
+            if Instant::now() >= deadline {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        if let RedisReply::Error(refusal) = client.command(&["FLUSHALL", "SYNC"]).await? {
+            return Err(io::Error::other(refusal));
+        }
+    }
+    Ok(())
+}
+
+fn is_cluster_healthy(info: &RedisReply) -> bool {
+    matches!(info, RedisReply::Value(_))
+        && ["cluster_state:ok", "cluster_slots_ok:16384"].iter().all(|line| info.text().contains(line))
+}
+
+fn key_of(namespace: &str, name: &str) -> String {
+    format!("{{{namespace}}}:{name}")
+}
+
+/// The namespace of a path, and what is below it.
+fn split(path: &KeyPath) -> (&str, &str) {
+    let (kind, _) = path.as_str().rsplit_once('/').expect("a path has a name");
+    let (namespace, _) = kind.rsplit_once('/').expect("a path has a kind");
+    (namespace, &path.as_str()[namespace.len() + 1..])
+}
+
+#[async_trait]
+impl<S: RedisProtocol> TestService for RedisTestService<S> {
+    fn name(&self) -> &'static str {
+        "redis"
+    }
+
+    fn backend(&self) -> Arc<dyn LockBackend> {
+        let pairs = self.servers.iter().zip(&self.proxies);
+        let reached: Vec<_> = pairs
+            .map(|(server, proxy)| RedisAddress { advertised: server.endpoint(), actual: proxy.endpoint() })
+            .collect();
+        (self.connect)(&reached)
+    }
+
+    fn direct_backend(&self) -> Arc<dyn LockBackend> {
+        let directly = self.servers.iter().map(Server::endpoint);
+        let directly: Vec<_> = directly
+            .map(|endpoint| RedisAddress { advertised: endpoint.clone(), actual: endpoint })
+            .collect();
+        (self.connect)(&directly)
+    }
+
+    /// Long enough for a busy machine to renew the session in time.
+    fn ttl(&self) -> Duration {
+        Duration::from_secs(5)
+    }
+
+    async fn expire_session(&self, id: &str) {
+        for key in self.keys(&format!("{{*}}:session:{id}")).await {
+            self.command(&["DEL", &key]).await;
+        }
+    }
+
+    async fn remove_queue(&self, path: &KeyPath) {
+        let (namespace, queue) = split(path);
+        let (index, entries) = (key_of(namespace, "index"), key_of(namespace, "entries"));
+        self.command(&["EVAL", REMOVE_QUEUE, "2", &index, &entries, queue]).await;
+    }
+
+    async fn insert_foreign_data(&self, path: &KeyPath) {
+        let (namespace, queue) = split(path);
+        let attempt = "0123456789abcdef0123456789abcdef";
+        let order = "0000000000000001";
+        let key = |name: &str| key_of(namespace, name);
+        for member in [
+            format!("{queue}/").as_bytes(),
+            format!("{queue}/694d7f0d8ac2a31e").as_bytes(),
+            format!("{queue}/{order}/{attempt}").as_bytes(),
+            format!("{queue}/{order}/{}", attempt.to_uppercase()).as_bytes(),
+            format!("{queue}/{order}/{attempt}/x").as_bytes(),
+            &[queue.as_bytes(), b"/\xff\0\n"].concat(),
+            b"\xff",
+        ] {
+            self.command(&[b"ZADD", key("index").as_bytes(), b"0", member]).await;
+        }
+        for (field, value) in [
+            (attempt, &b"\xff\0\n"[..]),
+            (&attempt.to_uppercase(), b"x"),
+            ("fedcba9876543210fedcba9876543210", b"1 1 00 x elsewhere"),
+            ("", b""),
+        ] {
+            let (entries, of_value) = (key("entries"), format!("={field}"));
+            self.command(&[b"HSET", entries.as_bytes(), field.as_bytes(), value]).await;
+            self.command(&[b"HSET", entries.as_bytes(), of_value.as_bytes(), value]).await;
+        }
+        self.command(&["ZADD", &key("sessions"), "0", "no session", "+inf", "none either"]).await;
+        self.command(&["SET", &key(queue), "a stranger's"]).await;
+        for message in [&b"\xff"[..], b"hello", b"- 1 2", b""] {
+            let channel = key(&format!("queue:{queue}"));
+            self.command(&[b"PUBLISH", channel.as_bytes(), message]).await;
+        }
+    }
+
+    async fn list_keys(&self, prefix: &str) -> Vec<String> {
+        let mut keys = self.keys(&format!("{{{prefix}*")).await;
+        // The prefix may begin with a whole namespace.
+        for (end, _) in prefix.match_indices('/') {
+            keys.extend(self.keys(&format!("{{{}}}:*", &prefix[..end])).await);
+        }
+        let mut lines = Vec::new();
+        let mut namespaces = BTreeSet::new();
+        for key in keys {
+            let key = key.strip_prefix('{').unwrap_or(&key);
+            let Some((namespace, name)) = key.split_once("}:") else {
+                lines.push(key.to_owned());
+                continue;
+            };
+            match name.split_once(':').unwrap_or((name, "")) {
+                ("seq" | "sessions" | "session", _) => {}
+                ("index" | "entries", _) => {
+                    namespaces.insert(namespace.to_owned());
+                }
+                ("register", register) => lines.push(format!("{namespace}/{register}")),
+                _ => lines.push(format!("{namespace}/{name}")),
+            }
+        }
+        for namespace in namespaces {
+            lines.extend(self.entries(&namespace).await);
+        }
+        lines.retain(|line| line.starts_with(prefix));
+        lines
+    }
+
+    async fn cut(&self) {
+        self.proxies.iter().for_each(Proxy::cut);
+    }
+
+    async fn heal(&self) {
+        self.proxies.iter().for_each(Proxy::heal);
+    }
+
+    /// Whoever connects anew hears as little.
+    async fn cut_replies(&self) {
+        for proxy in &self.proxies {
+            proxy.cut_after_reply_bytes(0);
+            proxy.drop_replies();
+        }
+    }
+
+    async fn restart(&self) {
+        for server in self.servers.iter() {
+            server.kill().await;
+        }
+        for server in self.servers.iter() {
+            server.respawn().await;
+        }
+        for server in self.servers.iter() {
+            server.ready().await;
+        }
+    }
+
+    /// There is no history: after a gap in the messages the present state is read again.
+    async fn compact(&self) {}
+}

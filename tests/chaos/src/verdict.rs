@@ -1,0 +1,266 @@
+//! What the history checker says of a run, and what else has to be so.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{fmt, fs};
+
+use leasehold_history::{Checker, Event, EventKind, History, Report, read_files};
+
+use crate::availability::{Availability, OUTAGE};
+use crate::nemesis::Exemptions;
+use crate::operator::DIVERGED;
+use crate::page;
+use crate::progress::Progress;
+use crate::resource::{LogLine, cross_check};
+use crate::run::{Options, STALLED};
+use crate::scenario::Scenario;
+use crate::service::ServiceKind;
+
+/// How long it may take a process to hear of a loss: the longest timer of the library is one second, and the machine is busy.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// How much later than it happened the tap may see something, on a busy machine.
+const EVENT_LOG_LAG: Duration = Duration::from_millis(1500);
+
+/// By when etcd has a free lock granted, if it can serve.
+const ETCD_MAX_GRANT_DELAY: Duration = Duration::from_secs(2);
+
+/// In so much disturbed time somebody is stopped who holds, and goes on after another has held: some five of ten who are stopped do.
+const MIN_TIME_FOR_STALE_ACCESS: Duration = Duration::from_secs(75);
+
+/// With fewer faults a run has tested nothing: one for each 15 seconds of disturbance, and five for a long run.
+fn min_faults(disturbed_for: Duration) -> usize {
+    usize::try_from(disturbed_for.as_secs() / 15).map_or(5, |faults| faults.clamp(1, 5))
+}
+
+/// What a run left, besides the histories.
+#[derive(Debug)]
+pub struct Evidence {
+    /// What went wrong with processes.
+    pub problems: Vec<String>,
+    /// The sessions that the service has ended, and when.
+    pub expired: HashMap<String, u64>,
+    /// How long there were faults.
+    pub disturbed_for: Duration,
+    /// What the faults break by design.
+    pub exemptions: Exemptions,
+    /// Where the resource wrote down what it decided.
+    pub resource_log: PathBuf,
+    /// What was counted of what may not grow.
+    pub leak_summary: String,
+    /// How long it took.
+    pub took: Duration,
+}
+
+/// What is said of a run.
+#[derive(Debug)]
+pub struct Verdict {
+    /// Of which run.
+    pub title: String,
+    /// What the checker says.
+    pub report: Report,
+    /// The sessions that expired.
+    pub expiries: usize,
+    /// What is wrong beyond the history: processes, expiries that were not, accounts that differ.
+    pub problems: Vec<String>,
+    /// What else was measured, for a reader.
+    pub seen: String,
+    /// How long it took.
+    pub took: Duration,
+    /// Where everything is.
+    pub dir: PathBuf,
+    /// What repeats it.
+    pub command: String,
+}
+
+impl Verdict {
+    /// Whether nothing is wrong.
+    pub fn is_sound(&self) -> bool {
+        self.report.is_sound() && self.problems.is_empty()
+    }
+}
+
+impl Verdict {
+    /// The run in one line.
+    pub fn line(&self) -> String {
+        let report = &self.report;
+        let faults: Vec<usize> = injected_faults(report).map(|(_, count)| count).collect();
+        format!(
+            "{}: {} operations ({} unanswered), {} grants, {} losses, {} sessions expired, {} faults of {} kinds, \
+             {} stale operations rejected, {} violations, {:.0} s",
+            self.title,
+            report.operations,
+            report.unanswered,
+            report.grants,
+            report.losses,
+            self.expiries,
+            faults.iter().sum::<usize>(),
+            faults.len(),
+            report.stale_rejections,
+            report.violations.len() + self.problems.len(),
+            self.took.as_secs_f64(),
+        )
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let report = &self.report;
+        let faults: Vec<_> = report.faults.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+        writeln!(f, "{}", self.line())?;
+        write!(f, "  faults: {}", if faults.is_empty() { "none".to_owned() } else { faults.join(", ") })?;
+        if !self.seen.is_empty() {
+            write!(f, "\n  {}", self.seen)?;
+        }
+        for problem in &self.problems {
+            write!(f, "\n  {problem}")?;
+        }
+        for violation in report.violations.iter().take(10) {
+            write!(f, "\n  {violation}")?;
+        }
+        if !self.is_sound() {
+            write!(f, "\n  histories: {}\n  again: {}", self.dir.display(), self.command)?;
+        }
+        Ok(())
+    }
+}
+
+/// How long anybody may wait once nothing is disturbed: until the sessions of the dead have ended, if there are any, those who wait have a session again,
+/// and the tenures of all who are ahead are over.
+pub fn progress_bound(options: &Options, exemptions: &Exemptions) -> Duration {
+    let workload = &options.workload;
+    let tasks = u32::try_from(workload.processes * workload.sessions * workload.tasks).unwrap_or(u32::MAX);
+    let names = u32::try_from(workload.names * options.recipes.len()).unwrap_or(1).max(1);
+    // A tenure has at most two rests and four requests.
+    let tenures = (workload.longest_rest * 2 + Duration::from_millis(100)) * (tasks / names + 1);
+    let ended = if workload.steady { Duration::ZERO } else { options.ttl * 3 };
+    ended + Duration::from_secs(5) + tenures + exemptions.recovery
+}
+
+/// Judges a run by what it left.
+///
+/// # Errors
+/// If a history cannot be read.
+pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
+    let files: Vec<PathBuf> = fs::read_dir(&options.dir)
+        .map_err(|error| error.to_string())?
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .filter(|path| path.extension().is_some_and(|extension| extension == "jsonl"))
+        .collect();
+    let events =
+        read_files(files).map_err(|error| format!("{error}: {:?}", std::error::Error::source(&error)))?;
+    let log = fs::read_to_string(&evidence.resource_log).map_err(|error| error.to_string())?;
+    let log: Vec<LogLine> =
+        log.lines().map(serde_json::from_str).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+    let mut problems = evidence.problems;
+    problems.extend(cross_check(&log, &events));
+    let expiries = expiries(&evidence.expired, &events);
+    let min_expiries = (options.min_expiries)(evidence.disturbed_for);
+    if expiries < min_expiries {
+        problems.push(format!("{expiries} sessions have expired, and the run is about {min_expiries}"));
+    }
+    let mut seen = evidence.leak_summary;
+    if options.scenario == Scenario::Member {
+        let limit = if options.service == ServiceKind::Etcd { ETCD_MAX_GRANT_DELAY } else { options.ttl / 2 };
+        let availability = Availability::of(&events, options.ttl, limit);
+        problems.extend(availability.problems());
+        seen = availability.to_string();
+    } else if options.workload.steady {
+        let progress = Progress::of(&events);
+        problems.extend(progress.problems(progress_bound(options, &evidence.exemptions)));
+        seen = progress.to_string();
+    }
+    let history = History::new(events);
+    let mut checker = Checker::new()
+        .grace(GRACE)
+        .event_log_lag(EVENT_LOG_LAG + evidence.exemptions.event_log_lag)
+        .progress_within(progress_bound(options, &evidence.exemptions))
+        .also_documented("try", "Lost");
+    if options.service == ServiceKind::Redis || evidence.exemptions.two_holders {
+        checker = checker.without_mutual_exclusion();
+    }
+    if options.service == ServiceKind::ZooKeeper {
+        checker = checker.without_atomic_tries();
+    }
+    let long_enough = evidence.disturbed_for >= MIN_TIME_FOR_STALE_ACCESS;
+    if evidence.exemptions.only_the_fence && options.fenced && long_enough {
+        checker = checker.expect_stale_rejections(1);
+    }
+    let report = checker.check(&history);
+    let faults: usize = injected_faults(&report).map(|(_, count)| count).sum();
+    if faults < min_faults(evidence.disturbed_for) {
+        problems.push(format!("{faults} faults are too few to tell anything"));
+    }
+    let verdict = Verdict {
+        title: format!("{} {} seed {}", options.service.name(), options.name, options.seed),
+        report,
+        expiries,
+        problems,
+        seen,
+        took: evidence.took,
+        dir: options.dir.clone(),
+        command: command(options),
+    };
+    page::write(&verdict, &history).map_err(|error| error.to_string())?;
+    Ok(verdict)
+}
+
+/// The faults that were made, by kind.
+fn injected_faults(report: &Report) -> impl Iterator<Item = (&str, usize)> {
+    let faults = report.faults.iter().map(|(kind, count)| (kind.as_str(), *count));
+    faults.filter(|(kind, _)| ![STALLED, DIVERGED, OUTAGE].contains(kind))
+}
+
+/// What repeats a run.
+fn command(options: &Options) -> String {
+    let what = if options.scenario == Scenario::Faults { "fault" } else { "scenario" };
+    let mut command = format!(
+        "ci/chaos.sh --service {} --{what} {} --seed {} --minutes {:.1}",
+        options.service.name(),
+        options.name,
+        options.seed,
+        options.time.as_secs_f64() / 60.0
+    );
+    if options.recipes.len() == 1 && options.scenario == Scenario::Faults {
+        command.push_str(&format!(" --recipe {}", options.recipes[0].name()));
+    }
+    command
+}
+
+/// How many of these sessions have expired: not those that their owners had closed before. One that was lost first, as in an outage, was closed in vain.
+fn expiries(expired: &HashMap<String, u64>, events: &[Event]) -> usize {
+    let mut over: HashMap<&str, (u64, &str)> = HashMap::new();
+    for event in events {
+        if let EventKind::SessionLost { session, reason } = &event.kind {
+            over.entry(session).or_insert((event.at, reason));
+        }
+    }
+    let was_closed = |session: &str, at: u64| {
+        over.get(session).is_some_and(|(over, reason)| *reason == crate::worker::CLOSED && *over <= at)
+    };
+    expired.iter().filter(|(session, at)| !was_closed(session, **at)).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::worker::CLOSED;
+
+    #[test]
+    fn a_session_has_expired_unless_its_owner_closed_it_first() {
+        let lost = |session: &str, at, reason: &str| Event {
+            at,
+            process: "w0".into(),
+            kind: EventKind::SessionLost { session: session.into(), reason: reason.into() },
+        };
+        let expired = ["silent", "closed", "closed late", "in an outage"].map(|name| (name.to_owned(), 15));
+        let events = [
+            lost("closed", 14, CLOSED),
+            lost("closed late", 16, CLOSED),
+            lost("in an outage", 8, "DeadlinePassed"),
+            lost("in an outage", 8, CLOSED),
+        ];
+        assert_eq!(expiries(&expired.into(), &events), 3);
+    }
+}
