@@ -54,7 +54,8 @@ pub(crate) struct Limits {
 
 /// A duration on the command line.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|_| "it reads 30s, 500ms or 1h 30m".to_owned())
+    humantime::parse_duration(text)
+        .map_err(|_| "expected a time with a unit, such as 30s, 500ms or 1h30m".to_owned())
 }
 
 /// How the command came to its end.

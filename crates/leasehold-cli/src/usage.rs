@@ -39,7 +39,7 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
     {
         if arguments.iter().any(|word| word == "--") {
             return format!(
-                "{word:?} is one word too many: one NAME stands before -- (see {command} --help)"
+                "{word:?} is one word too many: one NAME stands before --, and a value with spaces needs quotes (see {command} --help)"
             );
         }
         return format!(
@@ -70,20 +70,21 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
         text.push_str(line.strip_prefix("tip: ").unwrap_or(line));
     }
     if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
-        && let Some((_, right)) = OTHER_TOOLS.iter().find(|(wrong, _)| wrong == word)
+        && let Some((_, ours)) = OTHER_TOOLS.iter().find(|(theirs, _)| theirs == word)
+        && subcommand.is_some_and(|found| found.get_arguments().any(|option| option.get_long() == Some(ours)))
     {
-        text = format!("unexpected argument '{word}' found; {right}");
+        text = format!("unexpected argument '{word}' found; this option is called --{ours} here");
     }
     format!("{text} (see {command} --help)")
 }
 
 /// Options of `flock`, `etcdctl` and `timeout`, and ours.
 const OTHER_TOOLS: [(&str, &str); 5] = [
-    ("--try", "not to wait is --no-wait"),
-    ("--nonblock", "not to wait is --no-wait"),
-    ("-n", "not to wait is --no-wait"),
-    ("--timeout", "how long to wait is --wait TIME"),
-    ("-w", "how long to wait is --wait TIME"),
+    ("--try", "no-wait"),
+    ("--nonblock", "no-wait"),
+    ("-n", "no-wait"),
+    ("--timeout", "wait"),
+    ("-w", "wait"),
 ];
 
 #[cfg(test)]
@@ -112,6 +113,8 @@ mod tests {
         assert!(!option.contains("as a value"), "{option}");
         let of_flock = error_line(&["run", "nightly", "-n", "--", "true"]);
         assert!(of_flock.contains("--no-wait"), "{of_flock}");
+        let of_doctor = error_line(&["doctor", "--timeout", "3s"]);
+        assert!(!of_doctor.contains("--wait"), "{of_doctor}");
         let value = error_line(&["run", "nightly", "--wait", "3x", "--", "true"]);
         assert!(value.contains("3x") && value.contains("30s"), "{value}");
         assert!(value.contains("(see leasehold run --help)"), "{value}");

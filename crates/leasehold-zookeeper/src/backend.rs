@@ -141,7 +141,8 @@ impl ZooKeeperBackend {
         create_namespace(&client, &options.namespace, &acl).await?;
         create_session_node(&client, &options.namespace, &acl).await.map_err(|error| {
             let remedy = format!(
-                "the nodes below /{} belong to another user, or to this one with another password; their owner can share them by the option share of the URL",
+                "this user needs the right to create nodes below /{}; if leasehold created them for another user or password, \
+                 that user can share them with the URL option share",
                 options.namespace.as_str()
             );
             open_error(error).with_remedy(BackendErrorKind::PermissionDenied, &remedy)

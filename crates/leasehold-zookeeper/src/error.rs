@@ -74,9 +74,12 @@ pub(crate) fn backend_error(what: &str, effect: Idempotency, error: Error) -> Ba
         BackendErrorKind::Unavailable => format!("{what}: no ZooKeeper server took the request"),
         BackendErrorKind::Indeterminate => format!("{what}: the reply was lost"),
         BackendErrorKind::SessionLost => format!("{what}: the ZooKeeper session is over"),
-        BackendErrorKind::Unauthenticated => format!(
-            "{what}: ZooKeeper does not accept the credentials; since 3.9 it takes those of auth=sasl only with -Dzookeeper.fips-mode=false"
-        ),
+        BackendErrorKind::Unauthenticated => {
+            let message = format!("{what}: ZooKeeper does not accept the credentials");
+            let remedy = "check the user and the password; a server that requires SASL needs auth=sasl in the URL, \
+                          and from version 3.9 also the setting -Dzookeeper.fips-mode=false";
+            return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
+        }
         BackendErrorKind::PermissionDenied => format!("{what}: ZooKeeper does not permit it"),
         _ => format!("{what}: ZooKeeper answered with an error: {error}"),
     };

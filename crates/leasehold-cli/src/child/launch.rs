@@ -46,55 +46,46 @@ pub(crate) fn launch(mut arguments: impl Iterator<Item = OsString>) -> CliResult
     ))
 }
 
-/// Why a program cannot be run, which the system's error tells of the program alone.
+/// Returns the system's error, with a hint where the error alone would mislead.
 fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
-    let path = Path::new(program);
-    let text = program.to_string_lossy();
-    if !text.contains('/') && path.exists() {
-        return format!("no command has this name; the file here is ./{text}");
-    }
-    if path.is_dir() {
+    let (path, text) = (Path::new(program), program.to_string_lossy());
+    if text.contains('/') && path.is_dir() {
         return "it is a directory".into();
     }
-    if let Some((program, arguments)) = text.split_once(' ')
-        && !path.exists()
-    {
-        // A shell would not find this path either: it may be the start of a file name with spaces.
-        let is_missing_path = program.contains('/')
-            && !program.contains('=')
-            && !program.contains(SHELL_SYNTAX)
-            && !is_command(program);
-        if text.contains(SHELL_SYNTAX) && !is_missing_path {
-            return format!(
-                "no command has this name; a shell runs it: sh -c '{}'",
-                text.replace('\'', r"'\''")
-            );
-        }
-        if is_command(program) {
-            return format!("no command has this name; without the quotes, {arguments:?} are its arguments");
-        }
+    if error.kind() != io::ErrorKind::NotFound {
+        return error.to_string();
     }
-    // The file is there and may be executed, so it is what runs it that is not.
-    let is_executable = rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok();
-    match fs::read(path) {
-        Ok(binary) if is_executable && binary.starts_with(b"\x7fELF") => {
-            format!("the loader that it needs cannot be run on this machine: {error}")
-        }
-        Ok(script) if is_executable && script.starts_with(b"#!") => {
-            let line = script[2..].split(|byte| *byte == b'\n').next().unwrap_or_default();
-            format!("the interpreter of its first line cannot be run: {:?}", String::from_utf8_lossy(line))
-        }
-        _ => error.to_string(),
+    // The file exists, so the missing file is the program that runs it.
+    if let Some(file) = find_executable(&text) {
+        let content = fs::read(file).unwrap_or_default();
+        let Some(script) = content.strip_prefix(b"#!") else {
+            return format!("the loader that it needs cannot be run on this machine: {error}");
+        };
+        let line = script.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        return format!(
+            "the interpreter of its first line cannot be run: {:?}",
+            String::from_utf8_lossy(line)
+        );
     }
+    if path.is_file() {
+        return format!("no command has this name; the file here is ./{text}");
+    }
+    // A file name with spaces looks like a command line, so the hint has a condition.
+    if text.contains(' ') {
+        let quoted = text.replace('\'', r"'\''");
+        return format!(
+            "{error}; if this is a command line and not one file name, a shell runs it: sh -c '{quoted}'"
+        );
+    }
+    error.to_string()
 }
 
-/// Characters that only a shell understands.
-const SHELL_SYNTAX: [char; 9] = ['&', '|', ';', '<', '>', '$', '`', '*', '~'];
-
-/// Whether there is a command of this name, or a file at this path.
-fn is_command(program: &str) -> bool {
+/// Returns the executable file of this name in `PATH`, or at this path.
+fn find_executable(program: &str) -> Option<PathBuf> {
     let folders = if program.contains('/') { None } else { std::env::var_os("PATH") };
-    std::env::split_paths(&folders.unwrap_or_default()).any(|folder| folder.join(program).is_file())
+    std::env::split_paths(&folders.unwrap_or_default())
+        .map(|folder| folder.join(program))
+        .find(|file| file.is_file() && rustix::fs::access(file, rustix::fs::Access::EXEC_OK).is_ok())
 }
 
 /// From now on this process ends with its parent; `false` if that has ended already.
@@ -110,4 +101,18 @@ fn exit_with_parent(parent: Option<i32>) -> Result<bool, CliError> {
 #[expect(clippy::unnecessary_wraps, reason = "as on Linux")]
 fn exit_with_parent(_parent: Option<i32>) -> Result<bool, CliError> {
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_file_gets_a_hint() {
+        for kind in [io::ErrorKind::ExecutableFileBusy, io::ErrorKind::PermissionDenied] {
+            for program in ["/bin/sh", "Cargo.toml", "a & b"] {
+                assert_eq!(explain_exec_error(program.as_ref(), &kind.into()), kind.to_string());
+            }
+        }
+    }
 }

@@ -61,7 +61,12 @@ impl Findings {
     /// Tells a problem that a request has met.
     fn report_error(&mut self, check: &str, error: &CliError) -> Result<(), CliError> {
         let (cause, remedy) = error.cause_and_remedy();
-        self.report_issue(Severity::Problem, check, cause, remedy.unwrap_or(remedy_of(error.status)))
+        self.report_issue(
+            Severity::Problem,
+            check,
+            cause,
+            remedy.unwrap_or(remedy_of(error.status, self.server_responded)),
+        )
     }
 
     fn print_finding(&self, check: &str, severity: &str, what: &str, remedy: &str) -> Result<(), CliError> {
@@ -98,7 +103,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     };
     if let Some(error) = server_report_error {
         let what = format!("the servers do not say what they are: {}", error.cause_and_remedy().0);
-        findings.report_issue(Severity::Note, "servers", &what, remedy_of(error.status))?;
+        findings.report_issue(Severity::Note, "servers", &what, remedy_of(error.status, true))?;
     }
     let status = coordinator.status().borrow().clone();
     let what = format!(
@@ -244,13 +249,16 @@ fn report_latency(
     }
 }
 
-fn remedy_of(status: u8) -> &'static str {
+fn remedy_of(status: u8, server_responded: bool) -> &'static str {
     match status {
+        UNAVAILABLE if server_responded => {
+            "a server responds, but the request is not served: see the findings above and the server's log, and check whether writes are paused or slow"
+        }
         UNAVAILABLE => {
             "see whether the service runs with a majority of its servers, whether this port is reached from here and is its port, and whether it uses TLS as the URL says"
         }
         NO_PERMISSION => {
-            "check the user, password and client certificate in the URL, and which commands and keys this user may use"
+            "check the user, password and client certificate in the URL, and which commands, keys and channels this user may use"
         }
         UNTRUSTED => {
             "see the authorities that are trusted (tls_ca), and the server's certificate: its hosts, its dates, who signed it, and whether it may be used as a server certificate"
@@ -281,8 +289,9 @@ mod tests {
     #[test]
     fn each_connection_error_has_a_remedy() {
         let status = |kind| CliError::from(Error::new(kind, "connect", "x")).status;
-        assert!(remedy_of(status(ErrorKind::Unavailable)).contains("port"));
-        assert!(remedy_of(status(ErrorKind::Unauthenticated)).contains("password"));
-        assert!(remedy_of(status(ErrorKind::Untrusted)).contains("tls_ca"));
+        assert!(remedy_of(status(ErrorKind::Unavailable), false).contains("port"));
+        assert!(!remedy_of(status(ErrorKind::Unavailable), true).contains("port"));
+        assert!(remedy_of(status(ErrorKind::Unauthenticated), false).contains("password"));
+        assert!(remedy_of(status(ErrorKind::Untrusted), false).contains("tls_ca"));
     }
 }

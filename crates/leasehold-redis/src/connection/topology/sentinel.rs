@@ -47,7 +47,8 @@ impl Sentinels {
         command.arg("GET-MASTER-ADDR-BY-NAME").arg(master);
         let answer = dialer.request_once(user.as_ref(), what, sentinel, &command).await.map_err(|error| {
             if error.kind() != BackendErrorKind::Unsupported {
-                return error;
+                let remedy = "sentinels have their own credentials: set sentinel_password in the URL";
+                return error.with_remedy(BackendErrorKind::Unauthenticated, remedy);
             }
             let kind = BackendErrorKind::InvalidConfig;
             let refused = BackendError::new(kind, format!("{what}: Redis at {sentinel} is no sentinel"));
