@@ -137,6 +137,7 @@ step install ci/install.sh gate
 step scripts scripts
 step format cargo fmt --all --check
 step manifests manifests
+step layers ci/layers.py
 step lint lint
 step documentation linted documentation
 step build build

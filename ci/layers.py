@@ -1,0 +1,97 @@
+#!/usr/bin/env python3
+"""Checks the imports of leasehold-core: none points up a layer, and no cycle has more than five files.
+
+The table in the crate's lib.rs defines the layers and their order. A path counts as an import of
+the file that defines the item, also behind a re-export. Comments and tests do not count.
+"""
+
+import re
+import sys
+from pathlib import Path
+
+SOURCES = Path(__file__).resolve().parent.parent / "crates/leasehold-core/src"
+MAX_CYCLE = 5
+USE = re.compile(r"\buse ([^;]+);")
+TEST_MODULE = re.compile(r"^#\[cfg\((?:any\()?test\b.*\n(?:#.*\n)*(?:pub\S* )?mod \w+(?:;| \{(?s:.*?)^\})", re.M)
+
+
+def read_modules(module=()):
+    """Yields the path and the code of a module, and of each module below it."""
+    base = SOURCES.joinpath(*module)
+    file = next(file for file in (base / "lib.rs", base / "mod.rs", base.with_suffix(".rs")) if file.exists())
+    code = TEST_MODULE.sub("", re.sub(r"(?m)^ *//.*\n", "", file.read_text()))
+    yield module, code
+    for child in re.findall(r"\bmod (\w+);", code):
+        yield from read_modules((*module, child))
+
+
+def used_paths(code):
+    """Yields the paths of all `use` declarations."""
+    for tree in USE.findall(code):
+        prefixes = [""]
+        for token in re.findall(r"[\w:*]+\{?|\}", re.sub(r" as \w+", "", tree)):
+            if token == "}":
+                prefixes.pop()
+            elif token.endswith("{"):
+                prefixes.append(prefixes[-1] + token[:-1])
+            else:
+                yield (prefixes[-1] + token).removesuffix("::self").split("::")
+
+
+def resolve(modules, module, path):
+    """Returns the module that defines `path`, as seen from `module`; `module` for a path of another crate."""
+    if not path:
+        return module
+    first, *rest = path
+    target = {"crate": (), "self": module, "super": module[:-1]}.get(first, (*module, first))
+    if target in modules:
+        return resolve(modules, target, rest)
+    # The imports of the file itself are not indented, those of an inner module are.
+    for imported in used_paths(re.sub(r"(?m)^ +use [^;]+;", "", modules[module])):
+        if imported[-1] == first and imported[0] != first:
+            return resolve(modules, module, imported + rest)
+    return module
+
+
+def imports_of(modules, module):
+    code = modules[module]
+    inline = {tuple(path.split("::")) for path in re.findall(r"\w+(?:::\w+)+", USE.sub("", code))}
+    return {resolve(modules, module, path) for path in [*used_paths(code), *inline]} - {module, ()}
+
+
+def reachable(imports, start):
+    found, pending = set(), {start}
+    while pending:
+        found |= pending
+        pending = {target for module in pending for target in imports[module]} - found
+    return found
+
+
+def main():
+    layers = re.findall(r"(?m)^//! \| `(\w+)` \|", (SOURCES / "lib.rs").read_text())
+    modules = dict(read_modules())
+    imports = {module: imports_of(modules, module) for module in modules if module}
+    if unknown := {module[0] for module in imports} - set(layers):
+        sys.exit(f"missing in the table of layers in lib.rs: {', '.join(sorted(unknown))}")
+
+    name = "::".join
+    problems = [
+        f"{name(module)} imports {name(target)}, which is in a higher layer"
+        for module, targets in imports.items()
+        for target in targets
+        if layers.index(target[0]) > layers.index(module[0])
+    ]
+    reach = {module: reachable(imports, module) for module in imports}
+    cycles = {frozenset(other for other in reach[module] if module in reach[other]) for module in imports}
+    problems += [
+        f"{len(cycle)} files import each other: {', '.join(sorted(map(name, cycle)))}"
+        for cycle in cycles
+        if len(cycle) > MAX_CYCLE
+    ]
+    if problems:
+        sys.exit("\n".join(sorted(problems)))
+    print(f"{len(imports)} files, no import points up, the largest cycle has {max(map(len, cycles))} files")
+
+
+if __name__ == "__main__":
+    main()
