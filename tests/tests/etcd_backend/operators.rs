@@ -4,12 +4,12 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, MemberAddOptions};
-use futures::future::select_all;
+use futures::future::{join_all, select_all};
 use leasehold_core::{
     AttemptIds, BackendErrorKind, Coordinator, ErrorKind, Kind, LockBackend, LossReason, Recipe,
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_testkit::servers::{EtcdCluster, EtcdServer, ServerOptions};
+use leasehold_testkit::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::fixture::*;
@@ -61,6 +61,31 @@ async fn a_frozen_follower_ends_no_session() {
 #[tokio::test]
 async fn a_frozen_leader_ends_no_session() {
     sessions_outlive(async |cluster| cluster.leader().await).await;
+}
+
+/// While its disk is slow and clients write, the leader of etcd 3.6 renews leases only at short moments.
+#[tokio::test]
+async fn a_leader_with_a_slow_disk_ends_no_session() {
+    // With the default of 1 s, the followers often elect another leader.
+    let cluster = EtcdCluster::start(ServerOptions::default().arg("--election-timeout=3000")).await;
+    let backend = backend_for_all_members(cluster.endpoints());
+    let (mut guards, mut writers) = (Vec::new(), Vec::new());
+    for number in 0..32 {
+        let builder = Coordinator::builder(backend.clone()).connect_timeout(Duration::from_secs(30));
+        let coordinator = builder.connect().await.unwrap();
+        guards.push(coordinator.mutex(format!("held/{number}")).lock().await.unwrap());
+        writers.push(async move {
+            loop {
+                drop(coordinator.mutex(format!("busy/{number}")).lock().await);
+                sleep(Duration::from_millis(100 + number * 10)).await;
+            }
+        });
+    }
+    let leader = cluster.node(cluster.leader().await);
+    let slow_disk = SyncFault::slow(leader.pid().unwrap(), Duration::from_secs(1)).await;
+    let _ = timeout(TTL * 3, join_all(writers)).await;
+    assert!(slow_disk.hits() > 0);
+    assert_eq!(guards.iter().filter(|guard| !guard.is_held()).count(), 0, "locks were lost");
 }
 
 #[tokio::test]

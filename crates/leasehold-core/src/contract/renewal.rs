@@ -6,9 +6,10 @@
 //!
 //! 1. A renewal is due when a third of the TTL has passed since the last answered one was sent, at once when `renew_now` is notified, and soon after
 //!    one that failed.
-//! 2. A renewal that has no answer after the [patience](renewal_timeout) makes the session suspect. Then another one is sent, and the earlier one stays open. So
-//!    a session outlives a connection that is broken, and also a service that takes long for each answer.
-//! 3. An answer counts from the time before its own request was sent. After it, the answers to earlier renewals can only prolong the session.
+//! 2. While no answer comes, another renewal is sent every `resend_interval`, and the earlier ones stay open. So a session outlives a broken
+//!    connection, a slow service, and a service that renews only at some moments.
+//! 3. The session is suspect after an error, and from the first resend after the [timeout](renewal_timeout).
+//! 4. An answer counts from the time before its own request was sent. After it, the answers to earlier renewals can only prolong the session.
 //!
 //! The loop ends with the session. Dropped, it leaves nothing but renewals that were sent.
 
@@ -22,7 +23,7 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
 use crate::util::environment::Backoff;
 
-/// How long a renewal waits for its answer before another one is sent.
+/// Returns the time after which a renewal without an answer makes its session suspect.
 pub fn renewal_timeout(ttl: Duration) -> Duration {
     // A busy machine needs more than a round trip now and then.
     const MIN_TIMEOUT: Duration = Duration::from_millis(250);
@@ -32,14 +33,18 @@ pub fn renewal_timeout(ttl: Duration) -> Duration {
 /// Renews until the session is lost, for a backend whose service renews on request.
 ///
 /// `renew` sends one renewal. It answers why the session is over, if the service says so. It should wait for an answer as long as the TTL, and
-/// leave a silent connection to others after the [patience](renewal_timeout). `renew_now` makes a renewal due, for instance when a
+/// leave a silent connection to others after the [timeout](renewal_timeout). `renew_now` makes a renewal due, for instance when a
 /// connection has broken.
+///
+/// `resend_interval` is the pause between renewals while none is answered. Pass [`renewal_timeout`] if the service answers in order. A shorter
+/// interval helps only where a later renewal can overtake an earlier one.
 ///
 /// # Cancel safety
 /// Dropped, it renews no more. A renewal that was sent may still arrive.
 pub async fn keep_renewed<R>(
     liveness: &LivenessCell,
     ttl: Duration,
+    resend_interval: Duration,
     renew_now: &Notify,
     renew: impl Fn() -> R,
 ) where
@@ -63,7 +68,7 @@ pub async fn keep_renewed<R>(
                     waits_since = None;
                     backoff = Backoff::between_renewals(ttl);
                     // Answers that take long would make each next one due at once.
-                    next = next_renewal_at(liveness, ttl).max(sent + ttl / 6);
+                    next = next_renewal_at(liveness, ttl).max(sent + resend_interval.min(ttl / 6));
                 }
                 // A server that was replaced may know less. A true end is told again.
                 Ok(Some(_)) if answered > Some(sent_at) => next = Instant::now(),
@@ -85,7 +90,7 @@ pub async fn keep_renewed<R>(
                 }
                 let (sent_at, renewal) = (liveness.clock().now(), renew());
                 in_flight.push(async move { (sent_at, renewal.await) });
-                next = sent + renewal_timeout(ttl);
+                next = sent + resend_interval;
             }
         }
     }
@@ -118,18 +123,20 @@ mod tests {
     async fn session_lifetime(
         answer: impl AsyncFn(u32) -> Result<Option<LossReason>, BackendError>,
     ) -> (Duration, u32) {
-        session_lifetime_with_ttl(TTL, answer).await
+        session_lifetime_with(TTL, renewal_timeout(TTL), answer).await
     }
 
-    async fn session_lifetime_with_ttl(
+    async fn session_lifetime_with(
         ttl: Duration,
+        resend_interval: Duration,
         answer: impl AsyncFn(u32) -> Result<Option<LossReason>, BackendError>,
     ) -> (Duration, u32) {
         let (clock, begun, sent) = (Clock::tokio(), Instant::now(), AtomicU32::new(0));
         let liveness = LivenessCell::new(clock.clone(), clock.now(), ttl);
         let renew_now = Notify::new();
-        let renewals =
-            keep_renewed(&liveness, ttl, &renew_now, || answer(sent.fetch_add(1, Ordering::Relaxed)));
+        let renewals = keep_renewed(&liveness, ttl, resend_interval, &renew_now, || {
+            answer(sent.fetch_add(1, Ordering::Relaxed))
+        });
         let _ = timeout(Duration::from_secs(3600), async {
             tokio::select! {
                 () = renewals => {}
@@ -149,6 +156,21 @@ mod tests {
             })
             .await;
             assert_eq!(lived, Duration::from_secs(3600), "answers after {seconds} s");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frequent_resends_reach_a_service_that_renews_only_at_some_moments() {
+        for (resend_interval, survives) in [(renewal_timeout(TTL), false), (TTL / 30, true)] {
+            let start = Instant::now();
+            let (lived, _) = session_lifetime_with(TTL, resend_interval, async |_| {
+                match start.elapsed().as_millis() % 5_000 {
+                    1_000..1_600 => Ok(None),
+                    _ => std::future::pending().await,
+                }
+            })
+            .await;
+            assert_eq!(lived == Duration::from_secs(3600), survives, "{resend_interval:?}: {lived:?}");
         }
     }
 
@@ -195,7 +217,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_session_with_a_short_ttl_is_renewed_in_time() {
         for ttl in [100, 300].map(Duration::from_millis) {
-            let (lived, _) = session_lifetime_with_ttl(ttl, async |_| Ok(None)).await;
+            let (lived, _) = session_lifetime_with(ttl, renewal_timeout(ttl), async |_| Ok(None)).await;
             assert_eq!(lived, Duration::from_secs(3600), "a TTL of {ttl:?}");
         }
     }

@@ -346,7 +346,7 @@ async fn query_status(index: usize, endpoint: &ClientSource, timeouts: Timeouts)
 }
 
 /// So that the sessions of many processes are spread over the endpoints.
-fn pick_random(indexes: &[usize]) -> Option<usize> {
+pub(super) fn pick_random(indexes: &[usize]) -> Option<usize> {
     let mut bytes = [0; 4];
     // Without randomness the first one is as good.
     let _ = getrandom::fill(&mut bytes);

@@ -17,6 +17,8 @@
 //! - A write that the caller repeats ends, in doubt.
 //! - Any other write waits on: nothing is gained by an earlier doubt.
 //!
+//! Only a [hedged read](Connection::call_hedged) also goes to an endpoint that is not the active one. Its answer causes no failover.
+//!
 //! The application's client is never replaced. Another choice only makes requests and streams begin anew, which the client may send to another endpoint.
 //!
 //! A stream that tells nothing does not show that its server is silent. So as long as a caller [listens](Connection::register_listener) for changes, the chosen endpoint is
@@ -44,7 +46,7 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_core::BackendError;
 #[cfg(feature = "tls")]
 use leasehold_core::BackendErrorKind;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, OnceCell, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::endpoint::{ClusterId, HasHeader, RequestFailure, ServerConnection, User};
@@ -188,6 +190,8 @@ pub(crate) struct Connection {
     timeouts: Timeouts,
     cluster: ClusterId,
     active: watch::Sender<Arc<ActiveServer>>,
+    /// One connection per endpoint for [hedged reads](Self::call_hedged), opened at its first use.
+    hedge_servers: Vec<OnceCell<ServerConnection>>,
     /// When the last look ended.
     last_check: Mutex<Option<Instant>>,
     listeners: AtomicUsize,
@@ -222,6 +226,7 @@ impl Connection {
             .map_err(|error| backend_error("connection", &endpoint, error.into(), Idempotency::ReadOnly))?;
         let active = watch::Sender::new(Arc::new(ActiveServer { server, index, generation: 0 }));
         Ok(Self {
+            hedge_servers: vec![OnceCell::new(); endpoints.len()],
             endpoints,
             endpoint,
             timeouts,
@@ -299,6 +304,33 @@ impl Connection {
     {
         let resend_after = self.timeouts.request.min(limit / 3);
         self.exchange(limit, Some(resend_after), what, Idempotency::ReadOnly, request).await
+    }
+
+    /// Makes a read within `limit`. Without an answer after `hedge_after`, it also asks one other endpoint, chosen at random.
+    ///
+    /// The first answer counts. An error of the other endpoint is ignored.
+    pub(crate) async fn call_hedged<T, F>(
+        &self,
+        limit: Duration,
+        hedge_after: Duration,
+        what: &str,
+        request: impl Fn(&ServerConnection) -> F,
+    ) -> Result<T, BackendError>
+    where
+        T: HasHeader,
+        F: Future<Output = Result<T, Error>>,
+    {
+        let hedge = async {
+            sleep(hedge_after).await;
+            let others: Vec<usize> = self.other_endpoints(&self.active.borrow()).collect();
+            let index = endpoint::pick_random(&others)?;
+            let connect = || self.endpoints[index].connect(self.timeouts, &self.cluster);
+            self.hedge_servers[index].get_or_try_init(connect).await.ok()?.request(&request).await.ok()
+        };
+        tokio::select! {
+            response = self.exchange(limit, None, what, Idempotency::ReadOnly, &request) => response,
+            Some(response) = hedge => Ok(response),
+        }
     }
 
     async fn exchange<T, F>(

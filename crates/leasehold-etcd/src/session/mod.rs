@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! [`EtcdSession`] owns three [tasks](SessionTasks): the renewals of the lease, the watch over the session's key, and the hub of the watches. They end when the session is
+//! [`EtcdSession`] owns three [tasks](SessionTasks): the renewals of the lease, the watch over the session's key, and the watch multiplexer. They end when the session is
 //! closed, dropped or lost. Then each waiter gets an error. Queues and registers hold what they need of the session in a [`SessionContext`], not the session: a
 //! handle that outlives it neither renews it nor keeps its tasks. Each queue and each watched register has one copy, found by
 //! its path as long as somebody holds it.
@@ -12,15 +12,15 @@
 //!
 //! # Renewals
 //!
-//! One task a session runs [`Lease::keep_renewed`], the only writer of renewals into the liveness. It renews every third of the TTL. Each renewal comes with
-//! a read of the [session's key](crate::session::key), over the same connection.
+//! One task per session runs the core's [`keep_renewed`] loop.
 //!
-//! - Both answered: `renewed`, and the next one is due a third of the TTL after this one was *sent*.
-//! - No answer for a sixth of the TTL, or an error: suspect. The [`Connection`] asks another member meanwhile, and leaves the earlier requests
-//!   open. The first answer counts from the time at which its own request was sent.
-//! - The link has chosen another connection: the next renewal is due at once.
-//! - etcd does not know the lease, or the session's key is gone: the session is over, and so is the task. It also ends once
-//!   the local deadline has passed: renewing what was given up would only keep others waiting.
+//! 1. A renewal is a keep-alive and a read of the [session's key](key), over the same connection. It counts when both are answered.
+//! 2. If etcd does not know the lease or the key, the session is over.
+//! 3. When the [`Connection`] moves to another endpoint, a renewal is due at once.
+//! 4. A leader renews a lease only if it applies its committed entries within a second (`waitAppliedIndex` in etcd's source). With a slow
+//!    disk, it does so only at short moments. So an unanswered renewal is [sent again often](Lease::resend_interval).
+//! 5. Such a leader refuses its own clients earlier than the clients of its followers, and it still answers reads. A failover would take too long.
+//!    So a slow renewal [also goes to another endpoint](Connection::call_hedged).
 //!
 //! Every renewal has a stream to itself, so that an answer belongs to the request whose time it is counted from.
 //!
@@ -33,17 +33,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use etcd_client::{Compare, Error, GetResponse, Txn, TxnOp};
+use etcd_client::{Compare, Error, Txn, TxnOp};
 use leasehold_core::replica::PathCache;
 use leasehold_core::{
     BackendError, BackendErrorKind, Backoff, Clock, KeyPath, Kind, LivenessCell, LossReason, Namespace,
-    Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, Timestamp, VersionedValue,
+    Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
     renewal_timeout,
 };
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 use self::key::SessionKey;
-use crate::connection::endpoint::ServerConnection;
 use crate::connection::txn_batcher::{TxnBatcher, TxnOutcome};
 use crate::connection::watch_mux::WatchMux;
 use crate::connection::{Connection, listing};
@@ -213,16 +213,6 @@ impl Session for EtcdSession {
 pub(crate) struct Lease {
     pub(crate) id: i64,
     pub(crate) ttl: Duration,
-    /// When the request for it was sent.
-    requested_at: Instant,
-}
-
-/// A renewal that was answered.
-struct RenewalResponse {
-    requested_at: Instant,
-    sent_at: Timestamp,
-    /// Whether the session has not ended.
-    is_alive: bool,
 }
 
 impl Lease {
@@ -236,12 +226,12 @@ impl Lease {
         let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)).max(1);
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
         // A lease whose grant went unanswered ends by itself.
-        let ((sent_at, requested_at), granted) = connection
+        let (sent_at, granted) = connection
             .call_within(limit, "opening of a session", |server| {
                 let mut client = server.lease.clone();
                 async move {
-                    let (sent_at, requested_at) = (clock.now(), Instant::now());
-                    Ok(((sent_at, requested_at), client.grant(seconds, None).await?))
+                    let sent_at = clock.now();
+                    Ok((sent_at, client.grant(seconds, None).await?))
                 }
             })
             .await?;
@@ -249,7 +239,7 @@ impl Lease {
             return Err(corrupt("opening of a session"));
         };
         let liveness = Arc::new(LivenessCell::new(clock.clone(), sent_at, ttl));
-        Ok((Self { id: granted.id(), ttl, requested_at }, liveness))
+        Ok((Self { id: granted.id(), ttl }, liveness))
     }
 
     /// Renews until the session is lost, or the future is dropped.
@@ -259,68 +249,44 @@ impl Lease {
         liveness: Arc<LivenessCell>,
         key: SessionKey,
     ) {
+        let renew_now = Notify::new();
         let mut active = connection.watch_active();
-        let mut requested_at = self.requested_at;
-        loop {
-            tokio::select! {
-                () = sleep_until(requested_at + self.ttl / 3) => {}
-                _ = active.changed() => {}
+        let renew_after_failover = async {
+            while active.changed().await.is_ok() {
+                renew_now.notify_one();
             }
-            let Some(answered) = self.renew(&connection, &liveness, &key).await else { return };
-            if !answered.is_alive {
-                return liveness.end(LossReason::SessionEnded);
-            }
-            if !liveness.record_renewal(answered.sent_at, self.ttl) {
-                return;
-            }
-            requested_at = answered.requested_at;
-            active.mark_unchanged();
+        };
+        let renew = || self.renew(&connection, &key);
+        tokio::select! {
+            () = keep_renewed(&liveness, self.ttl, self.resend_interval(), &renew_now, renew) => {}
+            () = renew_after_failover => {}
         }
     }
 
-    /// Tries until there is an answer; none if the local deadline has passed.
+    /// Returns 500 ms at the default TTL, as in etcd's Go client. It grows with the TTL, which limits the number of open renewals.
+    fn resend_interval(&self) -> Duration {
+        (self.ttl / 30).max(Duration::from_millis(500)).min(renewal_timeout(self.ttl))
+    }
+
+    /// Renews the lease and reads the session's key. Returns the reason if the session has ended.
     async fn renew(
         &self,
         connection: &Connection,
-        liveness: &LivenessCell,
         key: &SessionKey,
-    ) -> Option<RenewalResponse> {
-        let mut backoff = Backoff::between_renewals(self.ttl);
-        while liveness.is_alive() {
-            // What is answered a TTL after it was sent is worth nothing.
-            let renewal = connection.call_within(self.ttl, "renewal", |server| {
-                self.renew_once(server.clone(), liveness.clock(), key)
-            });
-            tokio::pin!(renewal);
-            let response = match timeout(renewal_timeout(self.ttl), &mut renewal).await {
-                Ok(response) => response,
-                Err(_) => {
-                    liveness.mark_suspect();
-                    renewal.await
-                }
-            };
-            if let Ok((answered, _)) = response {
-                return Some(answered);
+    ) -> Result<Option<LossReason>, BackendError> {
+        // Long enough for the connection to leave a silent endpoint first.
+        let hedge_after = (self.ttl / 15).max(Duration::from_secs(1));
+        // An answer that takes longer than the TTL cannot extend the session.
+        let renewal = connection.call_hedged(self.ttl, hedge_after, "renewal", |server| {
+            let (server, mut leases) = (server.clone(), server.lease.clone());
+            async move {
+                let (renewed, found) = tokio::join!(leases.keep_alive(self.id), key.read(&server));
+                let found = found?;
+                Ok((!found.kvs().is_empty() && is_renewed(renewed)?, found))
             }
-            liveness.mark_suspect();
-            sleep(backoff.next_delay()).await;
-        }
-        None
-    }
-
-    /// Renews the lease and reads the session's key.
-    async fn renew_once(
-        &self,
-        server: ServerConnection,
-        clock: &Clock,
-        key: &SessionKey,
-    ) -> Result<(RenewalResponse, GetResponse), Error> {
-        let mut leases = server.lease.clone();
-        let (sent_at, requested_at) = (clock.now(), Instant::now());
-        let (renewed, found) = tokio::join!(leases.keep_alive(self.id), key.read(&server));
-        let found = found?;
-        let is_alive = !found.kvs().is_empty() && is_renewed(renewed)?;
-        Ok((RenewalResponse { requested_at, sent_at, is_alive }, found))
+        });
+        let (is_alive, _) = renewal.await?;
+        Ok((!is_alive).then_some(LossReason::SessionEnded))
     }
 
     /// Ends the lease and everything tied to it. Tries until it is done, or the future is dropped.

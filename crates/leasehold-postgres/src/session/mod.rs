@@ -26,7 +26,7 @@ use async_trait::async_trait;
 use leasehold_core::replica::{ExpirySweeper, PathCache, Subscriptions};
 use leasehold_core::{
     BackendError, Backoff, KeyPath, Kind, LivenessCell, LossReason, Namespace, Queue, RegisterWrite,
-    RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
+    RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed, renewal_timeout,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
@@ -125,7 +125,9 @@ impl PostgresSession {
         });
         let renewed = context.clone();
         tasks.spawn(async move {
-            keep_renewed(&renewed.liveness, renewed.ttl, &renew_now, || renewed.renew(&watch)).await;
+            let ttl = renewed.ttl;
+            keep_renewed(&renewed.liveness, ttl, renewal_timeout(ttl), &renew_now, || renewed.renew(&watch))
+                .await;
         });
         let closing = tasks.closing().clone();
         let replica_context = ReplicaContext { context: context.clone(), subscriptions, sweeper, closing };

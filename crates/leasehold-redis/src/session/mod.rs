@@ -131,7 +131,8 @@ impl RedisSession {
         tasks.spawn(async move { recent_withdrawals::reapply_after_reconnect(&kept).await });
         let renewed = context.clone();
         tasks.spawn(async move {
-            keep_renewed(&renewed.liveness, renewed.ttl, &renew_now, || renewed.renew()).await;
+            let ttl = renewed.ttl;
+            keep_renewed(&renewed.liveness, ttl, renewal_timeout(ttl), &renew_now, || renewed.renew()).await;
         });
         let closing = tasks.closing().clone();
         let replica_context =

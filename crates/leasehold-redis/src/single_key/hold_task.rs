@@ -12,7 +12,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use leasehold_core::{Liveness, LivenessCell, LossReason, keep_renewed};
+use leasehold_core::{Liveness, LivenessCell, LossReason, keep_renewed, renewal_timeout};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
@@ -50,10 +50,11 @@ pub(super) fn begin(
 impl HoldTask {
     /// Keeps the key until it is given up or lost.
     pub(super) async fn run(mut self) {
+        let ttl = self.owner.ttl();
         let (liveness, by_schedule) = (&*self.liveness.0, Notify::new());
         tokio::select! {
             _ = liveness.lost() => {}
-            () = keep_renewed(liveness, self.owner.ttl(), &by_schedule, || self.owner.renew()) => {}
+            () = keep_renewed(liveness, ttl, renewal_timeout(ttl), &by_schedule, || self.owner.renew()) => {}
         }
         match liveness.current() {
             Liveness::Lost(LossReason::Released) => {
