@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_testkit::servers::{ServerOptions, Storage, SyncFault, fill_disk, free_disk};
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::timeout;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection, LONGER_THAN_A_TTL};
 use crate::seeded_rng::SeededRng;
@@ -32,18 +33,22 @@ async fn target(context: &FaultContext, rng: &mut SeededRng) -> Option<(usize, O
 /// away as its operator would, when the others have all that it has.
 async fn restart_if_exited(context: &FaultContext, server: usize) {
     let servers = context.service.servers();
-    // One that has met the fault may still be on the way to its end.
-    if is_running(context, server)
-        && servers.ready_or_ended(server).await
-        && context.service.is_corrupted(server)
-    {
-        servers.kill(server).await;
-    }
-    if !is_running(context, server) {
-        if context.service.is_corrupted(server) {
+    let is_corrupted = || context.service.is_corrupted(server);
+    // The server may still be about to exit. It may also find its data corrupted only when it starts again.
+    for _ in 0..2 {
+        if is_running(context, server) {
+            // A server with corrupted data may neither serve nor exit.
+            let _ = timeout(RECOVERY * 3, servers.ready_or_ended(server)).await;
+        }
+        if is_corrupted() {
+            if is_running(context, server) {
+                servers.kill(server).await;
+            }
             context.service.wipe(server);
         }
-        servers.respawn(server).await;
+        if !is_running(context, server) {
+            servers.respawn(server).await;
+        }
     }
     servers.ready().await;
 }

@@ -117,7 +117,12 @@ impl Service for ZooKeeperService {
 
     /// A server whose disk fails while it becomes the leader may go on with an epoch that it could not write down as accepted, write it down as the current one
     /// later, and refuse to start over that (3.8.0; compare ZOOKEEPER-2307).
+    ///
+    /// A server whose disk was full may leave a torn record in its transaction log, and then fails to load that log.
     fn is_corrupted(&self, server: usize) -> bool {
+        if self.cluster.node(server).log().contains("QuorumPeer.loadDataBase") {
+            return true;
+        }
         let data = self.data(server);
         let epoch = |name| std::fs::read_to_string(data.join(name)).ok()?.trim().parse::<i64>().ok();
         epoch("acceptedEpoch")
