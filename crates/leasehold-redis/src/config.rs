@@ -236,7 +236,7 @@ impl fmt::Debug for RedisConfig {
             .field("database", &self.database)
             .field("user", &self.user)
             .field("accept_eviction", &self.accept_eviction)
-            .field("reached_at", &self.address_map);
+            .field("address_map", &self.address_map);
         #[cfg(feature = "tls")]
         shown.field("tls", &self.tls);
         shown.finish()

@@ -211,7 +211,7 @@ impl fmt::Debug for TlsClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TlsClient")
             .field("server_name", &self.server_name)
-            .field("shown", &self.has_identity)
+            .field("has_identity", &self.has_identity)
             .finish()
     }
 }

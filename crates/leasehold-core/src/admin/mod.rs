@@ -240,7 +240,7 @@ impl fmt::Debug for Admin {
         f.debug_struct("Admin")
             .field("coordinator", &self.coordinator)
             .field("grace", &self.grace)
-            .field("profile", &self.layout)
+            .field("layout", &self.layout)
             .finish()
     }
 }

@@ -121,7 +121,7 @@ impl FakeState {
 
 impl std::fmt::Debug for FakeBackend {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Fake")
+        f.write_str("FakeBackend")
     }
 }
 
