@@ -4,7 +4,7 @@
 //!
 //! `flock` belongs to an open file: two openings exclude each other in one process and in two, and the kernel lets go of what a
 //! process had the moment it dies. So between processes that are neither paused nor late, a lock of the service that
-//! excludes leaves the kernel's lock free for whoever is granted; the witness does not wait for it.
+//! excludes leaves the kernel's lock free for whoever is granted; the checker does not wait for it.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -28,7 +28,7 @@ pub struct FlockGuard {
 }
 
 impl FlockChecker {
-    /// The witness of one lock; its file is made when it is needed.
+    /// The checker of one lock; its file is made when it is needed.
     pub fn new(dir: &Path, name: &str) -> Self {
         Self { path: dir.join(name) }
     }
@@ -89,7 +89,7 @@ pub struct FileConcurrencyCounter {
 }
 
 impl FileConcurrencyCounter {
-    /// The gauge in a file, which is made when it is needed.
+    /// The counter in a file, which is made when it is needed.
     pub fn new(path: &Path) -> Self {
         Self { path: path.to_owned() }
     }

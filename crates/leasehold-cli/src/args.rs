@@ -6,7 +6,7 @@ use crate::commands::{ask, bench, completions, doctor, elect, force_release, ls,
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
 
-/// How this program calls itself to hold the leash of a command. People do not write this, nor the next.
+/// How this program calls itself to run the watchdog of a command. People do not write this, nor the next.
 pub(crate) const WATCHDOG_ARG: &str = "__leash";
 
 /// How this program calls itself to become a command.

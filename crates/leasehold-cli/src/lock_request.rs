@@ -54,7 +54,7 @@ impl LockRequest {
         }
     }
 
-    /// Claims it; `Immediate` if others had it for as long as patience lasted.
+    /// Acquires it; `None` if others had it until the timeout.
     pub(crate) async fn acquire(
         &self,
         service: &Service,
@@ -136,7 +136,7 @@ impl LockRequest {
 }
 
 impl AnyGuard {
-    /// `Immediate` at a key, which knows no more than its guard.
+    /// `None` at a key, which knows no more than its guard.
     fn held(&self) -> Option<Held> {
         Some(match self {
             AnyGuard::Mutex(guard) => guard.held(),
@@ -149,7 +149,7 @@ impl AnyGuard {
         })
     }
 
-    /// `Immediate` at a key, which has no such token.
+    /// `None` at a key, which has no such token.
     pub(crate) fn fencing_token(&self) -> Option<FencingToken> {
         self.held().map(|held| held.fencing_token())
     }

@@ -8,7 +8,7 @@ use crate::contender::RecipeArg;
 use crate::exit::CliError;
 use crate::lock_request::LockRequest;
 
-/// The profiles, as they are written.
+/// The client layouts, as they are written.
 const PROFILES: &[&str] = &[
     "etcd-v3",
     "curator",

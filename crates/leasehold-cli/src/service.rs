@@ -41,7 +41,7 @@ impl Service {
         connection.connect(ttl, purpose).await.map(Service::Queues)
     }
 
-    /// Connects as [`Service::connect`]. If the service is not reached, a patience that is limited lasts for more tries, and so much less is left of it.
+    /// Connects as [`Service::connect`]. If the service is not reached, a finite timeout lasts for more tries, and so much less is left of it.
     pub(crate) async fn connect_with_retry(
         connection: &ConnectionArgs,
         lock_target: &LockTarget,

@@ -40,7 +40,7 @@
 //!
 //! An uncontended acquisition is one transaction, its release another. If more than a few of a session's are under way, those of other locks
 //! go together in one request, which is one entry of the log: a process that takes thousands of locks at once makes a request for dozens
-//! of them. A queue that somebody waits in is mirrored:
+//! of them. A queue that somebody waits in has a local replica:
 //! the first waiter of a session opens a watch over its keys and lists them once, and from then on the events keep the copy up to
 //! date for all waiters of the session. All watches of a session share one stream, and one of them is over the session's own key.
 //! Each of these events goes to every session that waits. So in a mutex or election that is longer

@@ -4,14 +4,14 @@
 //!
 //! One task a session (the *driver*), spawned when it is opened. It does four things at once and ends with the first that ends:
 //!
-//! - it renews the session each third of the TTL, and at once after the link was broken or healed;
+//! - it renews the session each third of the TTL, and at once after the network was broken or healed;
 //! - it waits for the service's word that the session is over;
 //! - it awaits [`LivenessCell::lost`], which enforces the local deadline;
 //! - it lends the service a timer: it sleeps until the next expiry of *any* session and has the service look. So expiry
 //!   needs no task of the session that expires, whose process may hang or be gone: whoever waits for it has a session, and
 //!   with it a timer.
 //!
-//! When it ends, `over` is cancelled, which ends the waits of the session's queues. Dropping the session cancels `over` and
+//! When it ends, `closing` is cancelled, which ends the waits of the session's queues. Dropping the session cancels `closing` and
 //! aborts the task, so it is not renewed any more and expires. Queue handles that outlive it do not
 //! keep it alive.
 

@@ -132,7 +132,7 @@ impl RedisConfig {
         self
     }
 
-    /// The server that sentinels or a cluster's nodes tell of as `told` is reached at `at`, both `host:port`: behind
+    /// The server that sentinels or a cluster's nodes tell of as `advertised` is reached at `actual`, both `host:port`: behind
     /// an address translation, servers know other addresses of each other than we can use.
     pub fn map_address(mut self, advertised: impl Into<String>, actual: impl Into<String>) -> Self {
         self.address_map.insert(advertised.into(), actual.into());

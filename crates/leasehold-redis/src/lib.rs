@@ -115,7 +115,7 @@
 //!
 //! # What it costs
 //!
-//! An uncontended acquisition is one script, its release another. A queue that somebody waits in is mirrored: the
+//! An uncontended acquisition is one script, its release another. A queue that somebody waits in has a local replica: the
 //! first waiter of a session subscribes to its changes and lists it once, and from then on the messages keep the copy
 //! up to date for all waiters of the session; a handoff is the release and its message. Mutexes and elections mind
 //! only whoever is next ahead, and follow that alone: a release is told to one session, however many wait. The other

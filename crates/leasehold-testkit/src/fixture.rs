@@ -32,7 +32,7 @@ pub(crate) async fn soon<T>(what: &str, happens: impl Future<Output = T>) -> T {
         .unwrap_or_else(|_| panic!("within {TEST_TIMEOUT:?}: {what}"))
 }
 
-/// A patience that is to run out. The other contenders of a case take their places before it does.
+/// A timeout that is to run out. The other contenders of a case take their places before it does.
 pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Asserts that the time ran out without a grant. A service that owes an answer at that moment is reported as unavailable.
@@ -56,7 +56,7 @@ pub(crate) async fn assert_pending<T>(what: &str, happens: impl Future<Output = 
     assert!(timeout(QUIET_PERIOD, happens).await.is_err(), "too early: {what}");
 }
 
-/// A namespace of its own in a world.
+/// A namespace of its own on a test service.
 pub(crate) struct Fixture {
     pub(crate) service: Arc<dyn TestService>,
     namespace: Namespace,
@@ -82,7 +82,7 @@ impl Fixture {
         Self::of_kind(service, Kind::Lock)
     }
 
-    /// A scene about what takes the place of the mutexes.
+    /// A fixture about what takes the place of the mutexes.
     pub(crate) fn of_kind(service: &Arc<dyn TestService>, kind: Kind) -> Self {
         let nonce = leasehold_core::AttemptIds::new().expect("randomness").next();
         let namespace = Namespace::parse(&format!("conformance/{nonce}")).expect("a sound namespace");
@@ -109,7 +109,7 @@ impl Fixture {
         self
     }
 
-    /// The same scene for the sessions that no cut concerns: slow answers must not end them or their requests.
+    /// The same fixture for the sessions that no cut concerns: slow answers must not end them or their requests.
     fn without_faults(&self) -> Self {
         Self {
             service: self.service.clone(),
@@ -220,9 +220,9 @@ impl Fixture {
         backend.open_session(options).await.expect("the service is reached")
     }
 
-    /// The entries and tombstones of this scene at the service.
+    /// The entries and tombstones of this fixture at the service.
     ///
-    /// Directories are left out, because they go by themselves. In a scene with disturbances tombstones are left out too, because they stay as long as the
+    /// Directories are left out, because they go by themselves. In a fixture with expected faults tombstones are left out too, because they stay as long as the
     /// session.
     pub(crate) async fn list_keys(&self) -> Vec<String> {
         let mut keys = self.entries_and_tombstones().await;
@@ -238,12 +238,12 @@ impl Fixture {
         keys
     }
 
-    /// Waits until the service keeps nothing of this scene.
+    /// Waits until the service keeps nothing of this fixture.
     pub(crate) async fn wait_until_empty(&self) {
         self.wait_until_empty_within(TEST_TIMEOUT).await;
     }
 
-    /// Shuts the coordinator down, and waits until the service keeps nothing of this scene: what keeps a withdrawn
+    /// Shuts the coordinator down, and waits until the service keeps nothing of this fixture: what keeps a withdrawn
     /// enqueue out that may still be on its way goes with the session.
     pub(crate) async fn shut_down_and_wait_until_empty(&self, node: &Coordinator) {
         node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
@@ -255,7 +255,7 @@ impl Fixture {
         .await;
     }
 
-    /// Waits until the service keeps nothing of this scene, which an independent client can only find out by asking.
+    /// Waits until the service keeps nothing of this fixture, which an independent client can only find out by asking.
     pub(crate) async fn wait_until_empty_within(&self, acquire_timeout: Duration) {
         self.wait_for_keys_within(acquire_timeout, &[]).await;
     }

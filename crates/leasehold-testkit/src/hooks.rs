@@ -42,7 +42,7 @@ impl BackendHooks for Capabilities {
     }
 }
 
-/// A backend with an [`BackendHooks`]. Everything else is passed on.
+/// A backend with [`BackendHooks`]. Everything else is passed on.
 pub struct HookedBackend<A> {
     backend: Arc<dyn LockBackend>,
     hooks: A,

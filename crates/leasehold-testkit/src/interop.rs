@@ -6,14 +6,14 @@
 //! ```
 //! use leasehold_testkit::interop::{InteropRun, InteropTable};
 //!
-//! let meeting = |acquisitions| InteropRun {
+//! let run = |acquisitions| InteropRun {
 //!     client: "etcdctl".into(),
 //!     version: "3.4.23".into(),
 //!     recipe: "mutex".into(),
 //!     acquisitions,
 //!     passed: true,
 //! };
-//! let (table, failed) = InteropTable::from_runs([meeting(2), meeting(3)]);
+//! let (table, failed) = InteropTable::from_runs([run(2), run(3)]);
 //! assert!(table.to_string().ends_with("| etcdctl | 3.4.23 | mutex | 2 | 5 |\n"));
 //! assert_eq!(failed, 0);
 //! ```
@@ -67,10 +67,10 @@ impl InteropRun {
     }
 }
 
-/// The folder in the directory of the record that the meetings are in.
+/// The folder in the directory of the record that the runs are in.
 pub const FOLDER: &str = "interop";
 
-/// All meetings of a record.
+/// All runs of a record.
 ///
 /// # Errors
 /// If a file cannot be read, or holds a line that is none of ours.
@@ -115,7 +115,7 @@ const TABLE_HEADER: &str = "| Client | Version | Recipe | Tests | Acquisitions |
 pub struct InteropTable(BTreeMap<[String; 3], (usize, u64)>);
 
 impl InteropTable {
-    /// The table of these meetings, and how many of them failed.
+    /// The table of these runs, and how many of them failed.
     pub fn from_runs(runs: impl IntoIterator<Item = InteropRun>) -> (Self, usize) {
         let (mut table, mut failed) = (Self::default(), 0);
         for run in runs {

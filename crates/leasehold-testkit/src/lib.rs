@@ -4,13 +4,13 @@
 //! * [`conformance`] runs all suites from one test file;
 //! * [`contract`] is the conformance suite of a backend, [`mutex`] that of the mutex over any backend, [`recipes`]
 //!   those of all the other recipes;
-//! * [`worlds`] are real servers as the suites need them;
+//! * [`services`] are real servers as the suites need them;
 //! * [`servers`] starts etcd, Redis and ZooKeeper, alone or as three, on free ports, and kills, restarts and pauses them;
 //! * [`network`] runs the servers of a cluster in network namespaces of their own, between which packets can be dropped;
 //! * [`proxy`] stands between a client and a server and cuts, holds back, swallows and delays;
 //! * [`process`] runs worker processes that are killed and paused;
 //! * [`interop`] records which other programs' clients the locks were shared with;
-//! * [`altered`] changes what a backend promises or does, for one test;
+//! * [`hooks`] changes what a backend promises or does, for one test;
 //! * [`soon`] waits for an event that must come;
 //! * [`polls`] drops a future after each of many numbers of polls.
 //!

@@ -28,11 +28,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Polls a future at most `polls` times: the first time at once, then on each wake-up or, if none comes, after
-/// `pace`. Answers its output if it finished, and otherwise drops it.
+/// `poll_interval`. Answers its output if it finished, and otherwise drops it.
 ///
 /// Wake-ups that come together count as one. With `polls` = 0 the future is dropped as it is.
 ///
-/// The polls on `pace` are spurious ones, which every future must bear; they let a future be dropped between two of
+/// The polls on `poll_interval` are spurious ones, which every future must bear; they let a future be dropped between two of
 /// its wake-ups, and end the wait for a future that nobody wakes. On paused time they come when everything else is idle.
 ///
 /// # Cancel safety
@@ -55,7 +55,7 @@ pub async fn poll_times<F: Future>(future: F, polls: usize, poll_interval: Durat
 
 /// How many polls a future gets before it is dropped: each number up to 64, then growing steps.
 ///
-/// While a future waits for an answer, [`poll_times`] polls it once per `pace`. A slow answer causes many such polls. They are all alike, so most
+/// While a future waits for an answer, [`poll_times`] polls it once per `poll_interval`. A slow answer causes many such polls. They are all alike, so most
 /// are skipped.
 ///
 /// # Panics
@@ -70,7 +70,7 @@ pub fn poll_counts() -> impl Iterator<Item = usize> {
 /// Drops futures at each of the [`poll_counts`] until one finishes; answers that one's output.
 ///
 /// After each drop, `after_each` gets the number of polls and looks at what the future left behind. A future that waits
-/// for something must get it within a finite number of polls: see `pace` in [`poll_times`].
+/// for something must get it within a finite number of polls: see `poll_interval` in [`poll_times`].
 ///
 /// # Cancel safety
 /// Dropping it drops the future of the moment.

@@ -35,7 +35,7 @@ pub enum TlsErrorKind {
 }
 
 impl TlsErrorKind {
-    /// What an error of the handshake, or of the first answer after it, means. `shown` says whether we have a certificate to show.
+    /// What an error of the handshake, or of the first answer after it, means. `has_identity` says whether we have a certificate to show.
     pub fn of(error: &io::Error, has_identity: bool) -> Self {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
         cause.map_or(TlsErrorKind::Interrupted, |cause| Self::of_rustls(cause, has_identity))

@@ -43,7 +43,7 @@
 //!
 //! By [`Coordinator::at`](leasehold_core::Coordinator::at) a lock lies where programs with another client have it, in its layout:
 //!
-//! | profile | recipe | the other client's | node |
+//! | client layout | recipe | the other client's | node |
 //! |---|---|---|---|
 //! | Curator | mutex | `InterProcessMutex` | `<path>/_c_<uuid>-lock-<sequence>` |
 //! | Curator | read/write lock | `InterProcessReadWriteLock` | the same with `__READ__` or `__WRIT__` for `lock-` |

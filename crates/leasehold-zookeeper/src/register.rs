@@ -151,7 +151,7 @@ impl RegisterWriter<'_> {
         Ok(RegisterWriteOutcome::VersionDiffers)
     }
 
-    /// The path of the attempt's node, as far as is known; `refuted` is what it turned out not to be.
+    /// The path of the attempt's node, as far as is known; `stale_path` is what it turned out not to be.
     async fn find_entry(
         &self,
         queue: &KeyPath,

@@ -51,7 +51,7 @@
 //! | `zookeeper-tls` | `zookeepers://` too | a C compiler to build |
 //! | `redis` | `redis://`, [`redis`] | nothing |
 //! | `redis-tls` | `rediss://` too | a C compiler to build |
-//! | `tracing`, `metrics` | spans and events, metrics: [`observe`] | nothing |
+//! | `tracing`, `metrics` | spans and events, metrics: [`observability`] | nothing |
 
 pub mod blocking;
 mod connect;

@@ -1,4 +1,4 @@
-//! One run: from the start of the servers to the judgement.
+//! One run: from the start of the servers to the verdict.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,7 +51,7 @@ pub struct Options {
     pub workload: Workload,
     /// `false` to see that the checker notices.
     pub fenced: bool,
-    /// `true` to see that the census notices.
+    /// `true` to see that the leak monitor notices.
     pub leaks: bool,
     /// How many sessions have to expire while everything is disturbed for so long.
     pub min_expiries: fn(Duration) -> usize,

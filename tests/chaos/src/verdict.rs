@@ -20,7 +20,7 @@ use crate::service::ServiceKind;
 /// How long it may take a process to hear of a loss: the longest timer of the library is one second, and the machine is busy.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// How much later than it happened the tap may see something, on a busy machine.
+/// How much later than it happened the event log may see something, on a busy machine.
 const EVENT_LOG_LAG: Duration = Duration::from_millis(1500);
 
 /// By when etcd has a free lock granted, if it can serve.

@@ -324,7 +324,7 @@ async fn next_output_line(worker: &mut Option<Worker>) -> Option<String> {
     }
 }
 
-/// Waits for the crew to stop.
+/// Waits for the worker pool to stop.
 ///
 /// # Errors
 /// If it does not within a minute.

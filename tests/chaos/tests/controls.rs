@@ -1,5 +1,5 @@
 //! The harness says no: without its fence the resource takes what is stale, and the checker has to notice; of workers that leave something behind, the
-//! census has to.
+//! leak monitor has to.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

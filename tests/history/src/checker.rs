@@ -96,7 +96,7 @@ impl Checker {
         self
     }
 
-    /// How much later than it happened the tap may have seen something.
+    /// How much later than it happened the event log may have seen something.
     #[must_use]
     pub fn event_log_lag(mut self, lag: Duration) -> Self {
         self.event_log_lag = nanos(lag);

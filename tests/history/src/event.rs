@@ -13,7 +13,7 @@ use leasehold_core::Mode;
 pub struct Event {
     /// Nanoseconds on a clock that never steps and that all processes of the history share.
     pub at: u64,
-    /// The process that it happened in, real or simulated. A tap, a proxy and the harness have names of their own.
+    /// The process that it happened in, real or simulated. An event log, a proxy and the harness have names of their own.
     pub process: String,
     /// What happened.
     #[serde(flatten)]
@@ -177,6 +177,6 @@ pub enum RemovalCause {
     Expired,
     /// Somebody else: an administrator, a fault.
     Forced,
-    /// The tap cannot tell.
+    /// The event log cannot tell.
     Unknown,
 }

@@ -38,7 +38,7 @@ impl QueueHistory {
     }
 }
 
-/// The queues that were tapped.
+/// The queues that the event log covers.
 pub(super) fn queues(history: &History) -> HashMap<&str, QueueHistory> {
     let mut queues: HashMap<&str, QueueHistory> = HashMap::new();
     let mut present: HashMap<(&str, &str), usize> = HashMap::new();

@@ -37,7 +37,7 @@ impl HoldEnds {
     pub(crate) fn track_hold(self: &Arc<Self>, op: OpId, recorder: &Recorder, held: &Held) {
         let awaited = OpenHold { op, recorder: recorder.clone(), lost: Box::pin(held.lost()) };
         self.open_holds.lock().push(awaited);
-        // Not behind the gate of its process, which would put it off.
+        // Not behind the poll hook of its process, which would put it off.
         let (hold_ends, lost) = (Arc::clone(self), held.lost());
         tokio::spawn(async move {
             lost.await;

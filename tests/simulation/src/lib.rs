@@ -1,6 +1,6 @@
 //! Deterministic simulation of the engine and the recipes.
 //!
-//! One seed is one world: some processes, each a coordinator over one memory service, that lock, lead, count and wait while
+//! One seed is one simulation: some processes, each a coordinator over one memory service, that lock, lead, count and wait while
 //! calls fail, connections break, processes stop and die, and the service forgets. The code is that which applications run; time, order and
 //! chance are the simulation's, so that a seed goes the same way each time. What must hold is looked at while it runs, and in its history afterwards.
 //!

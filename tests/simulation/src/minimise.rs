@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! Delta debugging: leaves out halves, quarters, … down to single things, and keeps what still breaks the same promise. First disturbances, workers, steps
-//! and kinds of faults, with the dice deciding which calls are hit: every step that is left out shifts the numbers of the calls. Then the calls that were
+//! and kinds of faults, with the seeded generator deciding which calls are hit: every step that is left out shifts the numbers of the calls. Then the calls that were
 //! hit in the run that is left, one by one; and at last the rest once more.
 
 use crate::plan::Plan;

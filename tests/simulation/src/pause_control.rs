@@ -1,9 +1,9 @@
-//! The gate of a simulated process.
+//! Pauses a simulated process.
 //!
 //! # Implementation
 //!
-//! Every task of a process passes one gate at each of its polls: its workers, its coordinator's and its sessions'. Shut, it keeps the wakers
-//! of those who came, and wakes them when it opens. Open, it sends some away all the same, to be polled after the others that are ready: so
+//! Every task of a process passes one poll hook at each of its polls: its workers, its coordinator's and its sessions'. While paused, it keeps the wakers
+//! of those who came, and wakes them on resume. While running, it sends some away all the same, to be polled after the others that are ready: so
 //! the order in which tasks run is a matter of the seed, and not of who was woken first.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use leasehold_core::sync::Mutex;
 
 use crate::seeded_rng::SeededRng;
 
-/// Shuts and opens the gate of one process.
+/// Pauses and resumes one process.
 #[derive(Clone)]
 pub(crate) struct PauseControl(Arc<Shared>);
 

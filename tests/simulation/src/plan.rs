@@ -1,4 +1,4 @@
-//! What one seed's world does: drawn from the seed, and made smaller when it fails.
+//! What one seed's simulation does: drawn from the seed, and made smaller when it fails.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -59,7 +59,7 @@ pub(crate) struct WorkerPlan {
 pub(crate) struct CallFaults {
     /// The faults that are drawn, each with its frequency in ten thousand calls.
     pub(crate) kinds: Vec<(CallFault, u64)>,
-    /// Only these calls, by their numbers; all that the dice say if there is no such list.
+    /// Only these calls, by their numbers; all that the generator picks if there is no such list.
     pub(crate) only: Option<BTreeSet<u64>>,
 }
 

@@ -2,10 +2,10 @@
 //!
 //! # Implementation
 //!
-//! A process is a coordinator, a connection and workers, all behind one gate. It is *paused* by shutting the gate, and *dead* if nobody will
-//! ever open it again: its tasks stay where they were, renew nothing and hear nothing, until the runtime is dropped with the world. Another
-//! *life* takes its place, with a gate, a connection and a coordinator of its own, and goes on with the steps that follow the one in which the last
-//! life ended. A shutdown changes the coordinator and nothing else.
+//! A process is a coordinator, a connection and workers, all behind one poll hook. It is *paused* by that hook, and *dead* if nobody will
+//! ever resume it: its tasks stay where they were, renew nothing and hear nothing, until the runtime is dropped with the simulation. Another
+//! *incarnation* takes its place, with a poll hook, a connection and a coordinator of its own, and goes on with the steps that follow the one in which the last
+//! incarnation ended. A shutdown changes the coordinator and nothing else.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -171,7 +171,7 @@ impl Incarnation {
         connected.clone().expect("there is one")
     }
 
-    /// Ends it: for good, or until its gate is opened, when another one has its place.
+    /// Ends it: for good, or until it is resumed, when another one has its place.
     pub(crate) fn die(&self) {
         self.dead.store(true, Ordering::Relaxed);
         self.pause_control.pause();

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! One runtime of one thread, on paused time, with seeded dice: which task is polled next, which branch of a `select!` and which waiter of a channel
-//! come first follow from the seed. So does all that the world decides. Nothing else is asked: no clock, no operating system.
+//! One runtime of one thread, on paused time, with a seeded generator: which task is polled next, which branch of a `select!` and which waiter of a channel
+//! come first follow from the seed. So does all that the simulation decides. Nothing else is asked: no clock, no operating system.
 //!
 //! A run has three parts. Until the horizon things go wrong. Then everything is healed, and the workers come to their ends: each within a bound of
 //! the last one that got on (L2). At last the coordinators are shut down, and nothing may be left (L1).

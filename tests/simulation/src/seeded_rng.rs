@@ -1,4 +1,4 @@
-//! The dice of a seed.
+//! The random number generator of a seed.
 
 use leasehold_core::RandomSource;
 
@@ -7,7 +7,7 @@ use leasehold_core::RandomSource;
 pub(crate) struct SeededRng(RandomSource);
 
 impl SeededRng {
-    /// Dice of their own for one purpose of a seed, so that what one purpose draws shifts nothing of another's.
+    /// A generator of its own for one purpose of a seed, so that what one purpose draws shifts nothing of another's.
     pub(crate) fn new(seed: u64, purpose: u64) -> Self {
         let mixed = RandomSource::seeded(seed ^ purpose.wrapping_mul(0x2545_f491_4f6c_dd1d));
         Self(RandomSource::seeded(draw(&mixed)))

@@ -25,7 +25,7 @@ pub(crate) struct Actor {
     pub(crate) index: usize,
 }
 
-/// An acquisition as a function of its patience.
+/// An acquisition as a function of its timeout.
 macro_rules! acquiring {
     ($lock:ident . $forever:ident ($($argument:expr),*), $try:ident, $try_for:ident) => {{
         let lock = &$lock;

@@ -44,7 +44,7 @@ async fn idle_waiters_and_holders_are_not_polled() {
     sleep(TTL * 60).await;
     let polled = polls.load(Ordering::Relaxed) - before;
     assert!(held.is_held(), "renewed meanwhile");
-    // The session's keeper looks at the clock each second, and hears of each renewal.
+    // The session manager looks at the clock each second, and hears of each renewal.
     assert!(polled < 2000, "{polled} polls for {WAITERS} waiters in ten minutes");
     waiters.iter().for_each(|waiter| waiter.abort());
 }

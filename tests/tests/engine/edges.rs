@@ -76,7 +76,7 @@ async fn a_token_is_that_of_the_entry_that_is_granted() {
     assert!(third.is_held() && entries(&service) == 1);
 }
 
-/// Giving up an entry that cannot be waited with any more takes as long as it takes, and the caller's budget is over when it is over.
+/// Giving up an entry that cannot be waited with any more takes as long as it takes, and the caller's timeout is over when it is over.
 #[tokio::test(start_paused = true)]
 async fn timeout_covers_an_unanswered_removal() {
     let service = MemoryService::with_tokio_time();

@@ -28,7 +28,7 @@ fn semaphore(node: &Coordinator, limit: u32) -> Semaphore {
     node.at(ClientLayout::Curator, PATH).semaphore(limit).unwrap()
 }
 
-/// How many entries there are at the entrance and among the permits.
+/// How many entries there are at the gate lock and among the permits.
 fn entries(service: &MemoryService, limit: u32) -> (usize, usize) {
     let layout = ForeignQueueLayout::new(ClientLayout::Curator, Kind::Semaphore);
     let at = |layout| service.entries(&KeyPath::verbatim(&Namespace::default(), layout, PATH).unwrap()).len();

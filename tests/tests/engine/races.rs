@@ -106,7 +106,7 @@ async fn unconfirmed_release_returns_at_the_request_timeout() {
     assert_eq!(entries(&service), 0, "the removal went on");
 }
 
-/// A question that is put several times has one budget for all of them.
+/// A question that is put several times has one timeout for all of them.
 #[tokio::test(start_paused = true)]
 async fn read_retries_share_one_timeout() {
     let service = MemoryService::with_tokio_time();

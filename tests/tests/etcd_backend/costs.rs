@@ -90,7 +90,7 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
 
 /// etcd serves a watch that begins in the past only every 100 ms, so a handoff that opens one waits for that loop. Here each
 /// session opens its one watch before it is needed, and then none, however often the lock changes hands. More of them wait to be
-/// told of their turn instead (`near.rs`).
+/// told of their turn instead (`head_notify.rs`).
 #[tokio::test]
 async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
     const SESSIONS: usize = 4;

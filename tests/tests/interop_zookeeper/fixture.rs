@@ -56,7 +56,7 @@ pub(crate) async fn children(outside: &Client, path: &str) -> Vec<String> {
     }
 }
 
-/// Waits until a semaphore of Curator's has so many nodes at its entrance, and among its permits.
+/// Waits until a semaphore of Curator's has so many nodes at its gate lock, and among its permits.
 pub(crate) async fn wait_for_semaphore_nodes(outside: &Client, path: &str, locks: usize, leases: usize) {
     let is_so = async {
         loop {

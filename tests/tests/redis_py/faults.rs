@@ -40,7 +40,7 @@ async fn acquire_with_lost_reply_succeeds_on_retry() {
     lock.try_lock().await.unwrap().expect("nothing is in the way").release().await.unwrap();
 }
 
-/// The last claim may be on its way when the patience ends.
+/// The last attempt may be on its way when the timeout expires.
 #[tokio::test]
 async fn timeout_after_a_busy_reply_reports_busy() {
     let server = server().await;
@@ -100,7 +100,7 @@ async fn a_dropped_acquisition_leaves_no_key() {
             .await
             .unwrap();
     assert!(guard.is_held());
-    // One that waits leaves the holder its key, and no claim that takes it later.
+    // One that waits leaves the holder its key, and no attempt that takes it later.
     for _ in 0..5 {
         assert!(timeout(Duration::from_millis(30), lock.lock()).await.is_err());
     }

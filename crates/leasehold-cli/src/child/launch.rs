@@ -2,9 +2,9 @@
 //!
 //! # Implementation
 //!
-//! The [leash](super::watchdog) can be told of the command's group only once that is there, and we may be killed before it was told. So the process
+//! The [watchdog](super::watchdog) can be told of the command's group only once that is there, and we may be killed before it was told. So the process
 //! that is to become the command first asks the kernel to be killed with its parent, which holds across `exec`; and since the
-//! parent may have ended before it asked, it looks afterwards whether that is still its parent. What the command starts is the leash's
+//! parent may have ended before it asked, it looks afterwards whether that is still its parent. What the command starts is the watchdog's
 //! to end. The kernel counts the end of the thread that has started us as the end of the parent: that is the main thread.
 //!
 //! Elsewhere than on Linux the command may go on when we are killed in that moment.

@@ -9,8 +9,8 @@
 //! ours, which would have had the terminal without us: a script around us stops and ends with the command.
 //!
 //! Its end is looked for at each SIGCHLD, and seen before it is collected: until then its id, and so the
-//! group's, cannot become another's. The [leash](leash) ends the group should we be killed; the [launch](launch), should that happen
-//! before the leash knows the group.
+//! group's, cannot become another's. The [watchdog](watchdog) ends the group should we be killed; the [launch](launch), should that happen
+//! before the watchdog knows the group.
 
 pub(crate) mod launch;
 mod terminal;

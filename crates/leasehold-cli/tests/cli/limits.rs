@@ -167,7 +167,7 @@ async fn permits_are_shared_and_a_differing_limit_is_refused() {
     assert_eq!(now("3/3").await.status.code(), Some(0));
 }
 
-/// Killed before the leash knew of the command, or with it: the kernel ends the command.
+/// Killed before the watchdog knew of the command, or with it: the kernel ends the command.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn command_dies_with_leasehold_even_without_the_watchdog() {

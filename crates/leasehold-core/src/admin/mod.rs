@@ -135,11 +135,11 @@ impl Admin {
     /// Asks the present holders to give up, and answers how many were asked: 0 if nobody holds.
     ///
     /// It is a request and no more. A holder hears it once, by
-    /// [`Held::asked_to_release`](crate::Held::asked_to_release), with `who` as asks, and is free to go on. One who is asked
+    /// [`Held::asked_to_release`](crate::Held::asked_to_release), with `requester` as asks, and is free to go on. One who is asked
     /// already is not asked anew.
     ///
     /// # Errors
-    /// As [`Admin::contenders`]; [`ErrorKind::InvalidArgument`] if `who` has more than
+    /// As [`Admin::contenders`]; [`ErrorKind::InvalidArgument`] if `requester` has more than
     /// [`MAX_NAME_BYTES`](crate::MAX_NAME_BYTES) bytes; [`ErrorKind::Corrupt`] if the holder's entry is not of this library's making, so that nobody
     /// would hear; [`ErrorKind::TooLarge`] if the entry has no room left. If there are several holders, some may have been asked
     /// all the same. An entry that its holder changes without a pause for longer than the request time-out is

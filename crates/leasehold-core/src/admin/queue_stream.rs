@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! A [`QueueStream`] is the receiving end of an observation (see [`crate::client::queue_watcher`]), which reads and waits on the driver. Standings follow
-//! from the entries by the recipe's rule at the moment that a state is taken. Dropping the stream ends the observation; the stream
+//! A [`QueueStream`] is the receiving end of a queue watcher (see [`crate::client::queue_watcher`]), which reads and waits on the driver. Standings follow
+//! from the entries by the recipe's rule at the moment that a state is taken. Dropping the stream ends the queue watcher; the stream
 //! keeps the coordinator, so that the session lives as long as somebody watches.
 
 use std::fmt;

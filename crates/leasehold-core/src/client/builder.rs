@@ -171,7 +171,7 @@ impl CoordinatorBuilder {
         self
     }
 
-    /// Lets the tasks of this coordinator pass a gate at each of their polls, which a test can shut: what a stopped process looks like
+    /// Lets the tasks of this coordinator pass a hook at each of their polls, with which a test can pause them: what a stopped process looks like
     /// to the others. Tasks of the backend's own are not concerned, nor are the application's.
     pub fn poll_hook(mut self, poll_hook: PollHook) -> Self {
         self.poll_hook = Some(poll_hook);

@@ -39,7 +39,7 @@ pub struct Coordinator {
 
 struct CoordinatorShared {
     engine: Arc<Engine>,
-    /// Closing it tells the keeper that nobody is left.
+    /// Closing it tells the session manager that nobody is left.
     commands: mpsc::UnboundedSender<Shutdown>,
 }
 
@@ -90,7 +90,7 @@ impl Coordinator {
         match if asked.is_ok() { answer.await } else { Ok(0) } {
             Ok(0) => Ok(()),
             Ok(unfinished) => Err(ShutdownError { unfinished }),
-            // The keeper went with its runtime, and everything else with it.
+            // The session manager went with its runtime, and everything else with it.
             Err(_) => Ok(()),
         }
     }
@@ -256,7 +256,7 @@ impl Resource {
         })
     }
 
-    /// Acquires for the application; `None` when somebody else was there, as far as the patience went.
+    /// Acquires for the application; `None` when somebody else was there, until the timeout.
     pub(crate) async fn acquire_within(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
         let guard = self.acquire_internal(options).await?;
         Ok(guard.inspect(HeldGuard::mark_delivered))
@@ -268,7 +268,7 @@ impl Resource {
         Ok(grant.map(|grant| HeldGuard::new(grant, self.coordinator.clone())))
     }
 
-    /// Acquires with no end to the patience.
+    /// Acquires without a timeout.
     pub(crate) async fn acquire_without_timeout(&self, options: AcquireOptions) -> Result<HeldGuard, Error> {
         let operation = options.operation;
         debug_assert_eq!(options.timeout, AcquireTimeout::Never);

@@ -16,7 +16,7 @@ const OPERATION: &str = "at";
 /// over entries that the other client reads and writes, too. What is not the other client's way is refused: the
 /// entries do not say which process made them, and a holder cannot be [asked to release](crate::Mutex::ask_to_release).
 ///
-/// One path is for one profile and one recipe. The path's own keeper decides which, and has to see to it that nobody uses another.
+/// One path is for one client layout and one recipe. The path's owner decides which, and has to see to it that nobody uses another.
 #[derive(Debug, Clone)]
 pub struct ForeignPath {
     coordinator: Coordinator,

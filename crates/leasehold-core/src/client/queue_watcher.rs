@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! One task an observation, on the driver. It reads the queue, publishes what it read in a `watch` channel if that differs from
+//! One task per queue watcher, on the driver. It reads the queue, publishes what it read in a `watch` channel if that differs from
 //! the last, and waits for the next change; a lost session or a broken connection is waited out, after which the queue is read anew. So the
 //! channel always ends up with the newest state, may skip states in between, and never ends before the coordinator does.
 //!
@@ -61,7 +61,7 @@ async fn next(mut states: watch::Receiver<LatestEntries>) -> (bool, watch::Recei
 }
 
 impl QueueStates {
-    /// The newest state, once there is one that was not taken yet; `None` when the observation has ended, however often it is asked then.
+    /// The newest state, once there is one that was not taken yet; `None` when the queue watcher has ended, however often it is asked then.
     pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Arc<[Entry]>>> {
         loop {
             let (changed, mut states) = ready!(self.next.poll(context));

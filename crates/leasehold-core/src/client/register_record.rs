@@ -1,4 +1,4 @@
-//! What a register holds: a value, and the marks of the writes that made it.
+//! What a register holds: a value, and the ids of the writes that made it.
 //!
 //! # Implementation
 //!
@@ -8,17 +8,17 @@
 //!
 //! *Why this decides.* A write made on condition of version `b` is applied only while the register has that version, and versions never
 //! return while a register exists (contract, session 5); nothing here deletes one. So at most one write is ever made on `b`, and all others on that condition are void for ever, also
-//! one that is still on its way. Whoever finds the mark with base `b` therefore knows the fate of its own write for good: it is that one,
-//! or it is not and never will be. While the version still is `b`, nothing is decided, and the same write, with the same mark, may
-//! be sent again: whichever of the two arrives first makes the other void. This much needs no fresh view: the marks that are
+//! one that is still on its way. Whoever finds the write id with base `b` therefore knows the status of its own write for good: it is that one,
+//! or it is not and never will be. While the version still is `b`, nothing is decided, and the same write, with the same write id, may
+//! be sent again: whichever of the two arrives first makes the other void. This much needs no fresh view: the write ids that are
 //! found are history, however old the view.
 //!
 //! *What it cannot decide.* The header keeps [`MAX_WRITE_IDS`] writes. After more of them, or after a write that did not know the header before (an
-//! unconditional one, or one on a bare version), the mark with base `b` may be gone; then the fate is unknown. An unconditional write is
-//! known to have been applied by its mark, and never known not to have been.
+//! unconditional one, or one on a bare version), the write id with base `b` may be gone; then the status is unknown. An unconditional write is
+//! known to have been applied by its write id, and never known not to have been.
 //!
 //! The header is one line of ASCII, for people who look at the register with a tool of the service:
-//! `leasehold/1 <base>:<mark> <base>:<mark> …`, with `-` for the base of an unconditional write. The value follows after the line's end.
+//! `leasehold/1 <base>:<write id> <base>:<write id> …`, with `-` for the base of an unconditional write. The value follows after the line's end.
 
 use std::fmt;
 
@@ -87,7 +87,7 @@ impl RegisterRecord {
         self.value.clone().map(|value| VersionedValue { value, version: self.version })
     }
 
-    /// What became of a write with this mark.
+    /// What became of a write with this id.
     pub(crate) fn write_status(&self, wanted: WriteId) -> WriteStatus {
         let mut version = self.version;
         for write_id in &self.write_ids {
@@ -107,7 +107,7 @@ impl RegisterRecord {
         }
     }
 
-    /// The register's content after a write with this mark on top of this one.
+    /// The register's content after a write with this id on top of this one.
     pub(crate) fn encode_next(&self, write_id: WriteId, value: &[u8]) -> Bytes {
         encode(std::iter::once(&write_id).chain(&self.write_ids), value)
     }
@@ -160,7 +160,7 @@ pub(crate) fn check_record(bytes: &[u8]) -> bool {
     if record.write_ids.len() <= MAX_WRITE_IDS {
         assert_eq!(encode(record.write_ids.iter(), &value), bytes, "there is one way to write it");
     }
-    // A version and a number that no mark in it has, since whoever wrote it may have written anything.
+    // A version and a number that no write id in it has, since whoever wrote it may have written anything.
     let is_new = |new: &u64| {
         record.write_ids.iter().all(|write_id| write_id.nonce != *new && write_id.base_version != Some(*new))
     };

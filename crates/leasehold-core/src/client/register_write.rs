@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! **One write** ([`Resource::write_record`]) is sent, and decided by the service, if its reply comes. If it does not, it is sent again and the register is
-//! read, and the marks in it ([`crate::client::register_record`]) decide:
+//! read, and the write ids in it ([`crate::client::register_record`]) decide:
 //!
 //! ```text
 //! sent ── reply ───────────────────────────────────────→ written, refused
@@ -13,7 +13,7 @@
 //!                                     └─ unknown, or no time left → Indeterminate
 //! ```
 //!
-//! *Sent again* is the same write with the same mark on the same base, so that it and the one that is still on its way make each other void. It is done
+//! *Sent again* is the same write with the same id on the same base, so that it and the one that is still on its way make each other void. It is done
 //! only where the write has a base: an unconditional write is looked for, but not repeated, since what others have written meanwhile
 //! is not to be overwritten. A refusal of the repetition tells nothing of the first sending; the read that follows on the same session, and
 //! which is as new as the refusal, does. One refusal is final for both: an attempt that has lost its entry never has one again.
@@ -111,7 +111,7 @@ impl Resource {
         )
     }
 
-    /// Writes the register of this name on condition of `base`, and of `held` if given, and finds out what came of it.
+    /// Writes the register of this name on condition of `precondition`, and of `held` if given, and finds out what came of it.
     ///
     /// # Errors
     /// As [`Resource::write_register`]; [`ErrorKind::Lost`] if the hold is over, nothing written; for what `held` must be,
@@ -235,11 +235,11 @@ impl Resource {
         }
     }
 
-    /// Changes the register of this name to what `amend` makes of it, as often as that takes and the patience goes. `amend` is called
+    /// Changes the register of this name to what `compute` makes of it, as often as that takes, until the timeout. `compute` is called
     /// anew after each lost race.
     ///
     /// # Errors
-    /// As [`Resource::write_record`] and [`Resource::read_record`], and those of `amend`.
+    /// As [`Resource::write_record`] and [`Resource::read_record`], and those of `compute`.
     pub(crate) async fn update_within<T>(
         &self,
         operation: &'static str,
@@ -274,7 +274,7 @@ impl Resource {
         }
     }
 
-    /// The same without an end of the patience.
+    /// The same without a timeout.
     pub(crate) async fn update<T>(
         &self,
         operation: &'static str,

@@ -3,13 +3,13 @@
 //! # Implementation
 //!
 //! A request is a task on the driver's runtime, where backends expect to be called. It waits for a session that lives, asks, and
-//! where the session is lost or the service not reached asks again, within one budget of time.
+//! where the session is lost or the service not reached asks again, within one timeout.
 //!
 //! - A *read* may be repeated whenever its answer was lost, and ends with its caller: dropping the future aborts the task.
 //! - A *write* is repeated only if it was certainly not applied; one whose answer was lost is
-//!   [`ErrorKind::Indeterminate`]. It goes on when its caller is gone, as far as its budget goes: whoever drops the future does not know
+//!   [`ErrorKind::Indeterminate`]. It goes on when its caller is gone, as far as its timeout goes: whoever drops the future does not know
 //!   whether it was applied. A shutdown waits for it.
-//! - A *wait* lasts until its condition is met, its patience ends, the caller gives up, or the coordinator drains. While the service is not reached it
+//! - A *wait* lasts until its condition is met, its timeout expires, the caller gives up, or the coordinator drains. While the service is not reached it
 //!   goes on. It reads, and waits for a version other than the one that it read; so no change is missed, and a waking without a change is
 //!   a read more and nothing else. It may create the register that it waits for. That is no write in the sense above: whoever else has
 //!   created it meanwhile, and whether or not a lost reply told so, the next read shows one.
@@ -17,7 +17,7 @@
 //! *A coordinator that drains* goes on to answer reads and writes for as long as it has its session: work under a guard that the shutdown waits for
 //! may have its last word to write. It opens no session for them, and ends the waits.
 //!
-//! *What the budget bounds.* Nothing is begun after its end. A read under way is dropped then, a write under way is awaited, which the
+//! *What the timeout bounds.* Nothing is begun after its end. A read under way is dropped then, a write under way is awaited, which the
 //! backend bounds by the request time-out: so a write takes at most two of them.
 //!
 //! *At each await.* The task is dropped only with its runtime, or by a caller who drops a read or a wait: both leave nothing. A write goes with its
@@ -163,7 +163,7 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
-    /// Waits until the register's value is such that `enough` answers something.
+    /// Waits until the register's value is such that `check` answers something.
     ///
     /// # Errors
     /// [`ErrorKind::Closed`] when the coordinator shuts down meanwhile, and what the service refuses with for good.
@@ -178,16 +178,16 @@ impl Resource {
     {
         match self.wait_for_register_within(operation, register, None, AcquireTimeout::Never, check).await? {
             Some(check) => Ok(check),
-            // Only a wait whose patience ends is over without an answer.
+            // Only a wait whose timeout expires is over without an answer.
             None => Err(self.error(ErrorKind::Closed, operation, "the wait was given up")),
         }
     }
 
-    /// The same for as long as the patience goes; `None` when it is over and the value was read, but was not such.
+    /// The same until the timeout; `None` when it is over and the value was read, but was not such.
     /// [`AcquireTimeout::Immediate`] looks once. A register that is absent is created first, if `initial_value` says how.
     ///
     /// # Errors
-    /// As [`Resource::wait_for_register`], and [`ErrorKind::Unavailable`] if the value was not read within the patience.
+    /// As [`Resource::wait_for_register`], and [`ErrorKind::Unavailable`] if the value was not read within the timeout.
     pub(crate) async fn wait_for_register_within<T>(
         &self,
         operation: &'static str,
@@ -416,7 +416,7 @@ where
     request(engine, Idempotency::Idempotent, engine.request_timeout, send).await
 }
 
-/// Asks until there is an answer, for at most `budget`.
+/// Asks until there is an answer, for at most `timeout`.
 async fn request<T, F>(
     engine: &Engine,
     idempotency: Idempotency,

@@ -8,16 +8,16 @@
 //! | recipe | from the contract |
 //! |---|---|
 //! | mutex | [`Mode::Exclusive`]; granted when first; waits for the entry next ahead |
-//! | read/write lock | readers wait for the nearest exclusive entry ahead; downgrade = `publish` with another mode |
+//! | read/write lock | readers wait for the nearest exclusive entry ahead; downgrade = `update_entry` with another mode |
 //! | semaphore | prefix sum of the weights (`p<count>of<limit>`, so that disagreeing limits show); the first in line watches the queue, the others their neighbour, which publishes its grant in its mode |
-//! | election | the mutex, with values: `publish` proclaims, `WatchTarget::Entry` with the version and `entries` observe |
+//! | election | the mutex, with values: `update_entry` proclaims, `WatchTarget::Entry` with the version and `entries` observe |
 //! | barrier, latch | a register, compare-and-set and `register_changed` |
 //! | once | the mutex's queue, and a register that is written on condition of the place in it (`if_held`) |
 //! | double barrier | a group and a register; `left` is published before the entry is withdrawn, so that leaving differs from dying |
 //! | group, partitioner | a queue that nobody waits in: `entries`, `WatchTarget::Queue` |
 //! | versioned register, counter | `read`, `write` with `if_version`; with `if_held` on condition of a lock |
 //! | multi-lock | several queues in one order; each member has its own token |
-//! | administration | `queues`, `entries`; breaking a lock = `withdraw` of another's attempt, asking = `publish` into its entry |
+//! | administration | `queues`, `entries`; breaking a lock = `withdraw` of another's attempt, asking = `update_entry` into its entry |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -219,14 +219,14 @@ pub enum RegisterWriteOutcome {
 /// 2. `enqueue` with `only_if_free` answers [`EnqueueOutcome::Busy`] and leaves nothing unless the mode
 ///    [is admitted](Contenders::admits) behind everybody who is there. Where the service can decide it in a transaction, a busy queue is not written to.
 ///    To a mode of permits that answer comes with the contenders that were met: they show whether all agree on the limit.
-/// 3. `contenders` shows a state at least as new as every `enqueue`, `withdraw` and `publish` of this session that has
-///    returned and every `changed` that has resolved. It costs no request where a [mirror](crate::replica) of the queue is kept.
+/// 3. `contenders` shows a state at least as new as every `enqueue`, `withdraw` and `update_entry` of this session that has
+///    returned and every `changed` that has resolved. It costs no request where a [replica](crate::replica) of the queue is kept.
 /// 4. `changed` never misses a change (it registers, then checks), may resolve early, survives disconnections,
 ///    compaction and one-shot watches, and fails only when waiting on is in vain. A change wakes only those who are
-///    interested in it, and costs the service O(1) events a process. `near` and `predecessor_changed` promise the same of what they show.
+///    interested in it, and costs the service O(1) events a process. `predecessor` and `predecessor_changed` promise the same of what they show.
 /// 5. `withdraw` removes exactly that attempt's entry, of whatever session. Withdrawn is final: with
 ///    [`EnqueueStatus::Unknown`], no enqueue of the attempt that is still on its way can create the entry afterwards.
-/// 6. `publish` changes mode or value in place: neither the position nor the token's order changes. The version of an entry is
+/// 6. `update_entry` changes mode or value in place: neither the position nor the token's order changes. The version of an entry is
 ///    its order when it is created, and grows with every change. Into another session's entry the value is published, with the mode that it
 ///    has; a service may refuse to change the mode too (`Unsupported`).
 /// 7. Foreign data beside the entries (keys or nodes that are not of our form) is ignored. At a path in another client's
@@ -245,10 +245,10 @@ pub trait Queue: Send + Sync + 'static {
     /// Creates the entry of an attempt.
     ///
     /// # Errors
-    /// `WithdrawOutcome` if the attempt was withdrawn, `SessionLost` if the session has ended, and the general ones.
+    /// `Withdrawn` if the attempt was withdrawn, `SessionLost` if the session has ended, and the general ones.
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError>;
 
-    /// Shows the contenders to `look`, exactly once if it answers `Ok`.
+    /// Shows the contenders to `visit`, exactly once if it answers `Ok`.
     async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError>;
 
     /// Resolves once what the caller is interested in is no longer as it saw it.

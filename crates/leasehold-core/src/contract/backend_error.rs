@@ -90,7 +90,7 @@ impl BackendError {
         Self::new(BackendErrorKind::SessionLost, format!("{operation}: the session has ended"))
     }
 
-    /// Refuses a value that has more than `most` bytes.
+    /// Refuses a value that has more than `max_bytes` bytes.
     ///
     /// # Errors
     /// [`TooLarge`](BackendErrorKind::TooLarge).

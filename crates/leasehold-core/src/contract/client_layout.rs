@@ -112,7 +112,7 @@ impl ForeignQueueLayout {
         self
     }
 
-    /// The lock at that queue's entrance.
+    /// That queue's gate lock.
     #[must_use]
     pub const fn for_gate_lock(mut self) -> Self {
         self.is_gate_lock = true;

@@ -23,7 +23,7 @@ pub struct Contender {
 /// The contenders of one queue in its order.
 ///
 /// Look-ups by attempt and steps along the queue cost O(log n), so that a handoff does not depend on the
-/// length of the queue. A backend keeps one up to date (a mirror), or makes one from a listing.
+/// length of the queue. A backend keeps one up to date (a replica), or makes one from a listing.
 #[derive(Debug, Clone, Default)]
 pub struct Contenders {
     by_position: BTreeMap<(u64, AttemptId), Mode>,

@@ -33,7 +33,7 @@ pub enum NameError {
     /// The client whose layout was asked for has nothing at such a path.
     #[error("no path of the {profile} profile: {why}")]
     InvalidForLayout {
-        /// The profile.
+        /// The client layout.
         profile: ClientLayout,
         /// What is wrong with it.
         why: &'static str,
@@ -172,7 +172,7 @@ impl KeyPath {
     /// the two must not share any.
     ///
     /// # Errors
-    /// [`NameError`] as [`KeyPath::new`], if the profile has no such path, and if it is within the namespace or above it.
+    /// [`NameError`] as [`KeyPath::new`], if the client layout has no such path, and if it is within the namespace or above it.
     pub fn verbatim(
         namespace: &Namespace,
         layout: ForeignQueueLayout,

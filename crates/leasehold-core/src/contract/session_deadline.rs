@@ -12,7 +12,7 @@
 //! whose answer comes after the deadline does not revive the session, whichever of reader, timer and renewal
 //! notices first; they all reach the same verdict.
 //!
-//! Two kinds wait for the end. [`LivenessCell::lost`] has a timer of its own and enforces the deadline: the session's keeper and the
+//! Two kinds wait for the end. [`LivenessCell::lost`] has a timer of its own and enforces the deadline: the session manager and the
 //! backend's tasks do that, a few a session. [`LivenessCell::wait_loss_noticed`] has none and is woken by whoever notices, and by nothing
 //! else: that is for the many who wait or hold in a session that somebody keeps.
 

@@ -28,7 +28,7 @@
 //! deadline has not passed; the caller still listens (the guard travels in the channel, and is
 //! dropped with it, that is withdrawn, if nobody receives it). A session that is lost while waiting is never a grant.
 //!
-//! **At each await.** The task is dropped only with its runtime. Then the guard is told by [`EndOnDrop`], and the service
+//! **At each await.** The task is dropped only with its runtime. Then the guard is told by `EndOnDrop`, and the service
 //! removes the entry with the session. An enqueue is never dropped in flight: if the caller ends meanwhile, the caller is
 //! answered at once, the enqueue is awaited (the backend bounds it by the request time-out), and the entry withdrawn. The same goes for a
 //! withdrawal that is under way when the caller ends.
@@ -93,7 +93,7 @@ pub(crate) struct AcquireRequest {
 
 pub(crate) type AcquireResult = Result<Option<Grant>, Error>;
 
-/// Acquires by a task on the driver; `None` when somebody else was there, as far as the request's patience went.
+/// Acquires by a task on the driver; `None` when somebody else was there, until the request's timeout.
 pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> AcquireResult {
     let (operation, name, backend) = (request.operation, request.name.clone(), engine.backend_name);
     let (reply, answer) = oneshot::channel();

@@ -6,11 +6,11 @@
 //! [`HoldState::end`] first gives the reason, and everybody sees the same. [`Held::is_held`] does not wait to be told: it looks
 //! at the session's local deadline itself, so a holder whose driver is starved does not believe longer than it may.
 //!
-//! *The token for the work* (`stop`) is made when somebody asks for it, since few do. Whoever ends the hold writes the reason and then looks
+//! *The token for the work* (`stop_token`) is made when somebody asks for it, since few do. Whoever ends the hold writes the reason and then looks
 //! whether there is a token; whoever makes the token puts it there and then looks for a reason. Both have a fence between their two
 //! steps, so one of them cancels it.
 //!
-//! A hold can be one of several turns on one entry ([`parent`]). It ends with the entry's hold, if not before.
+//! A hold can be one of several turns on one entry ([`local_turn`]). It ends with the entry's hold, if not before.
 
 mod local_turn;
 
@@ -49,7 +49,7 @@ pub(crate) struct HoldState {
     reason: OnceLock<LossReason>,
     /// Tells it.
     ended: SetOnce<LossReason>,
-    /// Cancelled before `ended` tells, and when the coordinator drains.
+    /// Cancelled before `end_reason` tells, and when the coordinator drains.
     stop: OnceLock<CancellationToken>,
     /// The words of the caller that asks the holder to release, if there is one.
     release_requested_by: SetOnce<Arc<str>>,
@@ -325,7 +325,7 @@ impl Held {
     }
 }
 
-/// Returns the output of `work`, or the reason of the loss if the hold ends first. `told` resolves at the end of the hold. `loss` looks at the clock, before
+/// Returns the output of `work`, or the reason of the loss if the hold ends first. `ended` resolves at the end of the hold. `loss` looks at the clock, before
 /// each poll of the work: after a pause, the runtime may poll the work before the task that reports the loss.
 pub(crate) async fn work_while_held<L, F: Future>(
     loss: impl Fn() -> Option<L>,

@@ -8,30 +8,30 @@
 //! goes to a task of the client's on the driver's thread and comes back from there, that would be two ways instead of one, and it is
 //! spawned at once ([`Capabilities::direct_requests`](crate::Capabilities::direct_requests)).
 //!
-//! **States.** *Here*: `work` holds the future. *Gone*: it runs on the driver, or has ended; it never comes back. Somebody may *attend* to
-//! an errand that is here ([`poll_until_done`]), which is one future at a time: where there is one, whoever comes second hands the errand over, and
+//! **States.** *Here*: `work` holds the future. *Gone*: it runs on the driver, or has ended; it never comes back. A *poller* may attach to
+//! an inline task that is here ([`poll_until_done`]), which is one future at a time: where there is one, whoever comes second hands the inline task over, and
 //! both wait as one waits for any task.
 //!
-//! **Who wakes whom.** The errand is the waker of its future as long as it is here. A wake-up goes to whoever attends; if nobody does, the
-//! errand is handed over to the driver, which looks after it from then on. A wake-up that came after the last poll of one who attended and
-//! has left counts as one that nobody attends to (`woken`). So no wake-up is lost, and none waits for the application.
+//! **Who wakes whom.** The inline task is the waker of its future as long as it is here. A wake-up goes to the poller. If there is none, the
+//! inline task is handed over to the driver, which looks after it from then on. A wake-up that came after the last poll of a poller that
+//! has left counts as one without a poller (`woken`). So no wake-up is lost, and none waits for the application.
 //!
-//! **When it is handed over**, at the latest: when the future that attends is dropped before the answer; when something wakes it that
-//! nobody attends to; when the guard of its hold is dropped; and in any case [`MAX_INLINE_TIME`] after its beginning, by the sweep, because the
-//! application may hold a future that it does not poll, or block its runtime. Then whoever attends is woken, to wait for the answer as one
+//! **When it is handed over**, at the latest: when the poller is dropped before the answer; when something wakes it while
+//! it has no poller; when the guard of its hold is dropped; and in any case [`MAX_INLINE_TIME`] after its beginning, by the move timer, because the
+//! application may hold a future that it does not poll, or block its runtime. Then the poller is woken, to wait for the answer as one
 //! waits for that of any task.
 //!
-//! **Handing over while it is polled** (by another thread, or from within its own poll) sets `hand_over`, and whoever has the lock of
+//! **Handing over while it is polled** (by another thread, or from within its own poll) sets `move_requested`, and whoever has the lock of
 //! `work` sees to it after he has let go of it ([`InlineTask::finish_move`]). Both have a fence between their two steps (to ask and to try the lock;
 //! to let go of it and to look), so one of the two sees the other. The lock is held for one poll, never across an await; nobody else waits
 //! for it but the end of the runtime.
 //!
-//! **The end of the driver's runtime** drops the sweep, which ends the errands that are here, and waits for a poll that is going on. None
-//! is here without a sweep that the runtime has, so none is polled without the runtime: as long as the sweep of the first one has not begun
+//! **The end of the driver's runtime** drops the move timer, which ends the inline tasks that are here, and waits for a poll that is going on. None
+//! is here without a move timer that the runtime has, so none is polled without the runtime: as long as the move timer of the first one has not begun
 //! to run, those that begin beside it are spawned; so are those that begin when the runtime is gone, which drops them. Either way the
 //! answer's channel closes, as it does for a task.
 //!
-//! **A panic** in a poll ends the errand, as it ends a task: whoever waits finds that there is no answer.
+//! **A panic** in a poll ends the inline task, as it ends a task: whoever waits finds that there is no answer.
 
 use std::cell::Cell;
 use std::fmt;
@@ -50,7 +50,7 @@ use tokio::time::sleep;
 use crate::engine::Driver;
 use crate::util::sync::Mutex;
 
-/// How long an errand stays with whoever attends to it.
+/// How long an inline task stays with its poller.
 const MAX_INLINE_TIME: Duration = Duration::from_millis(40);
 
 type TaskFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -64,15 +64,15 @@ pub(crate) struct InlineTask {
 
 #[derive(Default)]
 struct PollerState {
-    /// Somebody attends.
+    /// A poller is attached.
     attached: bool,
-    /// Of whoever attends, since its first poll.
+    /// Of the poller, since its first poll.
     waker: Option<Waker>,
     /// Whether there was a wake-up since the last poll began.
     woken: bool,
 }
 
-/// The errands of one driver that began lately.
+/// The inline tasks of one driver that began lately.
 #[derive(Default)]
 pub(crate) struct RecentTasks(Mutex<RecentTasksState>);
 
@@ -82,7 +82,7 @@ struct RecentTasksState {
     timer: MoveTimerState,
 }
 
-/// What is known of the sweep.
+/// What is known of the move timer.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum MoveTimerState {
     #[default]
@@ -95,7 +95,7 @@ enum MoveTimerState {
 }
 
 impl InlineTask {
-    /// Begins an errand. Nothing of it runs before somebody attends to it, or the driver has it.
+    /// Begins an inline task. Nothing of it runs before a poller attaches, or the driver has it.
     pub(crate) fn start(driver: &Driver, work: impl Future<Output = ()> + Send + 'static) -> Arc<Self> {
         let work: TaskFuture = match driver.poll_hook() {
             Some(poll_hook) => Box::pin(poll_hook.clone().wrap(work)),
@@ -123,7 +123,7 @@ impl InlineTask {
             MoveTimerState::Running => {}
             MoveTimerState::Idle => {
                 let timer = MoveTimer { recent_tasks: recent_tasks.clone(), older: Vec::new(), ended: false };
-                // On a runtime that is gone it is dropped at once, which ends the errand.
+                // On a runtime that is gone it is dropped at once, which ends the inline task.
                 driver.spawn(timer.run());
             }
             MoveTimerState::Starting | MoveTimerState::Dropped => task.move_to_driver(),
@@ -171,7 +171,7 @@ impl InlineTask {
         }
     }
 
-    /// Whoever attends is to look again.
+    /// The poller is to look again.
     fn wake_poller(&self) {
         let waker = self.poller.lock().waker.clone();
         if let Some(waker) = waker {
@@ -188,7 +188,7 @@ impl InlineTask {
         is_first
     }
 
-    /// Polls it for the one who attends; whether it is still here.
+    /// Polls it for the poller; whether it is still here.
     fn poll(self: &Arc<Self>, context: &Context<'_>) -> bool {
         {
             let mut poller = self.poller.lock();
@@ -224,7 +224,7 @@ impl InlineTask {
         ended.unwrap_or(None)
     }
 
-    /// Nobody attends any more.
+    /// Detaches the poller.
     fn detach_poller(&self, answered: bool) {
         let woken = {
             let mut poller = self.poller.lock();
@@ -269,9 +269,9 @@ impl Wake for InlineTask {
     }
 }
 
-/// Waits for what the errand answers, and carries it out as long as it is here. `None` if it will not answer.
+/// Waits for what the inline task answers, and carries it out as long as it is here. `None` if it will not answer.
 ///
-/// Dropped before that, it hands the errand over.
+/// Dropped before that, it hands the inline task over.
 pub(crate) async fn poll_until_done<T>(
     task: &Arc<InlineTask>,
     mut answer: oneshot::Receiver<T>,
@@ -310,12 +310,12 @@ thread_local! {
     static POLLED_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether what is polled at the moment is an errand that somebody attends to, rather than a task of the driver's.
+/// Whether what is polled at the moment is an inline task with a poller, rather than a task of the driver's.
 pub(crate) fn is_polled_inline() -> bool {
     POLLED_INLINE.get()
 }
 
-/// Stays until something wakes the errand, somebody attends to it again, or the driver takes it. A task of the driver's goes on at once: nothing
+/// Stays until something wakes the inline task, a poller attaches again, or the driver takes it. A task of the driver's goes on at once: nothing
 /// would wake it.
 pub(crate) async fn park_if_inline() {
     let mut paused = !is_polled_inline();
@@ -361,7 +361,7 @@ impl MoveTimer {
             self.older.retain(|task| task.check_inline());
             let mut state = self.recent_tasks.0.lock();
             if self.older.is_empty() && state.tasks.is_empty() {
-                // What begins from now on has a sweep of its own.
+                // What begins from now on has a move timer of its own.
                 state.timer = MoveTimerState::Idle;
                 self.ended = true;
                 return;

@@ -1,4 +1,4 @@
-//! Who carries an errand out, and that somebody always does.
+//! Who carries an inline task out, and that somebody always does.
 
 use std::sync::atomic::AtomicUsize;
 use std::thread::{self, ThreadId};
@@ -323,7 +323,7 @@ impl Future for WakeCountdown {
     }
 }
 
-/// Everybody at once: wakers, those who attend and leave, those who hand over, and the sweep.
+/// Everybody at once: wakers, pollers that attach and leave, those who hand over, and the move timer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn every_task_ends_once_under_concurrent_polls_and_moves() {
     const TASKS: usize = 4000;
@@ -369,7 +369,7 @@ async fn every_task_ends_once_under_concurrent_polls_and_moves() {
             if number % 2 == 0 {
                 assert_eq!(poll_until_done(&task, again).await, Some(number));
             } else {
-                // The sweep sees to it.
+                // The move timer sees to it.
                 assert_eq!(again.await, Ok(number));
             }
         });

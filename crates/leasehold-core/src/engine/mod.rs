@@ -79,7 +79,7 @@ impl LiveSession {
     }
 }
 
-/// What acquisitions see of the keeper.
+/// What acquisitions see of the session manager.
 #[derive(Clone, Default)]
 pub(crate) struct CurrentSession {
     pub(crate) live: Option<Arc<LiveSession>>,
@@ -93,7 +93,7 @@ pub(crate) enum NoSession {
     Refused(Arc<BackendError>),
     /// The coordinator is shut down.
     Closed,
-    /// The keeper is gone with its runtime, and so is whoever asks, soon.
+    /// The session manager is gone with its runtime, and so is whoever asks, soon.
     DriverGone,
 }
 
@@ -107,7 +107,7 @@ impl Engine {
         self.driver.spawn(self.acquisitions.track_future(task))
     }
 
-    /// Begins a task that a shutdown waits for, for somebody who attends to it.
+    /// Begins a task that a shutdown waits for, for a caller that polls it inline.
     pub(crate) fn start_inline(&self, task: impl Future<Output = ()> + Send + 'static) -> Arc<InlineTask> {
         let task = self.acquisitions.track_future(task);
         match self.direct_requests {
@@ -131,7 +131,7 @@ impl Engine {
                 }
             }
             if sessions.changed().await.is_err() {
-                // A keeper that ends by itself has drained before.
+                // A session manager that ends by itself has drained before.
                 let is_closed = self.draining.is_cancelled();
                 return Err(if is_closed { NoSession::Closed } else { NoSession::DriverGone });
             }
@@ -194,7 +194,7 @@ impl Driver {
         Self { handle, poll_hook: None, recent_tasks: Arc::default() }
     }
 
-    /// The same, whose tasks pass that gate.
+    /// The same, whose tasks pass that poll hook.
     pub(crate) fn with_poll_hook(self, poll_hook: PollHook) -> Self {
         Self { poll_hook: Some(poll_hook), ..self }
     }
@@ -222,7 +222,7 @@ impl Driver {
         &self.handle
     }
 
-    /// The errands that began lately.
+    /// The inline tasks that began lately.
     pub(crate) fn recent_tasks(&self) -> &Arc<RecentTasks> {
         &self.recent_tasks
     }

@@ -32,7 +32,7 @@ use crate::observability::status::SessionState;
 use crate::observability::{self, SessionObserver};
 use crate::util::environment::Backoff;
 
-/// Asks the keeper to shut down; it answers how many acquisitions had not ended when `grace` was over.
+/// Asks the session manager to shut down; it answers how many acquisitions had not ended when `grace` was over.
 pub(crate) struct Shutdown {
     pub(crate) grace: Duration,
     pub(crate) done: oneshot::Sender<usize>,

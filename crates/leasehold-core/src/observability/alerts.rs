@@ -25,7 +25,7 @@ pub enum Alert {
         /// For how long.
         held: Duration,
     },
-    /// The service does not answer. What is held is lost when `rest` is over, if it does not answer until then.
+    /// The service does not answer. What is held is lost when `remaining` is over, if it does not answer until then.
     #[non_exhaustive]
     Suspect {
         /// Which backend.

@@ -30,7 +30,7 @@
 //! # Implementation
 //!
 //! The engine calls this module at few places, each one once for a fact: the end of an acquisition, beginning and end of a hold, the
-//! states of the session that its keeper sees, the withdrawal of an entry. No lock is held meanwhile, since a subscriber
+//! states of the session that its manager sees, the withdrawal of an entry. No lock is held meanwhile, since a subscriber
 //! is the application's code.
 
 mod alerts;

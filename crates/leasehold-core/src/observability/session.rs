@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! Owned by the session's keeper, which is told of each change of the session's liveness. Changes that follow each other before the keeper
+//! Owned by the session manager, which is told of each change of the session's liveness. Changes that follow each other before the session manager
 //! comes to run are one.
 
 use std::sync::Arc;

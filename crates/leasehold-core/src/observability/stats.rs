@@ -24,7 +24,7 @@ use crate::contract::session_deadline::LossReason;
 pub struct Stats {
     /// Tries that ended at once since others were there.
     pub contended: u64,
-    /// Acquisitions whose patience ended while they waited for others.
+    /// Acquisitions whose timeout expired while they waited for others.
     pub timed_out: u64,
     /// Acquisitions that were dropped before they were granted. (One that is dropped at the moment of its grant may count as
     /// acquired and released.)
@@ -64,7 +64,7 @@ pub(crate) enum AcquireOutcome {
     Acquired(Duration),
     /// A try that met others.
     Contended,
-    /// Others held it for longer than the caller's patience.
+    /// Others held it for longer than the caller's timeout.
     TimedOut,
     /// The caller is gone.
     Cancelled,

@@ -111,10 +111,10 @@ impl Barrier {
         self.wait_until_lifted("wait", AcquireTimeout::Never).await.map(drop)
     }
 
-    /// As [`Barrier::wait`], for at most `patience`; whether it was lifted. No patience at all is one look.
+    /// As [`Barrier::wait`], for at most `timeout`; whether it was lifted. A zero timeout is one look.
     ///
     /// # Errors
-    /// As [`Barrier::wait`], and [`ErrorKind::Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within `patience`.
+    /// As [`Barrier::wait`], and [`ErrorKind::Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within `timeout`.
     ///
     /// # Cancel safety
     /// As [`Barrier::wait`].

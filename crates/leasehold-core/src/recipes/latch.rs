@@ -131,10 +131,10 @@ impl CountDownLatch {
         self.wait_until_open("wait", AcquireTimeout::Never).await.map(drop)
     }
 
-    /// As [`CountDownLatch::wait`], for at most `patience`; whether nothing was left. No patience at all is one look.
+    /// As [`CountDownLatch::wait`], for at most `timeout`; whether nothing was left. A zero timeout is one look.
     ///
     /// # Errors
-    /// As [`CountDownLatch::wait`], and [`ErrorKind::Unavailable`] if the service did not answer within `patience`.
+    /// As [`CountDownLatch::wait`], and [`ErrorKind::Unavailable`] if the service did not answer within `timeout`.
     ///
     /// # Cancel safety
     /// As [`CountDownLatch::wait`].

@@ -58,8 +58,8 @@ impl ForeignPath {
     /// The mutex of that path.
     ///
     /// # Errors
-    /// [`ErrorKind::Unsupported`] if the backend does not speak the profile, or not for this recipe;
-    /// [`ErrorKind::InvalidName`] if the profile has no such path, or the coordinator's own namespace is there.
+    /// [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) if the backend does not support the client layout, or not for this recipe;
+    /// [`ErrorKind::InvalidName`](crate::ErrorKind::InvalidName) if the client layout has no such path, or the coordinator's own namespace is there.
     pub fn mutex(&self) -> Result<Mutex, Error> {
         Ok(Mutex::from_resource(self.resource(Recipe::Mutex, None)?))
     }
@@ -120,7 +120,7 @@ impl Mutex {
         self.resource.contenders(Recipe::Mutex).await
     }
 
-    /// Asks the present holder to give up, in the words of `who`; whether there was one. See
+    /// Asks the present holder to give up, in the words of `requester`; whether there was one. See
     /// [`Admin::ask_to_release`](crate::Admin::ask_to_release).
     ///
     /// # Errors
@@ -218,11 +218,11 @@ impl Mutex {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks, waiting at most `patience` in all, for the service's answers as well as for other holders; `Ok(None)` if
-    /// others held the lock for that long. No patience at all is [`Mutex::try_lock`].
+    /// Locks, waiting at most `timeout` in all, for the service's answers as well as for other holders; `Ok(None)` if
+    /// others held the lock for that long. A zero timeout is [`Mutex::try_lock`].
     ///
     /// # Errors
-    /// As [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within `patience`.
+    /// As [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within `timeout`.
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`].

@@ -71,7 +71,7 @@ pub enum Updated {
     Written(VersionedValue),
     /// The closure answered `None`, and nothing was written.
     Declined,
-    /// Others were faster each time, for as long as the patience went, and nothing was written.
+    /// Others were faster each time, until the timeout, and nothing was written.
     TimedOut,
 }
 
@@ -187,9 +187,9 @@ impl Register {
         self.update_within("update", AcquireTimeout::Never, compute).await
     }
 
-    /// As [`Register::update`], but gives up when it has lost its races for `patience`. With no patience at all there is one try.
+    /// As [`Register::update`], but gives up when it has lost its races for `timeout`. With a zero timeout there is one try.
     ///
-    /// A try that has begun is ended: the service's answers, each within the request time-outs, come on top of the patience.
+    /// A try that has begun is ended: the service's answers, each within the request time-outs, come on top of the timeout.
     ///
     /// # Errors
     /// As [`Register::update`].

@@ -183,11 +183,11 @@ impl RwLock {
         self.try_to_read("try_read", AcquireTimeout::Immediate).await
     }
 
-    /// Locks for reading, waiting at most `patience` in all, for the service's answers as well as for writers;
-    /// `Ok(None)` if writers were ahead for that long. No patience at all is [`RwLock::try_read`].
+    /// Locks for reading, waiting at most `timeout` in all, for the service's answers as well as for writers;
+    /// `Ok(None)` if writers were ahead for that long. A zero timeout is [`RwLock::try_read`].
     ///
     /// # Errors
-    /// As [`RwLock::read`], and [`ErrorKind::Unavailable`] if the service did not answer within `patience`.
+    /// As [`RwLock::read`], and [`ErrorKind::Unavailable`] if the service did not answer within `timeout`.
     ///
     /// # Cancel safety
     /// As [`RwLock::read`].
@@ -221,8 +221,8 @@ impl RwLock {
         self.try_to_write("try_write", AcquireTimeout::Immediate).await
     }
 
-    /// Locks for writing, waiting at most `patience` in all, for the service's answers as well as for other holders;
-    /// `Ok(None)` if others held the lock for that long. No patience at all is [`RwLock::try_write`].
+    /// Locks for writing, waiting at most `timeout` in all, for the service's answers as well as for other holders;
+    /// `Ok(None)` if others held the lock for that long. A zero timeout is [`RwLock::try_write`].
     ///
     /// # Errors
     /// As [`RwLock::try_read_for`].

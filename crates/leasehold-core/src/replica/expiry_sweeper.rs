@@ -95,7 +95,7 @@ impl ExpirySweeper {
 }
 
 impl<S: ReplicaSource> PathCache<ReplicaTask<S>> {
-    /// Returns the mirrors that are kept up to date at the moment.
+    /// Returns the replicas that are kept up to date at the moment.
     pub fn running(&self) -> Vec<Arc<ReplicaTask<S>>> {
         self.all().into_iter().filter(|task| task.is_running()).collect()
     }

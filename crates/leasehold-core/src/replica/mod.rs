@@ -84,21 +84,21 @@
 //!
 //! // In the backend's queue handle; `closing` is the session's.
 //! let closing = CancellationToken::new();
-//! let mirror = Arc::new(ReplicaTask::new(Entries(service.clone()), closing.clone()));
-//! let copy = mirror.using();
-//! let interest = WatchTarget::Entry { attempt: first.attempt, mode: first.mode, version: None };
-//! let (gone, ()) = tokio::join!(copy.changed(interest), async {
+//! let task = Arc::new(ReplicaTask::new(Entries(service.clone()), closing.clone()));
+//! let copy = task.handle();
+//! let target = WatchTarget::Entry { attempt: first.attempt, mode: first.mode, version: None };
+//! let (gone, ()) = tokio::join!(copy.changed(target), async {
 //!     // What the session does itself is shown by every later look.
 //!     copy.require_revision(service.remove_first());
 //! });
 //! gone?;
-//! let mut look = |contenders: &Contenders| assert_eq!(contenders.len(), 1);
-//! copy.look(&mut look).await?;
+//! let mut visit = |contenders: &Contenders| assert_eq!(contenders.len(), 1);
+//! copy.visit_contenders(&mut visit).await?;
 //!
 //! // Whoever still waits when the session ends is told so.
 //! closing.cancel();
-//! let interest = WatchTarget::Queue { revision: 3 };
-//! assert!(copy.changed(interest).await.is_err());
+//! let target = WatchTarget::Queue { revision: 3 };
+//! assert!(copy.changed(target).await.is_err());
 //! # Ok(()) }
 //! ```
 
@@ -146,7 +146,7 @@ pub use subscriptions::{Subscriber, SubscriberEvent, Subscription, Subscriptions
 /// {
 ///     let (value, waiters) = &mut *state.lock().unwrap();
 ///     *value = 2;
-///     waiters.changed(&"value", &mut woken);
+///     waiters.mark_changed(&"value", &mut woken);
 /// }
 /// woken.wake();
 /// changed.await;

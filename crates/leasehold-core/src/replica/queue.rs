@@ -5,13 +5,13 @@
 //! A [`QueueReplica`] is *opening* until it was loaded, then *synced*, or it has *failed*. While the watch is broken it
 //! stays synced, at the revision it has; the next load shows what was missed, and wakes those whose entry it concerns.
 //!
-//! `revision` is how far the copy goes. `floor` is the revision of the newest change of this session's own, or of
+//! `revision` is how far the copy goes. `min_revision` is the revision of the newest change of this session's own, or of
 //! the newest entry that it was shown by other means: a look at the copy waits until it goes that far, so that nobody
 //! sees a state older than what he knows. Both only concern entries of this queue, so a watch that is in order reaches
-//! the floor without further ado.
+//! that minimum without further ado.
 //!
 //! A server that was restored, or took over from another one, may know less than we do. Then a load shows a revision
-//! behind the floor that was known before it was asked, and the floor goes back to it, also for those that wait already: what is there
+//! behind that minimum that was known before it was asked, and that minimum goes back to it, also for those that wait already: what is there
 //! now is all there is.
 //!
 //! The contenders' revision is the copy's own. It follows the service's where that is known, and rises with every change
@@ -183,7 +183,7 @@ impl QueueReplica {
     /// Waiting for it is in vain: the session is over, or the service refused the watch.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves nothing behind. `look` was called if and only if it answered `Ok`.
+    /// Dropping the future leaves nothing behind. `visit` was called if and only if it answered `Ok`.
     pub async fn visit_contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         let min_revision = self.0.lock().min_revision;
         self.wait_until(min_revision, |state| {
@@ -220,13 +220,13 @@ impl QueueReplica {
         .await
     }
 
-    /// Looks at every state from `floor` on that is worth a look, until `check` is done. If the floor goes back meanwhile, so does this one.
+    /// Looks at every state from `min_revision` on that is worth a look, until `check` is done. If that minimum goes back meanwhile, so does this one.
     async fn wait_until(
         &self,
         mut min_revision: u64,
         mut check: impl FnMut(&QueueReplicaState) -> CheckOutcome,
     ) -> Result<(), BackendError> {
-        // Without it, whoever looks in a loop at what is there already would keep the feed from being read.
+        // Without it, whoever looks in a loop at what is there already would keep the watch stream from being read.
         tokio::task::coop::consume_budget().await;
         loop {
             let (_registered, changed) = {
@@ -335,7 +335,7 @@ impl QueueReplicaState {
         self.waiters.mark_range_changed(Topic::Revision(0)..=Topic::Revision(self.revision), wake_list);
     }
 
-    /// Takes over what was listed after `known` had been the floor, and wakes those for whom it differs from what was known.
+    /// Takes over what was listed after `known` had been that minimum, and wakes those for whom it differs from what was known.
     fn load(&mut self, known: u64, snapshot: QueueSnapshot, wake_list: &mut WakeList) {
         let QueueSnapshot { revision, entries } = snapshot;
         if revision < known && self.min_revision == known {

@@ -58,7 +58,7 @@ impl RegisterReplica {
     /// # Cancel safety
     /// Dropping the future leaves nothing behind.
     pub async fn changed(&self, seen: u64) -> Result<u64, BackendError> {
-        // Without it, whoever looks in a loop at what is there already would keep the feed from being read.
+        // Without it, whoever looks in a loop at what is there already would keep the watch stream from being read.
         tokio::task::coop::consume_budget().await;
         let mut states = self.0.subscribe();
         let mut restored = 0;

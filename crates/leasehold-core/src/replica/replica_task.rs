@@ -9,7 +9,7 @@
 //! The task opens the watch, and at each opening (also after breaks) loads anew what is there; what the watch tells
 //! meanwhile waits in the stream. `running` and the replica's beginning and end change together under the lock of
 //! `usage`, so that a user either finds the task running, or starts another one, or is told by the replica that it
-//! failed. A task that ends feeds nothing after it has given up `running`: its feed is dropped, unpolled, in the same step.
+//! failed. A task that ends feeds nothing after it has given up `running`: its watch stream is dropped, unpolled, in the same step.
 //!
 //! A load that fails is repeated as long as that may help. The task is dropped at an await only with its runtime; when
 //! the session closes, it fails the replica and ends.
@@ -50,7 +50,7 @@ struct Usage {
     stop_requested: bool,
 }
 
-/// Keeps a mirror up to date while it exists, and gives access to its copy.
+/// Keeps a replica up to date while it exists, and gives access to its copy.
 #[must_use]
 pub struct ReplicaHandle<'a, S: ReplicaSource>(&'a ReplicaTask<S>);
 
@@ -71,7 +71,7 @@ impl<S: ReplicaSource> Drop for ReplicaHandle<'_, S> {
 }
 
 impl<S: ReplicaSource> ReplicaTask<S> {
-    /// A mirror that nobody uses yet. Once `closing` is cancelled, whoever waits is told that the session is over.
+    /// A replica task that nobody uses yet. Once `closing` is cancelled, whoever waits is told that the session is over.
     pub fn new(source: S, closing: CancellationToken) -> Self {
         let usage = Usage { users: 0, last_used: Instant::now(), running: false, stop_requested: false };
         let (replica, stop_signal) = (S::Replica::default(), Notify::new());

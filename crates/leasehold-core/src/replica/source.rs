@@ -6,7 +6,7 @@ use futures_util::Stream;
 
 use crate::contract::backend_error::BackendError;
 
-/// The service's side of one mirror: where the queue or the register is, and how to hear of it.
+/// The service's side of one replica: where the queue or the register is, and how to hear of it.
 ///
 /// # Contract
 ///

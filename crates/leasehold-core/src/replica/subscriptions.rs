@@ -4,9 +4,9 @@
 //!
 //! 1. One task owns the connection and the table of channels. Everything else holds a [`Subscriptions`], by which it subscribes, and a
 //!    [`Subscription`], from which it reads. A subscription that is dropped leaves the table through the same queue.
-//! 2. There is a connection only while there is a subscription. The task connects, subscribes to all channels, and gives each subscription an
+//! 2. There is a connection only while there is a subscription. The task connects, subscribes to all channels, and gives each subscription a
 //!    [`Resync`](WatchEvent::Resync), because earlier messages are lost. Then it passes messages on in their order. When the connection breaks, it begins
-//!    again. So a subscription gets an `Resync` after every gap, and misses nothing between two of them.
+//!    again. So a subscription gets a `Resync` after every gap, and misses nothing between two of them.
 //! 3. A later subscription is added to the open connection. Messages that arrive meanwhile wait in the connection.
 //! 4. If the service refuses a channel, its subscriptions end. Any other failure ends the connection. The session's own connection may have broken too, so
 //!    `renew_now` is notified.

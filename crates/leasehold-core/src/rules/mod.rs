@@ -28,7 +28,7 @@ pub(crate) trait GrantRule: Send + Sync + 'static {
     }
 
     /// Why a contender of this mode must not stand in this queue at all. Asked where an enqueue that is made only if the
-    /// queue is free found it busy; in its verdicts a rule objects by [`Decision::Refused`].
+    /// queue is free found it busy; in its decisions a rule objects by [`Decision::Refused`].
     fn conflict(&self, _queue: &Contenders, _mode: Mode) -> Option<String> {
         None
     }

@@ -214,7 +214,7 @@ impl ServiceUrl {
             .map_err(|error| invalid(format!("the URL's namespace {path:?} cannot be used: {error}")))
     }
 
-    /// Takes the first segment off the path, which is called `what` and is empty if there is none.
+    /// Takes the first segment off the path, which is called `part` and is empty if there is none.
     ///
     /// # Errors
     /// `InvalidConfig` if it is not UTF-8 after percent-decoding.

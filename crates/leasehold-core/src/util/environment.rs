@@ -133,7 +133,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Delays from `first` up to `longest`.
+    /// Delays from `first` up to `max_delay`.
     pub fn new(first: Duration, max_delay: Duration) -> Self {
         Self::with_random_source(first, max_delay, RandomSource::system())
     }

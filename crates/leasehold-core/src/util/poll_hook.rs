@@ -1,4 +1,4 @@
-//! A gate that tasks pass at each of their polls.
+//! A hook that tasks pass at each of their polls.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 /// Decides before each poll of a task whether it comes to the poll.
 ///
-/// Tasks that find the gate shut stay where they are, as those of a process that is stopped; time goes on meanwhile. It is made
+/// Tasks that the hook blocks stay where they are, as those of a process that is stopped; time goes on meanwhile. It is made
 /// for tests that stop a coordinator ([`CoordinatorBuilder::poll_hook`](crate::CoordinatorBuilder::poll_hook)) and start it again, and for whoever
 /// counts or traces what the library's tasks do.
 #[derive(Clone)]
@@ -18,13 +18,13 @@ pub struct PollHook(Arc<HookFn>);
 type HookFn = dyn Fn(&mut Context<'_>) -> Poll<()> + Send + Sync;
 
 impl PollHook {
-    /// A gate that is open whenever `open` answers `HookFn`. If it answers `Pending` it must see to it that the task is woken when it is to
+    /// A hook that lets tasks run whenever `open` answers `Ready`. If it answers `Pending` it must see to it that the task is woken when it is to
     /// be asked again.
     pub fn new(open: impl Fn(&mut Context<'_>) -> Poll<()> + Send + Sync + 'static) -> Self {
         Self(Arc::new(open))
     }
 
-    /// Polls `future` only when the gate is open.
+    /// Polls `future` only when the hook allows it.
     ///
     /// # Cancel safety
     /// Dropping it drops the future, open or not.
@@ -60,7 +60,7 @@ mod tests {
             let mut opened = opened.clone();
             pin!(opened.wait_for(|open| *open)).poll(context).map(|_| ())
         });
-        // A gate of this kind does not keep its waker, so the test polls anew.
+        // A hook of this kind does not keep its waker, so the test polls anew.
         let (start, mut slept) = (Instant::now(), Box::pin(poll_hook.wrap(sleep(Duration::from_secs(2)))));
         assert!(timeout(Duration::from_secs(1), &mut slept).await.is_err(), "it sleeps");
         open.send_replace(false);

@@ -2,14 +2,14 @@
 //!
 //! # Implementation
 //!
-//! A [`Connection`] sends all requests and streams of a session over one connection to one endpoint, the [`ActiveServer`] one. It chooses another one
+//! A [`Connection`] sends all requests and streams of a session over one connection to one endpoint, the [`ActiveServer`]. It chooses another one
 //!
 //! 1. when the chosen endpoint refuses a request for what it is, or cannot be reached, and another one serves ([`Connection::fail_over`]);
 //! 2. when the chosen endpoint is silent and another one is not ([`Connection::fail_over_when_silent`]). A request that has waited for [`FAILOVER_CHECK_DELAY`] makes this look, one at a
 //!    time in a session. The chosen endpoint is asked alone first, and has as much time again as the other one took: a slow machine or a slow
 //!    cluster changes nothing. With one endpoint, the other one is the same endpoint over a new connection.
 //!
-//! `chosen` has one writer at a time, and its number rises with each change. A change tells the owners of streams to move. It concerns the
+//! `active` has one writer at a time, and its number rises with each change. A change tells the owners of streams to move. It concerns the
 //! requests that are under way, by their [`Idempotency`]:
 //!
 //! - A read is made again. The earlier one stays open: the first answer counts, so a read that takes long everywhere ends too. One with a
@@ -55,7 +55,7 @@ use self::tls::TlsSettings;
 use crate::config::EtcdConfig;
 use crate::error::{ErrorClass, Idempotency, backend_error};
 
-/// How long a request waits before the link checks whether another endpoint answers; and the pause between two such checks.
+/// How long a request waits before the `Connection` checks whether another endpoint answers; and the pause between two such checks.
 const FAILOVER_CHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// The least time that the chosen endpoint has to answer after another one did.
@@ -270,7 +270,7 @@ impl Connection {
                     let mut maintenance = server.maintenance();
                     async move { maintenance.status().await }
                 });
-                // What matters is what the link does if there is no answer.
+                // What matters is what the `Connection` does if there is no answer.
                 let _ = in_flight.await;
             }
         }

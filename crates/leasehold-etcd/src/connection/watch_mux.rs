@@ -11,7 +11,7 @@
 //! - Creations are made one after another: etcd answers a creation that failed without the watch's number, and its gRPC proxy answers each with
 //!   a number of its own. So the next answer to a creation is the one to the last.
 //! - A watch begins at the time of its creation, never in the past: etcd serves watches that lag only every 100 ms. So
-//!   what was before is to be listed by the owner of the feed whenever it reads [`WatchEvent::Resync`].
+//!   what was before is to be listed by the owner of the subscription whenever it reads [`WatchEvent::Resync`].
 //! - The stream breaks (error, end, another connection chosen): all watches become wanted again, and a new
 //!   stream is opened, with a backoff if the last one was short-lived. Compaction does that to one watch.
 //! - A silent server breaks no stream. The [`Connection`] finds it and chooses another connection.
@@ -19,7 +19,7 @@
 //!   may not read these keys, is told by reading them: what is permitted is the same, and a request gets a new token by itself.
 //!   If it is meant, it is the owner's to know: [`WatchEvent::Denied`]. If not, a new stream is opened, at once, while the token is new.
 //!
-//! Dropping a feed cancels its watch. Dropping the task, or the last handle of the hub, ends all feeds. Without any
+//! Dropping a subscription cancels its watch. Dropping the task, or the last handle of the multiplexer, ends all subscriptions. Without any
 //! wanted watch no stream is opened; once opened it stays.
 
 use std::collections::{HashMap, VecDeque};
@@ -62,7 +62,7 @@ pub(crate) struct WatchSubscription {
     commands: mpsc::UnboundedSender<Command>,
 }
 
-/// It ends once the hub is gone.
+/// It ends once the multiplexer is gone.
 impl Stream for WatchSubscription {
     type Item = WatchEvent;
 
@@ -73,7 +73,7 @@ impl Stream for WatchSubscription {
 
 impl Drop for WatchSubscription {
     fn drop(&mut self) {
-        // Without a hub there is no watch.
+        // Without a multiplexer there is no watch.
         let _ = self.commands.send(Command::Unsubscribe(self.id));
     }
 }
@@ -84,7 +84,7 @@ enum Command {
     Unsubscribe(u64),
 }
 
-/// The handle of the hub.
+/// The handle of the multiplexer.
 #[derive(Debug, Clone)]
 pub(crate) struct WatchMux {
     commands: mpsc::UnboundedSender<Command>,
@@ -110,7 +110,7 @@ impl WatchMux {
     pub(crate) fn watch(&self, range: KeyRange) -> WatchSubscription {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, events) = mpsc::unbounded_channel();
-        // Without a hub the feed's sender is dropped here, and the feed ends.
+        // Without a multiplexer the subscription's sender is dropped here, and the subscription ends.
         let _ = self.commands.send(Command::Subscribe { range, events: sender, id });
         WatchSubscription { id, events, commands: self.commands.clone() }
     }
@@ -177,7 +177,7 @@ impl WatchTask {
             let opened_at = Instant::now();
             let stream_end = tokio::select! {
                 stream_end = self.open_and_serve(&active) => stream_end,
-                // The link is the sender, and it is ours.
+                // The `Connection` is the sender, and it is ours.
                 _ = choices.changed() => StreamEnd::Reopen,
                 never = connection.run_health_checks() => match never {},
             };
@@ -369,7 +369,7 @@ impl WatchTask {
         if let Some(watch) = watch
             && !response.events().is_empty()
         {
-            // A feed that was just dropped has a command under way.
+            // A subscription that was just dropped has a command under way.
             let _ = watch.events.send(WatchEvent::Changed(response));
         }
         Ok(())
@@ -402,7 +402,7 @@ impl WatchTask {
         }
         watch.server_id = Some(server_id);
         self.by_server_id.insert(server_id, pending.id);
-        // A feed that was just dropped has a command under way.
+        // A subscription that was just dropped has a command under way.
         let _ = watch.events.send(WatchEvent::Resync);
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The removal of an entry.
 //!
-//! Whoever leaves the head of a queue in which others wait for their turn alone ([`head_waiters`](crate::queue::head_notify)) tells the one who comes next, in the
+//! Whoever leaves the head of a queue in which others wait for their turn alone ([`head_notify`](crate::queue::head_notify)) tells the one who comes next, in the
 //! transaction that removes his own entry. Who that is he knows from the turn that he was told himself, or he lists the queue.
 //!
 //! Where nobody waits so, which the queue's mark tells, a removal is one transaction, and the copies show it. Whoever waits at the end of

@@ -34,7 +34,7 @@ impl ReplicaContext {
         ReplicaTask::new(entries, self.closing.clone())
     }
 
-    /// The mirror of a register, or of a session's key.
+    /// The replica of a register, or of a session's key.
     pub(crate) fn register(&self, key: &str) -> RegisterReplicaTask {
         let register = RegisterSource { replica_context: self.clone(), key: key.to_owned() };
         ReplicaTask::new(register, self.closing.clone())

@@ -11,7 +11,7 @@
 //! Every transaction of a session checks that the session lives. A letter that arrives late meets the same check, and the tombstone of its attempt.
 //!
 //! A wait ([`Connection::wait_until_changed`]) is woken by its [topic](Topic), by the end of the session or not at all. It
-//! reports nothing while the link or the service is down. Dropped, it takes its registration back.
+//! reports nothing while the network or the service is down. Dropped, it takes its registration back.
 
 pub(crate) mod fault;
 pub(crate) mod network;
@@ -57,7 +57,7 @@ pub(crate) enum Staleness {
     Oldest,
 }
 
-/// One side of a link.
+/// The client's side of a network.
 #[derive(Clone)]
 pub(crate) struct Connection {
     pub(crate) service: Arc<SharedService>,
@@ -253,7 +253,7 @@ impl Connection {
     }
 
     /// Waits until `differs` says so, which it is asked again at each change of `topic`. Ends with `SessionLost` when
-    /// `over` is cancelled.
+    /// `closing` is cancelled.
     pub(crate) async fn wait_until_changed(
         &self,
         call_context: CallContext<'_>,
@@ -313,7 +313,7 @@ impl Connection {
         self.service.is_running() && self.network.state().carries_replies()
     }
 
-    /// Resolves once the service answers over this link.
+    /// Resolves once the service answers over this network.
     pub(crate) async fn wait_until_reachable(&self) {
         while !self.is_reachable() {
             self.network.wait_until(|network| network.carries_replies()).await;

@@ -20,7 +20,7 @@ pub(crate) struct SharedService {
     pub(crate) running: watch::Sender<bool>,
     /// A session came whose expiry may be the next one.
     pub(crate) expiry_moved: Notify,
-    /// A caller's `look` may panic under the lock. It only reads, so the state stays sound.
+    /// A caller's `visit` may panic under the lock. It only reads, so the state stays sound.
     pub(crate) state: Mutex<ServiceState>,
     networks: Mutex<Vec<Weak<Network>>>,
 }

@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! The client takes any number of requests at once and sends them one behind the other; it never reconnects. So a [`Connection`] owns the
-//! connection and replaces it: whoever finds none that is usable makes one, under the lock of `made`, so that many who find none make one. Connections are
+//! connection and replaces it: whoever finds none that is usable makes one, under the lock of `connect_count`, so that many who find none make one. Connections are
 //! numbered. `discarded_up_to` is the greatest number that is not used any more, raised by whoever finds a connection broken or silent and by the task that
 //! drives it when it ends; a late failure of an old one leaves its successor alone. Requests on their way keep the old one until they end; with the last of
 //! them its task is aborted and the socket closed. The lock of `current` is never held across an await.
@@ -80,7 +80,7 @@ impl ServerConnection {
     }
 }
 
-/// Where a link leads, and how long it may take.
+/// Where a `Connection` leads, and how long it may take.
 #[derive(Clone)]
 pub(crate) struct Destination {
     pub(crate) config: Arc<Config>,
@@ -91,7 +91,7 @@ pub(crate) struct Destination {
 
 pub(crate) struct Connection {
     destination: Destination,
-    /// Where notifications go, if the link listens to any.
+    /// Where notifications go, if the `Connection` listens to any.
     notifications: Option<mpsc::UnboundedSender<ChannelMessage>>,
     current: SyncMutex<Option<Arc<ServerConnection>>>,
     /// How many connections were made.
@@ -150,7 +150,7 @@ impl Connection {
         timeout(limit, running).await.unwrap_or_else(|_| Err(self.on_timeout(call, limit, &progress)))
     }
 
-    /// Runs a statement that renews for `ttl`, and waits as long for its answer. After the [patience](renewal_timeout), other requests take another
+    /// Runs a statement that renews for `ttl`, and waits as long for its answer. After the [renewal timeout](renewal_timeout), other requests take another
     /// connection.
     pub(crate) async fn renew(&self, ttl: Duration, call: &Call<'_>) -> Result<Vec<Row>, BackendError> {
         // A little earlier than the next renewal is sent, which is to take another connection.
@@ -202,7 +202,7 @@ impl Connection {
 
     /// Resolves once that connection is not used any more.
     pub(crate) async fn wait_broken(&self, generation: u64) {
-        // The sender is there as long as the link is.
+        // The sender is there as long as the `Connection` is.
         let _ = self
             .discarded_up_to
             .subscribe()

@@ -26,7 +26,7 @@ pub(crate) struct PostgresSubscriber {
 }
 
 impl PostgresSubscriber {
-    /// `notifications` are those of the link.
+    /// `notifications` are those of the `Connection`.
     pub(crate) fn new(
         connection: Arc<Connection>,
         notifications: mpsc::UnboundedReceiver<ChannelMessage>,
@@ -71,7 +71,7 @@ impl Subscriber for PostgresSubscriber {
                 () = self.connection.wait_broken(server.generation()) => return SubscriberEvent::Disconnected,
                 notification = self.notifications.recv() => notification,
             };
-            // The sender is the link's.
+            // The sender is the `Connection`'s.
             let Some(notification) = notification else { return SubscriberEvent::Disconnected };
             if notification.generation == server.generation()
                 && let Some(path) = self.paths.get(&notification.channel)

@@ -1,6 +1,6 @@
 //! The PostgreSQL backend against real servers: what the conformance suites, which know no service, cannot see.
 
-// The world's power over the service is for the conformance suite.
+// The test service's power over the service is for the conformance suite.
 #[allow(dead_code)]
 #[path = "../service/mod.rs"]
 mod service;

@@ -4,7 +4,7 @@
 //!
 //! A connection ([`crate::connection::direct`], or the client's own by TLS) takes any number of requests at once and answers each,
 //! but it never reconnects. So a [`Connection`] owns the connection and replaces it: whoever finds none, or one whose task
-//! has ended, makes a new one, under the lock of `made`, so that many who find none make one. It leads to the server
+//! has ended, makes a new one, under the lock of `connect_count`, so that many who find none make one. It leads to the server
 //! that is the primary then, by the word of the [topology](crate::connection::topology). A connection that failed a request, did
 //! not answer one in time, or answered as a replica or a node without our keys does, is given up by its number: a
 //! late failure of an old one leaves its successor alone. Requests in flight keep the old one until they end. The
@@ -108,7 +108,7 @@ impl Connection {
     /// Resolves once there have been more connections than `before`, with their number.
     pub(crate) async fn wait_reconnected(&self, before: u64) -> u64 {
         let mut newest = self.newest.subscribe();
-        // The sender is there as long as the link is.
+        // The sender is there as long as the `Connection` is.
         newest.wait_for(|(generation, _)| *generation > before).await.map_or(before, |newest| newest.0)
     }
 
@@ -143,7 +143,7 @@ impl Connection {
         }
     }
 
-    /// Runs a script that renews for `ttl`, and waits as long for its answer. After the [patience](renewal_timeout), other requests take another
+    /// Runs a script that renews for `ttl`, and waits as long for its answer. After the [renewal timeout](renewal_timeout), other requests take another
     /// connection.
     pub(crate) async fn renew(&self, ttl: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
         // A little earlier than the next renewal is sent, which is to take another connection.

@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! A connection that has not asked for another protocol speaks RESP2: an answer is a line, a string whose length is told first, or an
-//! array of answers. What is complete is taken off the bytes at once, and an array that is not is kept `open`, so nothing is looked at
+//! array of answers. What is complete is taken off the bytes at once, and an array that is not is kept in `open_arrays`, so nothing is looked at
 //! twice. The client exports a parser of whole answers alone. It reads the lines here, errors among them, and the tests compare
 //! the two.
 //!

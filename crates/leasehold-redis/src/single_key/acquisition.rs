@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! One task an acquisition, which becomes that of the hold. While it waits, be it for its turn in this process or for
-//! the key, it looks whether its caller is still there, and ends if not. While a claim is on its way it does not: it
+//! the key, it looks whether its caller is still there, and ends if not. While an attempt is on its way it does not: it
 //! takes the answer, and then either the guard reaches the caller or is dropped on the way, which gives the key up.
 
 use std::sync::Arc;
@@ -67,7 +67,7 @@ pub(super) struct Acquisition {
     pub(super) timeout: AcquireTimeout,
 }
 
-/// What one claim came to.
+/// What one attempt came to.
 enum AttemptOutcome {
     Acquired(KeyOwner, Arc<LivenessCell>),
     Busy(Option<Duration>),
@@ -91,7 +91,7 @@ impl Acquisition {
         }
     }
 
-    /// Asks until the key is ours or the patience exhausted; `None` if the caller is gone.
+    /// Asks until the key is ours or the timeout expires; `None` if the caller is gone.
     async fn poll_until_acquired(
         &self,
         reply: &mut oneshot::Sender<AcquireResult>,
@@ -135,7 +135,7 @@ impl Acquisition {
         }
     }
 
-    /// One claim; and if it has no answer although there was a connection, another one in its place: a firewall may have dropped the
+    /// One attempt; and if it has no answer although there was a connection, another one in its place: a firewall may have dropped the
     /// connection while it was idle.
     async fn try_acquire(&self) -> Result<AttemptOutcome, BackendError> {
         let SingleKeyLock { client: keys, key, ttl, .. } = &self.lock;

@@ -109,9 +109,9 @@ impl SingleKeyLock {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks, waiting at most `patience` in all, for the server's answers as well as for other holders; `Ok(None)` if
-    /// others held it for that long, as far as the server has answered: a request that is on its way when the patience ends
-    /// is not waited for. No patience at all is [`SingleKeyLock::try_lock`].
+    /// Locks, waiting at most `timeout` in all, for the server's answers as well as for other holders; `Ok(None)` if
+    /// others held it for that long, as far as the server has answered: a request that is on its way when the timeout expires
+    /// is not waited for. A zero timeout is [`SingleKeyLock::try_lock`].
     ///
     /// # Errors
     /// As [`SingleKeyLock::try_lock`].

@@ -6,9 +6,9 @@
 //! the engine's rules apply, and these take their place:
 //!
 //! * An [acquisition](acquisition) is a task on the library's own thread. It asks for the key again and again, each time
-//!   with a token of its own ([`KeyOwner`](owner::KeyOwner)). A claim whose answer was lost is undone by its token, by a task
-//!   that goes on when nobody waits for it any more. The next claim may take the key from it before that.
-//! * A [hold](hold) is the same task later: it renews the key, and removes it when the guard is given up. The
+//!   with a token of its own ([`KeyOwner`](owner::KeyOwner)). An attempt whose answer was lost is undone by its token, by a task
+//!   that goes on when nobody waits for it any more. The next attempt may take the key from it before that.
+//! * A [hold](hold_task) is the same task later: it renews the key, and removes it when the guard is given up. The
 //!   [`LivenessCell`](leasehold_core::LivenessCell) of the hold is all that guard and task share beside one channel. It
 //!   ends once, with the first reason: the guard writes `Released`, the renewals the service's word, the clock the
 //!   deadline.

@@ -1,4 +1,4 @@
-//! One claim to a key: a token that nobody else has.
+//! The owner of a key in one attempt: a token that nobody else has.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -19,12 +19,12 @@ pub(super) struct KeyOwner {
     connection: Arc<Connection>,
     key: Arc<str>,
     token: String,
-    /// That of the claim before this one, if its request had no answer; else empty.
+    /// That of the owner before this one, if its request had no answer; else empty.
     previous_token: String,
     ttl: Duration,
 }
 
-/// What the service said to a claim.
+/// What the service said to an attempt.
 pub(super) enum AcquireReply {
     Acquired,
     /// Somebody has the key, for so long unless it is renewed; `None` if it does not expire.
@@ -49,7 +49,7 @@ impl KeyOwner {
         Ok(Self { connection, key, token: random_id()?, previous_token: String::new(), ttl })
     }
 
-    /// A claim in the place of this one, whose request had no answer: it also takes the key from this one.
+    /// An owner in the place of this one, whose request had no answer: it also takes the key from this one.
     pub(super) fn for_retry(&self) -> Result<Self, BackendError> {
         let again = Self::new(self.connection.clone(), self.key.clone(), self.ttl)?;
         Ok(Self { previous_token: self.token.clone(), ..again })
@@ -95,7 +95,7 @@ impl KeyOwner {
         RemoveOutcome::Unknown
     }
 
-    /// Sees to it that nothing is left of a claim whose last request went unanswered. That may still arrive, after a
+    /// Sees to it that nothing is left of an attempt whose last request went unanswered. That may still arrive, after a
     /// removal that found nothing; so it asks on, for a TTL. What arrives even later expires by itself.
     pub(super) async fn clean_up(self) {
         let (until, mut backoff) = (Instant::now() + self.ttl, backoff());

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::table::{behaviours, find_reason, reasons};
 
-/// Which behaviours are proven over these backends, as Markdown. What it says of a full run, a [`Table`](super::Table) without errors proves.
+/// Which behaviours are proven over these backends, as Markdown. What it says of a full run, a [`BehaviourTable`](super::BehaviourTable) without errors proves.
 pub fn document(backends: &[String]) -> String {
     let reasons = reasons();
     let mut notes: Vec<&str> = Vec::new();

@@ -15,7 +15,7 @@
 //! ```
 //!
 //! It takes the arguments of a test binary of cargo: a filter, `--exact`, `--skip`, `--list`, `--test-threads`. A case is called
-//! `<suite>::<group>::<case>`, and runs in a world of its own. The last line is the verdict: how many passed, failed and were not run.
+//! `<suite>::<group>::<case>`, and runs on a test service of its own. The last line is the verdict: how many passed, failed and were not run.
 //!
 //! # What is not run, and why
 //!
@@ -41,7 +41,7 @@
 //! # The record
 //!
 //! Every run of a case adds a line to a file in the directory `LEASEHOLD_RECORD`, or `target/conformance`: what it cites, over which backend, how it
-//! went. Tests outside the suites [cite](cites) too. `leasehold-conformance-table` makes of them a table of the behaviours below and the backends, and fails
+//! went. Tests outside the suites [cite](record_behaviours) too. `leasehold-conformance-table` makes of them a table of the behaviours below and the backends, and fails
 //! if a behaviour ran nowhere without a reason.
 //!
 //! # Behaviours
@@ -90,7 +90,7 @@ const CASES_PER_CORE_IN_MEMORY: usize = 100;
 /// The longest that a case may take.
 const CASE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Runs the cases that the arguments ask for, over the backend of the worlds that `world` makes, and answers for the process. The
+/// Runs the cases that the arguments ask for, over the backend of the test services that `make_service` makes, and answers for the process. The
 /// backend that is given is only asked what it is and what it declares; it need not reach anything.
 pub fn main<F>(backend: &dyn LockBackend, make_service: fn() -> F) -> ExitCode
 where

@@ -28,7 +28,7 @@ pub(super) struct PlannedCase {
 
 type Body = Box<dyn FnOnce(Arc<dyn TestService>) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// What stands in the record between a service and a profile.
+/// What stands in the record between a service and a client layout.
 pub(super) const LAYOUT_SEPARATOR: &str = " in ";
 
 impl PlannedCase {

@@ -98,7 +98,7 @@ pub fn read(dir: &Path) -> io::Result<Vec<CaseRun>> {
     lines::read(dir, CaseRun::parse)
 }
 
-/// The behaviours that a test outside the suites proves over a backend: `let _cited = cites("etcd", &[66, 69]);` at its head. The record
+/// The behaviours that a test outside the suites proves over a backend: `let _cited = record_behaviours("etcd", &[66, 69]);` at its head. The record
 /// has the test once it has ended, with how it did.
 #[must_use = "the test is recorded when this is dropped"]
 pub fn record_behaviours(backend: &str, behaviours: &[u32]) -> BehaviourRecorder {

@@ -1,4 +1,4 @@
-//! `publish`: in place, by compare-and-set, by anybody.
+//! `update_entry`: in place, by compare-and-set, by anybody.
 
 use std::sync::Arc;
 

@@ -34,7 +34,7 @@ pub(super) async fn retry_transient<T>(
     .await
 }
 
-/// A namespace of its own in a world.
+/// A namespace of its own on a test service.
 pub(super) struct ContractFixture {
     pub(super) service: Arc<dyn TestService>,
     pub(super) namespace: Namespace,
@@ -92,7 +92,7 @@ impl ContractFixture {
         soon("a session is opened", backend.open_session(options)).await.expect("the service is reached")
     }
 
-    /// A session over the network that the world can cut.
+    /// A session over the network that the test service can cut.
     pub(super) async fn open(&self) -> Arc<dyn Session> {
         self.open_over(self.service.backend()).await
     }
@@ -114,7 +114,7 @@ impl ContractFixture {
         QueueClient::new(self.open_direct().await, &self.path("q"))
     }
 
-    /// The keys of this stage that carry something of `attempt`.
+    /// The keys of this fixture that carry something of `attempt`.
     pub(super) async fn keys_of(&self, attempt: AttemptId) -> Vec<String> {
         let mut keys = self.service.list_keys(self.namespace.as_str()).await;
         keys.retain(|key| key.contains(&attempt.to_string()));
@@ -207,7 +207,7 @@ impl QueueClient {
         waited.unwrap_or_else(|error| panic!("{interest:?}: {error:?}"));
     }
 
-    /// Waits for what is `changed` only when `is_so`; a wait may end early.
+    /// Waits for what is `changed` only when `predicate`; a wait may end early.
     pub(super) async fn wait_for_entry(
         &self,
         attempt: AttemptId,

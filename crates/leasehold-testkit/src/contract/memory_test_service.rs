@@ -1,4 +1,4 @@
-//! The world of the memory backend.
+//! The test service of the memory backend.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl TestService for MemoryTestService {
         "memory"
     }
 
-    /// Clones share one link, which is what is cut.
+    /// Clones share one network, which is what is cut.
     fn backend(&self) -> Arc<dyn LockBackend> {
         Arc::new(self.backend.clone())
     }

@@ -8,8 +8,8 @@ use leasehold_core::{KeyPath, LockBackend};
 
 /// A service, ways to it, and the power over both that a test has.
 ///
-/// Cases run beside each other on one service, each in a namespace of its own, but a world's network and server are its
-/// own: a case cuts and restarts them. So a maker of worlds answers a fresh one, with a network of its own, each time.
+/// Cases run beside each other on one service, each in a namespace of its own, but a test service's network and server are its
+/// own: a case cuts and restarts them. So a maker of test services answers a fresh one, with a network of its own, each time.
 ///
 /// # Cancel safety
 /// A case awaits each of these to its end; none has to bear being dropped.
@@ -18,7 +18,7 @@ pub trait TestService: Send + Sync {
     /// What the service is: `memory`, `etcd`, …
     fn name(&self) -> &'static str;
 
-    /// A fresh connection, over the network that the world can cut.
+    /// A fresh connection, over the network that the test service can cut.
     fn backend(&self) -> Arc<dyn LockBackend>;
 
     /// A fresh connection that [`cut`](TestService::cut) and [`cut_replies`](TestService::cut_replies) do not concern.
@@ -40,7 +40,7 @@ pub trait TestService: Send + Sync {
     /// keeps of each session as such.
     async fn list_keys(&self, prefix: &str) -> Vec<String>;
 
-    /// Cuts the network between the world's backends and the service.
+    /// Cuts the network between the test service's backends and the service.
     async fn cut(&self);
 
     /// Repairs the network.

@@ -1,4 +1,4 @@
-//! What the cases stand on: a world, and the recipe that stands for the mutex.
+//! What the cases stand on: a test service, and the recipe that stands for the mutex.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::call_counter::CallCounter;
 use crate::contract::TestService;
 use crate::fixture::{self, TEST_TIMEOUT};
 
-/// A world, and the recipe.
+/// A test service, and the recipe.
 #[derive(Clone)]
 pub(crate) struct MutexTestService {
     service: Arc<dyn TestService>,
@@ -31,7 +31,7 @@ impl Deref for MutexTestService {
     }
 }
 
-/// A scene whose nodes lock by the recipe.
+/// A fixture whose nodes lock by the recipe.
 pub(super) struct MutexFixture {
     base: fixture::Fixture,
     adapter: &'static dyn MutexAdapter,

@@ -2,7 +2,7 @@
 //!
 //! A case is a plain async function over a [`TestService`]; it returns or panics. [`conformance`](crate::conformance) runs them.
 //!
-//! What is a mutex too (a semaphore of one permit, the write lock, an election) goes through the same cases, as an [`MutexAdapter`]; which
+//! What is a mutex too (a semaphore of one permit, the write lock, an election) goes through the same cases, as a [`MutexAdapter`]; which
 //! behaviours they prove stands in the table of [`conformance`](crate::conformance#behaviours).
 //!
 //! Beyond those: `a_holder_outlives_its_ttl`, `a_release_wakes_one_waiter`, `a_blocked_application_keeps_its_locks`, and the coordinator's

@@ -10,7 +10,7 @@
 //! let url = format!("etcd://{}", proxy.endpoint());
 //! // … a client connects by that url, and then:
 //! proxy.drop_replies(); // what it asks for is done, and it never hears so
-//! proxy.until(|counts| counts.swallowed_bytes > 0).await; // now it is done
+//! proxy.wait_until(|counts| counts.swallowed_bytes > 0).await; // now it is done
 //! proxy.heal();
 //! # }
 //! ```

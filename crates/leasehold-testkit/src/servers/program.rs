@@ -10,7 +10,7 @@ use super::server::{Package, Server};
 use super::storage;
 use super::watchdog::CommandLine;
 
-/// A server that this crate does not know, for worlds of backends that are written elsewhere.
+/// A server that this crate does not know, for test services of backends that are written elsewhere.
 ///
 /// ```no_run
 /// use std::io;
@@ -23,13 +23,13 @@ use super::watchdog::CommandLine;
 /// impl Program for Mine {
 ///     const NAME: &'static str = "mine";
 ///
-///     fn command(place: &LaunchContext) -> Result<Command, StartError> {
+///     fn command(context: &LaunchContext) -> Result<Command, StartError> {
 ///         let mut command = Command::new(find_program("Mine", "mine-server", "MINE_BIN", "mined")?);
-///         command.arg("--port").arg(place.port().to_string()).arg("--dir").arg(place.data_dir());
+///         command.arg("--port").arg(context.port().to_string()).arg("--dir").arg(context.data_dir());
 ///         Ok(command)
 ///     }
 ///
-///     async fn serves(endpoint: &str) -> bool {
+///     async fn is_serving(endpoint: &str) -> bool {
 ///         tokio::net::TcpStream::connect(endpoint).await.is_ok() // better: ask it something
 ///     }
 /// }
@@ -49,7 +49,7 @@ pub trait Program: Send + Sync + 'static {
     /// within ten seconds it is killed.
     const STOP_SIGNAL: &'static str = "KILL";
 
-    /// Makes its place ready, and answers what runs the server there in the foreground. It is called once a server; a restart runs the
+    /// Makes its directory ready, and answers what runs the server there in the foreground. It is called once a server; a restart runs the
     /// same command again over the same data.
     ///
     /// # Errors
@@ -83,7 +83,7 @@ impl LaunchContext {
         &self.dir
     }
 
-    /// Runs a command that makes the place ready, to its end.
+    /// Runs a command that makes the directory ready, to its end.
     ///
     /// # Errors
     /// If it cannot be run or fails, with what it said.

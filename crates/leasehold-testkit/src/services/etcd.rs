@@ -1,4 +1,4 @@
-//! The world of etcd.
+//! The test service of etcd.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub struct EtcdTestService {
 }
 
 impl EtcdTestService {
-    /// Reuses a server that an earlier world of this process has left, after emptying it. If there is none, starts one.
+    /// Reuses a server that an earlier test service of this process has left, after emptying it. If there is none, starts one.
     /// `connect` makes the backend for a server at `host:port`.
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
         let server = POOL.reuse_or_start(reset_server, EtcdServer::start(ServerOptions::default())).await;

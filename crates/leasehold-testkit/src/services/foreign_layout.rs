@@ -1,9 +1,9 @@
-//! A world whose queues lie where another program has them, in that program's layout.
+//! A test service whose queues lie where another program has them, in that program's layout.
 //!
 //! # Implementation
 //!
 //! What is asked of a queue of the namespace goes to a queue of the service's at `laid-out/<path>`, in the layout; everything else goes to
-//! the world as it is. So the cases, which know names and no paths, run over the layout unchanged.
+//! the test service as it is. So the cases, which know names and no paths, run over the layout unchanged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use crate::hooks::{BackendHooks, HookedBackend};
 /// Above the paths of all queues.
 const PATH_PREFIX: &str = "laid-out";
 
-/// A world, seen through a profile's layouts.
+/// A test service, seen through another client's layout.
 pub struct ForeignLayoutService {
     inner: Arc<dyn TestService>,
     layout: ClientLayout,
 }
 
 impl ForeignLayoutService {
-    /// Of a world whose backends speak the profile.
+    /// Of a test service whose backends support the client layout.
     pub fn new(service: Arc<dyn TestService>, layout: ClientLayout) -> Self {
         Self { inner: service, layout }
     }
@@ -109,7 +109,7 @@ impl TestService for ForeignLayoutService {
     }
 }
 
-/// Puts the queues of a backend into the layout of this profile.
+/// Puts the queues of a backend into this client layout.
 impl BackendHooks for ClientLayout {
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
         let (namespace, kind, _) = parts(path);

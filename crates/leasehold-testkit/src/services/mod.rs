@@ -1,4 +1,4 @@
-//! [Worlds](crate::contract::TestService) around real servers.
+//! [Test services](crate::contract::TestService) around real servers.
 //!
 //! Each takes a function that makes the backend for an endpoint, so that this crate needs none of them.
 //!

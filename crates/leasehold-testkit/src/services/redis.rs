@@ -1,4 +1,4 @@
-//! The worlds of Redis.
+//! The test services of Redis.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io;
@@ -64,7 +64,7 @@ impl RedisTestService<Redis> {
 }
 
 impl RedisTestService<RedisNode> {
-    /// Reuses a cluster of three primaries that an earlier world of this process has left, after emptying it. If there is none, starts one.
+    /// Reuses a cluster of three primaries that an earlier test service of this process has left, after emptying it. If there is none, starts one.
     /// `connect` makes the backend for its nodes.
     pub async fn start_cluster(connect: fn(&[RedisAddress]) -> Arc<dyn LockBackend>) -> Self {
         let start = async { RedisCluster::start(ServerOptions::default(), 0).await.into_nodes() };
@@ -147,7 +147,7 @@ impl<S: RedisProtocol> RedisTestService<S> {
     }
 }
 
-/// Deletes all keys, once the cluster is whole: a world may have restarted its nodes.
+/// Deletes all keys, once the cluster is whole: a test service may have restarted its nodes.
 async fn reset_cluster(nodes: &[Server<RedisNode>]) -> io::Result<()> {
     let deadline = Instant::now() + TEST_TIMEOUT;
     for node in nodes {

@@ -1,7 +1,7 @@
-//! Servers that serve one world after the other.
+//! Servers that serve one test service after the other.
 //!
-//! Servers that take long to start would take most of a suite's time. So a world leaves its servers here, and the next one empties them: of what is
-//! written there, and of the sessions, whose clients are gone. For that they are here only when the runtime of the world before has ended, and with it
+//! Servers that take long to start would take most of a suite's time. So a test service leaves its servers here, and the next one empties them: of what is
+//! written there, and of the sessions, whose clients are gone. For that they are here only when the runtime of the previous test service has ended, and with it
 //! whatever that left running. Servers that cannot be emptied are not used again. Those that are here at the end are killed with the process, as all are.
 
 use std::future::pending;
@@ -10,22 +10,22 @@ use std::ops::Deref;
 use leasehold_core::sync::Mutex;
 use tokio::runtime::Handle;
 
-/// What worlds have left for the next ones of the same process: servers, which take long to start.
+/// What test services have left for the next ones of the same process: servers, which take long to start.
 ///
 /// ```
 /// use leasehold_testkit::services::{PooledServer, ServerPool};
 ///
 /// # #[derive(Debug)] struct Server;
-/// # impl Server { async fn start() -> Self { Server } async fn empty(&self) -> std::io::Result<()> { Ok(()) } }
+/// # impl Server { async fn start() -> Self { Server } async fn reset(&self) -> std::io::Result<()> { Ok(()) } }
 /// static POOL: ServerPool<Server> = ServerPool::new();
 ///
-/// struct MyWorld {
+/// struct MyTestService {
 ///     server: PooledServer<Server>, // as if it were its own
 /// }
 ///
 /// # futures::executor::block_on(async {
-/// let world = MyWorld { server: POOL.reuse_or_start(Server::empty, Server::start()).await };
-/// # drop(world) });
+/// let service = MyTestService { server: POOL.reuse_or_start(Server::reset, Server::start()).await };
+/// # drop(service) });
 /// ```
 #[derive(Debug)]
 pub struct ServerPool<T: 'static>(Mutex<Vec<T>>);
@@ -36,7 +36,7 @@ impl<T: Send> ServerPool<T> {
         Self(Mutex::new(Vec::new()))
     }
 
-    /// Servers that were left here, once `empty` has removed what the world before has written and has ended its sessions; those where that fails are
+    /// Servers that were left here, once `reset` has removed what the previous test service has written and has ended its sessions; those where that fails are
     /// dropped. If there are none, what `start` makes.
     ///
     /// # Cancel safety
@@ -76,8 +76,8 @@ impl<T: Send> Default for ServerPool<T> {
     }
 }
 
-/// Servers of a world. When it is dropped, they are left where they were [taken from](ServerPool::reuse_or_start), unless the world's case has panicked: what that has done
-/// to them nobody knows. Made from a value, they are the world's own.
+/// Servers of a test service. When it is dropped, they are left where they were [taken from](ServerPool::reuse_or_start), unless the test service's case has panicked: what that has done
+/// to them nobody knows. Made from a value, they are the test service's own.
 #[derive(Debug)]
 pub struct PooledServer<T: Send + 'static> {
     /// `None` while this is dropped.
@@ -126,7 +126,7 @@ mod tests {
 
     use super::*;
 
-    /// What the next world gets; of those that were there before, only those with this name can be emptied.
+    /// What the next test service gets; of those that were there before, only those with this name can be emptied.
     async fn next(pool: &'static ServerPool<String>, sound: &str) -> PooledServer<String> {
         let reset = async |name: &String| if name == sound { Ok(()) } else { Err(()) };
         pool.reuse_or_start(reset, async { "new".to_owned() }).await

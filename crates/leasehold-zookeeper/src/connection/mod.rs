@@ -2,10 +2,10 @@
 //!
 //! # Implementation
 //!
-//! The link owns the only lasting handle of the client; a request borrows it for as long as it runs. Taking the handle out
-//! ([`Connection::shut_down`]) and cancelling `retired` makes every request and every wait end at its next poll, the last borrowed
-//! handle falls, and the client closes the session at the service. A task that outlives the link waits
-//! for that (see [`ending`](crate::session::extra_client)): that is how entries of a session that was closed, dropped
+//! The `Connection` owns the only lasting handle of the client; a request borrows it for as long as it runs. Taking the handle out
+//! ([`Connection::shut_down`]) and cancelling `closing` makes every request and every wait end at its next poll, the last borrowed
+//! handle falls, and the client closes the session at the service. A task that outlives the `Connection` waits
+//! for that (see [`extra_client`](crate::session::extra_client)): that is how entries of a session that was closed, dropped
 //! or lost go away there. A client that belongs to the application is not ended; there the
 //! session's own entries are removed one by one, by a task that goes on until they are gone or the client's session is.
 //!

@@ -9,7 +9,7 @@
 //! itself old, and then looks again, but a change after the arming cannot escape it.
 //!
 //! When the client reconnects, it names the paths of all watches to the server. Beyond 128 KiB it needs several requests, and takes the answer to the
-//! second one for an error (`zookeeper-client` 0.11.2): the session never reconnects. So the watched paths of a session have a [`MAX_PATH_BYTES`]. What
+//! second one for an error (`zookeeper-client` 0.11.2): the session never reconnects. So the watched paths of a session have a budget of [`MAX_PATH_BYTES`]. What
 //! is armed beyond it is not watched: it fires after [`POLL_INTERVAL`], and its waiters look again. It is not shared, since what it has seen grows old.
 //!
 //! Dropping a waiter drops its share. With the last share the client's watcher falls, and the client removes the watch at

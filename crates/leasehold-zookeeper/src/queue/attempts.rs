@@ -4,7 +4,7 @@
 //!
 //! A record lives from the first enqueue of an attempt to its withdrawal, and says whether an entry was confirmed or a
 //! creation is *in doubt*: sent, and not answered. The client crate does not take a request back when its future is
-//! dropped, so doubt is written down **before** a creation is handed to the client, under the ledger's lock and in one
+//! dropped, so doubt is written down **before** a creation is handed to the client, under the attempt table's lock and in one
 //! step with it; whoever looks later finds it, however the enqueue ended. The same lock orders
 //! enqueues against withdrawals and against the end of the session: after either, no creation is handed over.
 //!
@@ -16,7 +16,7 @@
 //! `sync` and then a listing shows every creation that can ever be applied.
 //!
 //! When a session ends, the servers log the paths of all its entries in one record. A server cannot read a record of more than
-//! `jute.maxbuffer`, 1 MiB by default, and so does not start again (ZOOKEEPER-4306). So the entries of a session have a [`MAX_PATH_BYTES`]. It is lower than
+//! `jute.maxbuffer`, 1 MiB by default, and so does not start again (ZOOKEEPER-4306). So the entries of a session have a budget of [`MAX_PATH_BYTES`]. It is lower than
 //! that, since most entries beyond the budget of [`watches`](crate::connection::watches) cost a request each second.
 
 use std::collections::{HashMap, HashSet, VecDeque};

@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! A handoff would otherwise cost a listing of the whole queue. The mirror is the newest listing less the entries that are
+//! A handoff would otherwise cost a listing of the whole queue. The listing cache is the newest listing less the entries that are
 //! known to have gone since. It is behind the server by design, and safe to decide by: entries come in behind
 //! those that are there, so what it shows too much is ahead of nobody it does not show, and whoever waits for an
 //! entry that has gone unnoticed is told so at once. What must show without asking is what this session was told
@@ -37,7 +37,7 @@ pub(crate) struct RequestStamp {
     at: Instant,
 }
 
-/// The mirror of one queue in one session.
+/// The listing cache of one queue in one session.
 #[derive(Debug, Default)]
 pub(crate) struct ListingCache {
     state: Mutex<CacheState>,

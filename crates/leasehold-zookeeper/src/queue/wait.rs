@@ -82,7 +82,7 @@ pub(crate) async fn queue_changed(
     invalidate_cache(reader)
 }
 
-/// What the caller is told next has to be newer than the mirror.
+/// What the caller is told next has to be newer than the listing cache.
 fn invalidate_cache(reader: &QueueReader) -> Result<(), BackendError> {
     reader.cache.invalidate();
     Ok(())

@@ -1,7 +1,7 @@
 //! Other clients for a session: to renew it while its own client has no connection, and to close it.
 //!
 //! A client closes its session when its last handle is dropped. Without a connection it tries that for longer than the TTL, and then ends.
-//! The service may keep the session all the same: a leader counts the TTL of every session anew when it begins. Then an [`SessionCloser`] is left, by
+//! The service may keep the session all the same: a leader counts the TTL of every session anew when it begins. Then a [`SessionCloser`] is left, by
 //! which another client can close the session.
 
 use std::sync::Arc;

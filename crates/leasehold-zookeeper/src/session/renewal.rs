@@ -44,7 +44,7 @@ fn interval(ttl: Duration, tick: Duration) -> Duration {
     tick / u32::try_from(tick.as_nanos().div_ceil(longest)).unwrap_or(u32::MAX).max(1)
 }
 
-/// Renews the session of `link` until it ends. `opened_at` is what the TTL counts from at first.
+/// Renews the session of `connection` until it ends. `opened_at` is what the TTL counts from at first.
 pub(crate) async fn keep_renewed(
     connection: Arc<Connection>,
     ttl: Duration,

@@ -7,7 +7,7 @@
 //! may park this thread itself and so use up the one token that `unpark` leaves. The flag is set before the token is given and
 //! taken before the poll, so a wake-up that comes during a poll leads to another one.
 //!
-//! Where the patience is limited, it is the parking that ends. There is one poll after it, whether or not the flag is set, so what has come by
+//! Where there is a timeout, it is the parking that ends. There is one poll after it, whether or not the flag is set, so what has come by
 //! then is not missed, and a future that wakes itself in every poll is given up all the same.
 
 use std::future::Future;
@@ -48,7 +48,7 @@ pub fn wait<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// As [`wait`], but for at most `patience`: then the future is dropped, and the answer is `None`.
+/// As [`wait`], but for at most `timeout`: then the future is dropped, and the answer is `None`.
 ///
 /// What that means for each future is in its documentation, under the heading of cancel safety. Methods that have a time-out of their
 /// own (`try_lock_for` and its like) tell more.
@@ -71,7 +71,7 @@ pub fn wait<F: Future>(future: F) -> F::Output {
 pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
     let parking = Parker::new();
     let mut future = pin!(future);
-    // A patience beyond what the clock can tell has no end.
+    // A timeout beyond what the clock can tell has no end.
     let deadline = Instant::now().checked_add(timeout);
     let mut timed_out = false;
     loop {

@@ -1,4 +1,4 @@
-//! The tap of etcd: a watch of the namespace at each server, from the first revision on.
+//! The event log of etcd: a watch of the namespace at each server, from the first revision on.
 //!
 //! # Implementation
 //!

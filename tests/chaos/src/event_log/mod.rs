@@ -14,7 +14,7 @@ use leasehold_history::{EventKind, Recorder, RemovalCause};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// What the tap has seen and writes down; cheap to clone.
+/// What the event log has seen and writes down; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct EventLog {
     namespace: Arc<str>,
@@ -75,7 +75,7 @@ impl EventLog {
         &self.namespace
     }
 
-    /// Takes charge of a task that reads; it ends with the tap.
+    /// Takes charge of a task that reads; it ends with the event log.
     pub(crate) fn reader(&self, task: JoinHandle<()>) {
         self.shared.readers.lock().push(task);
     }

@@ -1,4 +1,4 @@
-//! The tap of Redis: its append-only file, which has what scripts did, command by command, and what expired.
+//! The event log of Redis: its append-only file, which has what scripts did, command by command, and what expired.
 //!
 //! # Implementation
 //!

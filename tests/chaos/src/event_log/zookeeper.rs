@@ -1,4 +1,4 @@
-//! The tap of ZooKeeper: the transaction logs of its servers.
+//! The event log of ZooKeeper: the transaction logs of its servers.
 //!
 //! # Implementation
 //!

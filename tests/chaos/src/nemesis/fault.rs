@@ -67,7 +67,7 @@ pub struct Exemptions {
     pub only_the_fence: bool,
     /// Two may believe at the same time that they hold.
     pub two_holders: bool,
-    /// How much later than it happened the tap may see something, beyond what it may anyway.
+    /// How much later than it happened the event log may see something, beyond what it may anyway.
     pub event_log_lag: Duration,
     /// How much longer than otherwise it may take until everybody gets on after it.
     pub recovery: Duration,

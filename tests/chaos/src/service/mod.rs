@@ -120,13 +120,13 @@ pub trait Service: Send + Sync {
     /// Whether any server answers within some seconds, by the service's own client.
     async fn serves(&self) -> bool;
 
-    /// Starts to write down what the service does to its queues; until the tap is closed.
+    /// Starts to write down what the service does to its queues; until the event log is closed.
     fn start_event_log(&self, event_log: EventLog);
 
     /// What is there of entries, tombstones, sessions and leases.
     async fn leftovers(&self, namespace: &str) -> Result<Vec<String>, String>;
 
-    /// The watches that there are, the tap's among them.
+    /// The watches that there are, the event log's among them.
     async fn watches(&self) -> Vec<String>;
 
     /// What may not grow for ever, counted: keys, watches. A server that is disturbed tells nothing.

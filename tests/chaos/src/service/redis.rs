@@ -23,7 +23,7 @@ pub struct RedisService {
 }
 
 impl RedisService {
-    /// Starts it. The file is never rewritten: the tap reads it.
+    /// Starts it. The file is never rewritten: the event log reads it.
     pub async fn start(options: ServerOptions) -> Self {
         let options = options.arg("--auto-aof-rewrite-percentage").arg("0");
         Self { server: RedisServer::start(options).await }

@@ -26,7 +26,7 @@ pub(super) type Acquire<'a, G> = Box<
         + 'a,
 >;
 
-/// An acquisition as a function of its patience.
+/// An acquisition as a function of its timeout.
 macro_rules! acquiring {
     ($lock:ident . $forever:ident ($($argument:expr),*), $try:ident, $try_for:ident) => {{
         let lock = &$lock;

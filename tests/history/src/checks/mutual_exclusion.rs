@@ -66,7 +66,7 @@ fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
     let forced = input.queues.get(hold.lock.as_str()).and_then(|queue| {
         let (removed, why) = queue.of_order(hold.token.order())?.removed?;
         let removed = history.moment(removed);
-        // The client may know it before the tap does.
+        // The client may know it before the event log does.
         (why == RemovalCause::Forced).then(|| Span {
             from: Moment::at(removed.at.saturating_sub(input.checker.event_log_lag)),
             to: removed.later(input.checker.grace),

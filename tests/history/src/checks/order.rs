@@ -9,7 +9,7 @@
 //! Both are questions about a queue at a moment, answered in one sweep: the entries stand by position, and those that are gone by then are taken
 //! out. O(n log n), times the entries ahead of a grant, which are its fellow holders as long as all is well.
 //!
-//! The tap may be late (`event_log_lag`): what it sees gone so much after a grant may have been gone before it. The same holds for an entry
+//! The event log may be late (`event_log_lag`): what it sees gone so much after a grant may have been gone before it. The same holds for an entry
 //! that had expired before a try: the service removes such entries some time after their expiry.
 
 use std::cmp::Reverse;
@@ -118,7 +118,7 @@ fn entry_existed(entry: &EntryHistory, query: &OvertakeQuery<'_>) -> bool {
     entry.created < query.entry.created || entry.created < query.hold.granted
 }
 
-/// Whether an entry had expired at that moment, although the tap may see its removal later.
+/// Whether an entry had expired at that moment, although the event log may see its removal later.
 fn has_expired(input: &CheckInput<'_>, entry: &EntryHistory, moment: Moment) -> bool {
     let Some((removed, RemovalCause::Expired)) = entry.removed else { return false };
     input.history.moment(removed) <= moment.later(input.checker.event_log_lag)

@@ -3,10 +3,10 @@
 //! # Implementation
 //!
 //! Which grant came first is known where one had returned before the other was asked for; and where the two exclude each other also from
-//! the order in which they returned, unless the later one's process was paused on its way, or the tap shows that somebody else had removed its
+//! the order in which they returned, unless the later one's process was paused on its way, or the event log shows that somebody else had removed its
 //! entry by force before it returned: then the others did not wait for it. Nor did they for one that had expired by then, which is no news where the
 //! service does not promise that its holder stops before. A cohort passes its turn on without asking the service. So it may do so after its entry was
-//! removed by force, until the process has had time to hear of the removal. The tap adds the order in which entries were
+//! removed by force, until the process has had time to hear of the removal. The event log adds the order in which entries were
 //! created. No two may have the same token in any case. O(n log n) in the grants.
 
 use std::collections::{BTreeMap, HashMap};
@@ -128,12 +128,12 @@ fn removed_before_grant_returned(input: &CheckInput<'_>, hold: &Hold, granted: M
     removal(input, hold).is_some_and(|(removed, why)| {
         let allowed =
             why == RemovalCause::Forced || why == RemovalCause::Expired && !input.checker.mutual_exclusion;
-        // The tap may tell of it later than it told the others.
+        // The event log may tell of it later than it told the others.
         allowed && removed < granted.later(input.checker.event_log_lag)
     })
 }
 
-/// When and why the entry of a hold was removed, where the tap tells.
+/// When and why the entry of a hold was removed, where the event log tells.
 fn removal(input: &CheckInput<'_>, hold: &Hold) -> Option<(Moment, RemovalCause)> {
     let (removed, why) = input.queues.get(hold.lock.as_str())?.of_order(hold.token.order())?.removed?;
     Some((input.history.moment(removed), why))

@@ -185,7 +185,7 @@ impl Script {
         self.record("judge", EventKind::Verdict { resource: "R".into(), version, value })
     }
 
-    // The tap.
+    // The event log.
 
     pub(crate) fn entry(&mut self, order: u64, mode: Mode) -> &mut Self {
         let (lock, entry) = ("L".into(), order.to_string());

@@ -298,7 +298,7 @@ fn grant_of_expired_entry_may_return_after_the_next_grant() {
     assert!(!rises(Checker::new()));
 }
 
-/// The next one is granted at the removal, and the tap reads of it at its own pace.
+/// The next one is granted at the removal, and the event log reads of it at its own pace.
 #[test]
 fn a_forced_removal_may_be_seen_after_the_grants_around_it() {
     use leasehold_history::ViolationKind::TokenNotRising;

@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! For each case of the table, each setting (free, or held by somebody else for a while) and each fault of the calls that matter, the operation is made
-//! in a world of its own and dropped at its k-th poll, for every k until it ends by itself. Spurious polls come between the
+//! in a simulation of its own and dropped at its k-th poll, for every k until it ends by itself. Spurious polls come between the
 //! wake-ups. After each drop, some time later and with the session still alive:
 //!
 //! 1. nothing is left in the queues;

@@ -112,7 +112,7 @@ fn unobserved_loss_is_permanent() {
     });
     members.0[1].expire_session(&contender.session(1));
     asking.recv_timeout(Duration::from_secs(60)).expect("the lost member is asked again");
-    // From here on the keeper hears of nothing until all of it has happened.
+    // From here on the maintenance task hears of nothing until all of it has happened.
     let (stopped, is_stopped) = mpsc::channel();
     let (go_on, going_on) = mpsc::channel::<()>();
     runtimes[0].spawn(async move {

@@ -52,7 +52,7 @@ async fn waits_read_again_after_any_wakeup() {
     }
 }
 
-/// An update that loses its races keeps to its patience, and one that does not wins at last.
+/// An update that loses its races keeps to its timeout, and one that does not wins at last.
 #[tokio::test(start_paused = true)]
 async fn update_respects_its_timeout() {
     let service = MemoryService::with_tokio_time();

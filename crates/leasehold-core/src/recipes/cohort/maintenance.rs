@@ -18,7 +18,7 @@ use crate::contract::session_deadline::LossReason;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// Starts the keeper.
+/// Starts the maintenance task.
 pub(super) fn start(shared: &Arc<CohortShared>) {
     let maintenance = CohortMaintenance { shared: Arc::downgrade(shared), has_ended: false };
     // On a runtime that is gone it is dropped at once, which tells those who wait.

@@ -3,25 +3,25 @@
 //! # Implementation
 //!
 //! One entry at the service stands for all tasks that lock through the clones of one handle: a *cohort*, as in lock cohorting (Dice, Marathe
-//! and Shavit, 2012). The time from the grant of an entry to its end is a *stay*; within it the tasks have *turns*, one after the other.
+//! and Shavit, 2012). The time from the grant of an entry to its end is a *tenure*; within it the tasks have *turns*, one after the other.
 //!
-//! **Who owns what.** [`shared::CohortShared`] is shared by the handles, the guards and, weakly, the keeper. Its state ([`state`]) owns the entry,
+//! **Who owns what.** [`shared::CohortShared`] is shared by the handles, the guards and, weakly, the maintenance task. Its state ([`state`]) owns the entry,
 //! as the guard that an ordinary acquisition gives, and the channels of those who wait. So the entry is given up by whoever takes it out of the
-//! state and drops it, and at the latest when the last handle and the last guard are gone. A guard owns its turn. The *keeper* ([`keeper`]) is
+//! state and drops it, and at the latest when the last handle and the last guard are gone. A guard owns its turn. The *maintenance task* ([`maintenance`]) is
 //! a task on the driver, one a cohort, that acquires entries and looks after them; there is one as long as there is an entry or somebody waits.
 //!
 //! **Who wakes whom.** A turn that ends hands the entry to the first who waits, and wakes that one. Only when the entry is lost, given up, or
-//! has nobody who wants it, is the keeper woken: by the end of the entry's hold, which needs no other signal, or by its bell. Somebody who
-//! locks an entry that nobody has at the moment takes it by himself. While the keeper watches the queue, turns come and go without it; it
+//! has nobody who wants it, is the maintenance task woken: by the end of the entry's hold, which needs no other signal, or by its bell. Somebody who
+//! locks an entry that nobody has at the moment takes it by himself. While the maintenance task watches the queue, turns come and go without it; it
 //! finds out when its time is up.
 //!
 //! **Exclusion.** Against others: by the entry, as for any mutex. Within the cohort: a turn begins only under the lock of the state, when there is
 //! none, and [`Held`] of the one before has ended by then. Its token is the entry's with the number of the turn as sub-order, so tokens rise within a
-//! stay by their number and from one to the next by the service's order. There are at most `max_turns` numbers, so they do not wrap.
+//! tenure by their number and from one to the next by the service's order. There are at most `max_turns` numbers, so they do not wrap.
 //!
 //! **A hold that is over.** Each turn ends with the hold of the entry, by itself ([`crate::engine::held`]): a session that is lost, an entry that was
 //! removed, a maximum hold, a shutdown. Nobody is granted a turn then: it is asked for before each one, with the local deadline. What is lost
-//! on the way to a waiter he gives back, and waits on in his place. The keeper clears such a stay, whatever becomes of its last guard, and
+//! on the way to a waiter he gives back, and waits on in his place. The maintenance task clears such a tenure, whatever becomes of its last guard, and
 //! acquires a new entry for those who wait.
 //!
 //! **Guarded writes** are decided by the service, which knows the entry and not the turn. The entry is not passed on if there is one of which it
@@ -29,15 +29,15 @@
 //! Given up is safe at once: a write that arrives later finds no entry.
 //!
 //! **Others** wait for at most `max_turns` turns, or those that begin within `max_time`, counted from an instant at which it is known that nobody
-//! else was there ([`stay`]). Then the entry is given up, whoever is there: what a process has been told of a queue is always a little old, so
-//! "nobody else waits" would be a guess, on which the bound must not depend. While nobody has a turn, the queue is watched ([`watch`]), and the
+//! else was there ([`tenure`]). Then the entry is given up, whoever is there: what a process has been told of a queue is always a little old, so
+//! "nobody else waits" would be a guess, on which the bound must not depend. While nobody has a turn, the queue is watched ([`queue_watch`]), and the
 //! entry given up as soon as somebody else is there; a rest that lasts is used to ask the service, after which the count begins anew. Whoever asks the
-//! holder to release by name ends the stay with the turn.
+//! holder to release by name ends the tenure with the turn.
 //!
 //! **At each await.** A task that waits owns its place and the receiving end of a channel. Dropped, it takes its place away, and nothing else; a turn
-//! that was on its way comes back, or is dropped with the channel, and either passes the entry on. The last one to leave rings for the keeper, which drops an
+//! that was on its way comes back, or is dropped with the channel, and either passes the entry on. The last one to leave rings for the maintenance task, which drops an
 //! acquisition that nobody waits for; that cleans up after itself. A release is done at its first poll; what it awaits is the service's word. The
-//! keeper is dropped only with its runtime: then those who wait are told so, and the holder by the entry.
+//! maintenance task is dropped only with its runtime: then those who wait are told so, and the holder by the entry.
 
 mod config;
 mod guard;
@@ -92,7 +92,7 @@ pub use self::guard::CohortMutexGuard;
 /// # What it promises, and what it cannot
 ///
 /// What a [`Mutex`] promises, to the tasks of the cohort as to everybody else: one holder at a time, a [`Held`] for each that ends with its
-/// guard, and a fencing token that is higher than all before it. The tokens of one stay differ in their
+/// guard, and a fencing token that is higher than all before it. The tokens of one tenure differ in their
 /// [sub-order](crate::FencingToken::sub_order), so [`as_i64`](crate::FencingToken::as_i64) does not answer for them: the resource needs a column
 /// for the whole token.
 ///
@@ -204,11 +204,11 @@ impl CohortMutex {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks, waiting at most `patience` in all; `Ok(None)` if others had the lock for that long. No patience at all is
+    /// Locks, waiting at most `timeout` in all; `Ok(None)` if others had the lock for that long. A zero timeout is
     /// [`CohortMutex::try_lock`].
     ///
     /// # Errors
-    /// As [`CohortMutex::lock`], and [`Unavailable`](ErrorKind::Unavailable) if the service had to be asked and did not answer within `patience`.
+    /// As [`CohortMutex::lock`], and [`Unavailable`](ErrorKind::Unavailable) if the service had to be asked and did not answer within `timeout`.
     ///
     /// # Cancel safety
     /// As [`CohortMutex::lock`].

@@ -31,7 +31,7 @@ pub(super) struct CohortShared {
     invalid_reason: Option<&'static str>,
     pub(super) stats: Arc<StatsRecorder>,
     pub(super) state: Lock<CohortState>,
-    /// Wakes the keeper.
+    /// Wakes the maintenance task.
     pub(super) wake_maintenance: Arc<Notify>,
     /// Whether others are ahead of the entry that is asked for.
     pub(super) others_ahead: Arc<AtomicBool>,
@@ -50,7 +50,7 @@ impl CohortShared {
         }
     }
 
-    /// Waits for a turn; `None` if others had the lock for as long as the patience went.
+    /// Waits for a turn; `None` if others had the lock until the timeout.
     pub(super) async fn acquire(
         self: &Arc<Self>,
         operation: &'static str,
@@ -122,7 +122,7 @@ impl CohortShared {
         }
     }
 
-    /// Passes when the patience is over, by the driver's clock: the caller may have no runtime.
+    /// Passes when the timeout is over, by the driver's clock: the caller may have no runtime.
     fn start_timer(&self, since: Instant, timeout: AcquireTimeout) -> Option<AbortOnDrop<()>> {
         let AcquireTimeout::After(timeout) = timeout else { return None };
         let deadline = since.checked_add(timeout)?;
@@ -229,5 +229,5 @@ impl Drop for CallRecorder<'_> {
     }
 }
 
-/// As the keeper knows them: so that it keeps neither the entry nor the coordinator for members that are gone.
+/// As the maintenance task knows them: so that it keeps neither the entry nor the coordinator for members that are gone.
 pub(super) type WeakShared = Weak<CohortShared>;

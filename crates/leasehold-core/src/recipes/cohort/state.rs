@@ -6,14 +6,14 @@
 //! comes back as a [`HandoffAction`] or a [`MaintenanceAction`], for after the lock. A hold that is over is seen here, and told by whoever is outside. The states:
 //!
 //! ```text
-//!            ┌──────────────── turn ended, somebody waits ───────────────┐
-//!            ↓                                                           │
-//! no stay → turn ── turn ended, nobody waits ──→ idle ── somebody locks ─┘
-//!    ↑        └─ turn ended at a limit ─┐         │
-//!    └──────────────────────────────────┴─────────┴─ linger over, wanted elsewhere, lost
+//!              ┌──────────────── turn ended, somebody waits ───────────────┐
+//!              ↓                                                           │
+//! no tenure → turn ── turn ended, nobody waits ──→ idle ── somebody locks ─┘
+//!      ↑        └─ turn ended at a limit ─┐         │
+//!      └──────────────────────────────────┴─────────┴─ linger over, wanted elsewhere, lost
 //! ```
 //!
-//! Nobody waits for a turn on a stay that is idle, but while it is about to end: whoever comes takes it, unless it may not go on, and then it
+//! Nobody waits for a turn on a tenure that is idle, but while it is about to end: whoever comes takes it, unless it may not go on, and then it
 //! never may again.
 
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub(super) struct CohortState {
     /// In the order of their arrival.
     waiting: BTreeMap<u64, Waiter>,
     arrivals: u64,
-    /// There is a keeper, which sees to it that somebody who waits gets an answer.
+    /// There is a maintenance task, which sees to it that somebody who waits gets an answer.
     maintenance_running: bool,
 }
 
@@ -58,7 +58,7 @@ pub(super) enum Arrival {
     Turn(Held),
     /// Others are there, and he does not wait.
     Busy,
-    /// He waits on this place. Without a keeper one is to be started, else it is to be woken if it does not know of him.
+    /// He waits on this place. Without a maintenance task one is to be started, else it is to be woken if it does not know of him.
     Queued { place: u64, start: bool, wake: bool },
     /// The coordinator is shut down.
     Closed,
@@ -71,7 +71,7 @@ pub(super) enum HandoffAction {
     GrantTurn(Waiter, Held),
     /// The entry is to be given up.
     Release(HeldGuard),
-    /// The keeper is to watch the queue.
+    /// The maintenance task is to watch the queue.
     WatchQueue,
 }
 
@@ -94,7 +94,7 @@ pub(super) enum Contention {
     },
 }
 
-/// What the keeper has to do.
+/// What the maintenance task has to do.
 pub(super) enum MaintenanceAction {
     /// Somebody waits, and there is no entry.
     Acquire { only_if_free: bool },
@@ -138,7 +138,7 @@ impl CohortState {
             if only_if_free && tenure.turn.is_some() && tenure.is_held() {
                 return Arrival::Busy;
             }
-            // The keeper may not know yet that it is about to end.
+            // The maintenance task may not know yet that it is about to end.
             wake = tenure.turn.is_none();
         }
         if only_if_free && !self.waiting.is_empty() {
@@ -152,7 +152,7 @@ impl CohortState {
         Arrival::Queued { place, start: !std::mem::replace(&mut self.maintenance_running, true), wake }
     }
 
-    /// Somebody does not wait any more; himself, to be dropped after the lock, and whether the keeper is to hear of it.
+    /// Somebody does not wait any more; himself, to be dropped after the lock, and whether the maintenance task is to hear of it.
     pub(super) fn remove_waiter(&mut self, place: u64) -> (Option<Waiter>, bool) {
         let waiter = self.waiting.remove(&place);
         (waiter, self.waiting.is_empty() && self.tenure.is_none())
@@ -182,7 +182,7 @@ impl CohortState {
         }
     }
 
-    /// The turn with this token has ended. `settled`: nothing of it is on its way to the service any more.
+    /// The turn with this token has ended. `writes_resolved`: nothing of it is on its way to the service any more.
     pub(super) fn on_turn_ended(&mut self, token: FencingToken, writes_resolved: bool) -> HandoffAction {
         let Some(tenure) = &mut self.tenure else { return HandoffAction::Nothing };
         if tenure.turn.as_ref().is_none_or(|turn| turn.fencing_token() != token) {
@@ -208,7 +208,7 @@ impl CohortState {
         self.tenure.take().map_or(HandoffAction::Nothing, |tenure| HandoffAction::Release(tenure.entry))
     }
 
-    /// The keeper has looked at the queue of this entry.
+    /// The maintenance task has looked at the queue of this entry.
     pub(super) fn record_contention(&mut self, entry: &Held, contention: &Contention) {
         let Some(tenure) = &mut self.tenure else { return };
         if tenure.entry.held().fencing_token() == entry.fencing_token() {
@@ -219,7 +219,7 @@ impl CohortState {
         }
     }
 
-    /// What the keeper has to do now.
+    /// What the maintenance task has to do now.
     pub(super) fn next_maintenance_action(&mut self) -> MaintenanceAction {
         let Some(tenure) = &mut self.tenure else {
             return match self.waiting.first_key_value() {
@@ -264,7 +264,7 @@ impl CohortState {
         dismissed.into_values().collect()
     }
 
-    /// The keeper is gone with its runtime.
+    /// The maintenance task is gone with its runtime.
     pub(super) fn on_maintenance_dropped(&mut self) -> Vec<Waiter> {
         self.maintenance_running = false;
         self.take_waiters(false)

@@ -7,9 +7,9 @@
 //! **The bound for others.** Whoever else enqueues waits for `max_turns` turns at most, and for those that begin within `max_time`. So both
 //! are counted from an instant at which it is known that nobody else was in the queue: the grant, before which others had their turn; or a look
 //! at the queue that is as new as the service, if there was no turn since ([`Tenure::uncontended`]). What a process is merely told of the queue comes
-//! later than it happens, and in that time there can be any number of turns: it ends a stay and never prolongs it.
+//! later than it happens, and in that time there can be any number of turns: it ends a tenure and never prolongs it.
 //!
-//! A stay that may not go on ([`Tenure::allows_next_turn`]) while nobody has a turn never may again: turns and time only grow, a hold that is over stays
+//! A tenure that may not go on ([`Tenure::allows_next_turn`]) while nobody has a turn never may again: turns and time only grow, a hold that is over stays
 //! so, and nobody takes back that he asked for the lock.
 
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(super) struct Tenure {
     idle_since: Instant,
     /// Since then the service was asked, and nobody else was in the queue.
     uncontended: bool,
-    /// The keeper watches the queue for others.
+    /// The maintenance task watches the queue for others.
     pub(super) watched: bool,
     /// It has seen somebody there.
     pub(super) contended: bool,
@@ -83,7 +83,7 @@ impl Tenure {
         if std::mem::take(&mut self.uncontended) {
             self.uncounted = self.turns;
             self.deadline = Instant::now().checked_add(cohort.max_time);
-            // The keeper reckons with a longer rest, and is to be woken when the next one begins.
+            // The maintenance task reckons with a longer rest, and is to be woken when the next one begins.
             self.watched = false;
         }
         let turn = self.entry.held().new_turn(self.turns, stats);

@@ -211,7 +211,7 @@ async fn try_lock_does_not_inherit_a_cancelled_wait() {
     let (_fake, coordinator, mutex) = setup(Cohort::new()).await;
     let held = coordinator.mutex("one").lock().await.unwrap();
     assert!(timeout(Duration::from_secs(1), mutex.lock()).await.is_err());
-    // The keeper has not heard yet that he is gone.
+    // The maintenance task has not heard yet that he is gone.
     let tried = timeout(Duration::from_secs(1), mutex.try_lock()).await;
     assert!(tried.expect("it waits for nobody").unwrap().is_none());
     held.release().await.unwrap();

@@ -37,14 +37,14 @@
 //! once pass in the order of the queue; the others wait for the round after it. A party's entry is one attempt, and
 //! an attempt is in one round only: its entry is gone before the next.
 //!
-//! **Why a look that is late does no harm.** A look may be older than the register (a mirror of the queue that
+//! **Why a look that is late does no harm.** A look may be older than the register (a replica of the queue that
 //! lags), but it is never older than my own enqueue. A round that does not concern me concerns only entries that
 //! came before mine: it is made of the first in a look that shows me behind them or not at all, or of all in a
 //! reading that does not show me. So my look shows every one of them that still exists; if it shows none (5), they
 //! are gone for good. Those of all rounds before came before them, so whoever stands behind them, or behind nobody
 //! when they are gone, waits for the next one, and has no reason to go as long as the number stays (6). What has
 //! been seen to be gone, or to have left, stays so; and if the round has moved on meanwhile, the compare-and-set
-//! fails. When I leave, a party that my mirror does not show *yet* is told from one that is gone by the new reading
+//! fails. When I leave, a party that my replica does not show *yet* is told from one that is gone by the new reading
 //! (5), which is newer than the register that names it.
 //!
 //! **Crashes**, at every step of a party *x*; the entry of one that dies goes with its session:

@@ -3,8 +3,8 @@
 //! # Implementation
 //!
 //! The rule is the mutex's: the first entry of the queue leads, and every candidate waits for the one next ahead. What an
-//! election has beyond a mutex is that entries have values which others read: [`observing`] reads and follows them,
-//! [`leadership`] changes the leader's own. [`leading`] is the loop around campaign and work.
+//! election has beyond a mutex is that entries have values which others read: [`observe`] reads and follows them,
+//! [`leadership`] changes the leader's own. [`lead`] is the loop around campaign and work.
 //!
 //! Handles own nothing at the service. All that has an effect there runs in tasks on the driver: acquisitions (see
 //! [`crate::engine::acquisition`] for what happens when a campaign's future is dropped) and holds ([`crate::engine::hold_task`]).
@@ -138,11 +138,11 @@ impl Election {
         Ok(self.resource.acquire_within(options).await?.map(Leadership::new))
     }
 
-    /// Stands for election for at most `patience` in all, the service's answers included; `Ok(None)` if others led for that long.
-    /// No patience at all is [`Election::try_campaign`].
+    /// Stands for election for at most `timeout` in all, the service's answers included; `Ok(None)` if others led for that long.
+    /// A zero timeout is [`Election::try_campaign`].
     ///
     /// # Errors
-    /// As [`Election::campaign`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within `patience`.
+    /// As [`Election::campaign`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within `timeout`.
     ///
     /// # Cancel safety
     /// As [`Election::campaign`].

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! [`Election::leader`] and [`Election::candidates`] are single requests. A [`LeaderStream`] is the receiving end of an
-//! observation (see [`crate::client::queue_watcher`]), whose task reads and waits; the stream takes the newest state from its channel
+//! [`Election::leader`] and [`Election::candidates`] are single requests. A [`LeaderStream`] is the receiving end of a
+//! queue watcher (see [`crate::client::queue_watcher`]), whose task reads and waits; the stream takes the newest state from its channel
 //! and leaves out what would show the same leader again. Dropping the stream ends the task; the end of the task, by a shutdown or with
 //! its runtime, ends the stream. The stream keeps the coordinator, so that the session lives as long as somebody watches.
 

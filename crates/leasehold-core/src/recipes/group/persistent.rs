@@ -212,7 +212,7 @@ impl RejoinTask {
                     Err(error) if error.kind() == ErrorKind::Lost => return MembershipEnd::Lost,
                     Err(error) => return MembershipEnd::Error(error),
                 },
-                // The sender goes with the handle, which `asked` tells first.
+                // The sender goes with the handle, which `leave_request` tells first.
                 Ok(()) = self.values.changed() => change = Some(self.values.borrow_and_update().clone()),
             }
         }

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! A [`MemberStream`] is the receiving end of an [observation](crate::client::queue_watcher): states may be skipped, the
-//! newest never is. Nothing runs here but in the polls of the streams; dropping one ends the observation.
+//! A [`MemberStream`] is the receiving end of a [queue watcher](crate::client::queue_watcher): states may be skipped, the
+//! newest never is. Nothing runs here but in the polls of the streams; dropping one ends the queue watcher.
 //!
 //! *The sum of the events is the state.* [`MemberEvents`] keeps the last state that it took and hands out the
 //! difference to the next one before it takes another; so after the last event of a difference the sum of all is

@@ -182,11 +182,11 @@ impl MultiLock {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks all, waiting at most `patience` in all, for all members together; `Ok(None)` if they were not all to be had by then. What was taken
-    /// is then given back in the background, since the time is up. No patience at all is [`MultiLock::try_lock`].
+    /// Locks all, waiting at most `timeout` in all, for all members together; `Ok(None)` if they were not all to be had by then. What was taken
+    /// is then given back in the background, since the time is up. A zero timeout is [`MultiLock::try_lock`].
     ///
     /// # Errors
-    /// As [`MultiLock::lock`], and [`ErrorKind::Unavailable`] if a service did not answer within what was left of `patience`.
+    /// As [`MultiLock::lock`], and [`ErrorKind::Unavailable`] if a service did not answer within what was left of `timeout`.
     ///
     /// # Cancel safety
     /// As [`MultiLock::lock`].

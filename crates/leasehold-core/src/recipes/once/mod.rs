@@ -293,10 +293,10 @@ impl Once {
         done.ok_or_else(|| self.wait_aborted_error(OPERATION))
     }
 
-    /// As [`Once::wait`], for at most `patience`; `Ok(None)` if it was not done by then. No patience at all is one look.
+    /// As [`Once::wait`], for at most `timeout`; `Ok(None)` if it was not done by then. A zero timeout is one look.
     ///
     /// # Errors
-    /// As [`Once::wait`], and [`ErrorKind::Unavailable`] if the service did not answer within `patience`.
+    /// As [`Once::wait`], and [`ErrorKind::Unavailable`] if the service did not answer within `timeout`.
     ///
     /// # Cancel safety
     /// As [`Once::wait`].
@@ -404,7 +404,7 @@ impl Once {
         }
     }
 
-    /// A place in line, if the patience goes that far.
+    /// A place in line, if there is one within the timeout.
     async fn acquire_run_lock(
         &self,
         operation: &'static str,

@@ -8,18 +8,18 @@
 //! who waits for which lock.
 //!
 //! **Who owns what.** Everything of a run lives in the future of [`Partition::run`]: its place in the group (a
-//! [`PersistentMembership`](crate::PersistentMembership)) and one `tend` future for each item that is owned, waited for, or being given up.
+//! [`PersistentMembership`](crate::PersistentMembership)) and one `run_item` future for each item that is owned, waited for, or being given up.
 //! `active` has a token for each of those, which is cancelled when the item is not wanted any more.
 //!
 //! ```text
-//! tend:  wait for the lock → owned: work → (work has ended, and not wanted any more) → release → end
-//!            │      ↑            └ lost: the work is dropped, again ┐
-//!            │      └──────────────────────────────────────────────┘
-//!            └ not wanted any more: end
+//! run_item:  wait for the lock → owned: work → (work has ended, and not wanted any more) → release → end
+//!                │      ↑            └ lost: the work is dropped, again ┐
+//!                │      └──────────────────────────────────────────────┘
+//!                └ not wanted any more: end
 //! ```
 //!
 //! **Who wakes whom.** The run looks again (`reconcile`) when the members, the items or its own membership have
-//! changed, and when a `tend` has ended. It cancels what is not wanted and begins what is wanted and not active; an
+//! changed, and when a `run_item` has ended. It cancels what is not wanted and begins what is wanted and not active; an
 //! item that is wanted again while it is still being given up is begun anew when that has ended. A lock that is
 //! released wakes the next owner by the engine.
 //!

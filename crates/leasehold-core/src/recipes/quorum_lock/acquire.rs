@@ -146,7 +146,7 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     /// Asks all members in parallel for what is free, until a majority is held, or all have answered, or the time for that is
-    /// over. `in_haste`: or until no majority can come of it.
+    /// over. `fail_fast`: or until no majority can come of it.
     async fn try_all_members(&mut self, fail_fast: bool) {
         self.responses.fill_with(|| MemberResponse::None);
         self.pending = (0..self.responses.len())

@@ -26,8 +26,8 @@ pub(super) struct ReleaseReport {
     majority_confirmed: bool,
 }
 
-/// Releases all, none waiting for another. Once no more than `spare` are unconfirmed, those are waited for no longer than
-/// `patience` in all.
+/// Releases all, none waiting for another. Once no more than `tolerated_failures` are unconfirmed, those are waited for no longer than
+/// `timeout` in all.
 ///
 /// Each release goes on once it was polled, whether or not this is, and a guard that is dropped is released too.
 pub(super) async fn release(
@@ -142,7 +142,7 @@ impl QuorumGuard {
 
 impl Drop for QuorumGuard {
     fn drop(&mut self) {
-        // A loss that nobody has noticed yet stays one. The channel closes after it, which tells the keeper.
+        // A loss that nobody has noticed yet stays one. The channel closes after it, which tells the maintenance task.
         self.held.state().end(LossReason::Released);
     }
 }

@@ -13,7 +13,7 @@
 //! *Never again.* A member that is taken again must not bring back a lock that was lost meanwhile, unseen: between the two
 //! counts another holder may have come and gone. Without members that are taken again the count only falls. So it is looked at,
 //! under the mutex, right before each member that comes in ([`QuorumHoldState::restore_member`]), and what is below the majority then stays lost.
-//! Whoever notices first (the keeper that is woken by each member's end, or who asks) decides for all.
+//! Whoever notices first (the maintenance task that is woken by each member's end, or who asks) decides for all.
 //!
 //! *Who is told.* [`QuorumHoldState::check_majority`] sets the end under the mutex and cancels the tokens after it, so whoever is woken sees the end.
 
@@ -103,13 +103,13 @@ struct MemberSlots {
     end: Option<QuorumLost>,
 }
 
-/// What the guard, the clones of [`QuorumHeld`] and the keeper share.
+/// What the guard, the clones of [`QuorumHeld`] and the maintenance task share.
 pub(super) struct QuorumHoldState {
     name: Arc<str>,
     majority: usize,
     slots: Mutex<MemberSlots>,
     ended: CancellationToken,
-    /// Cancelled with `over`, and when too few members would stay.
+    /// Cancelled with `ended`, and when too few members would stay.
     stop: CancellationToken,
 }
 

@@ -10,7 +10,7 @@
 //! Each member has one future here: that of its end while it is held, that of its acquisition while it is not. With each end the state is
 //! looked at, which tells a loss. From then on no member is taken again, and those left are kept, for the holder to clean up under.
 //!
-//! *Waiting for a member again blocks nobody for long.* The keeper waits in the member's queue like everybody, but the holder
+//! *Waiting for a member again blocks nobody for long.* The maintenance task waits in the member's queue like everybody, but the holder
 //! needs nothing of it: it is no link of a circle of waiters (see [`super`]).
 //!
 //! *What does not come back.* A member that an administrator broke: the word of an administrator stands, also of one that

@@ -3,14 +3,14 @@
 //! # Implementation
 //!
 //! A member is a mutex of its own on each coordinator. To hold the lock is to hold more than half of them at one instant; what that
-//! means over time is [`held`], how a holder keeps it [`keeper`], how it is taken [`asking`]. Here is why the whole excludes and ends.
+//! means over time is [`held`], how a holder keeps it [`maintenance`], how it is taken [`acquire`]. Here is why the whole excludes and ends.
 //!
 //! *Exclusion.* Two majorities of one set share a member, and a member's mutex has one holder. So as long as each member keeps
 //! its own promise, no two holds are held at one instant, however and whenever their members were taken: what counts is the
 //! instant alone.
 //!
 //! *All at once, if nobody is there.* An acquisition first asks all members in parallel for what is free, without waiting in a queue
-//! anywhere. A majority of grants is the lock. The members that have not answered by then are not waited for: the keeper
+//! anywhere. A majority of grants is the lock. The members that have not answered by then are not waited for: the maintenance task
 //! goes on with them.
 //!
 //! *In order, if somebody is.* Otherwise it gives everything back and takes the members that have answered one after the other,
@@ -32,7 +32,7 @@
 //! *Who owns what.* An acquisition is a task on a member's driver, so that the caller needs no runtime. It owns the guards and
 //! the questions under way; the caller's future owns the receiving end of a channel. If that is dropped, the task drops what it
 //! owns, each of which cleans up after itself: at once where the service answers, else when it does again or when the session
-//! ends there. With the grant it all passes to the keeper, and the guard into the channel, without an await in between. A
+//! ends there. With the grant it all passes to the maintenance task, and the guard into the channel, without an await in between. A
 //! member's runtime that is gone takes its acquisitions with it; they begin anew on another member's.
 
 mod acquire;
@@ -290,12 +290,12 @@ impl QuorumLock {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks, waiting at most `patience` in all, for the members' answers as well as for other holders; `Ok(None)` if others held it for
-    /// that long. What was taken is then given back in the background, since the time is up. No patience at all is
+    /// Locks, waiting at most `timeout` in all, for the members' answers as well as for other holders; `Ok(None)` if others held it for
+    /// that long. What was taken is then given back in the background, since the time is up. A zero timeout is
     /// [`QuorumLock::try_lock`].
     ///
     /// # Errors
-    /// As [`QuorumLock::lock`], and [`ErrorKind::Unavailable`] if no majority of members has answered within `patience`.
+    /// As [`QuorumLock::lock`], and [`ErrorKind::Unavailable`] if no majority of members has answered within `timeout`.
     ///
     /// # Cancel safety
     /// As [`QuorumLock::lock`].

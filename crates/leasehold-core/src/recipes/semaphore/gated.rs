@@ -2,37 +2,37 @@
 //!
 //! # Implementation
 //!
-//! A path has two queues then: the *entrance*, a mutex, and the *permits*. Whoever wants a permit stands in line at the entrance. The
-//! first in line waits until there is room among the permits, makes its entry there, and leaves the entrance. A hold is an entry among the
+//! A path has two queues then: the *gate lock*, a mutex, and the *permits*. Whoever wants a permit stands in line at the gate lock. The
+//! first in line waits until there is room among the permits, makes its entry there, and releases the gate lock. A hold is an entry among the
 //! permits and nothing else.
 //!
 //! **Why an entry does not wait among the permits.** A contender of the other client makes its entry as soon as it is first in line,
 //! and then waits until there are no more entries than permits, *those behind it included*. An entry of ours that waited behind that one would
-//! wait for it to go, and be waited for: both for ever, with a permit free. That takes a contender that has lost its place at the entrance and does not know
+//! wait for it to go, and be waited for: both for ever, with a permit free. That takes a contender that has lost its place at the gate lock and does not know
 //! it, as one that was stopped for longer than its TTL. So ours is made only where it is granted at once
 //! (`only_if_free`), and is taken back if it comes to stand behind another one after all.
 //!
-//! **The limit** does not rest on the entrance. Ours hold by the rule of the semaphore, which counts everybody ahead; the other client counts
+//! **The limit** does not rest on the gate lock. Ours hold by the rule of the semaphore, which counts everybody ahead; the other client counts
 //! everybody. Of those who hold at some time take the last in the order of the entries: the others were there when it was
 //! granted, and were counted.
 //!
-//! **Order.** The entrance is first come first served, for both clients. Entries are made by the first in line, one after the other; so
-//! tokens, which are of the entries among the permits, rise in the order of the line. A try that finds somebody at the entrance
+//! **Order.** The gate lock is first come first served, for both clients. Entries are made by the first in line, one after the other; so
+//! tokens, which are of the entries among the permits, rise in the order of the line. A try that finds somebody at the gate lock
 //! gives up: that one comes first.
 //!
-//! **Who wakes whom.** At the entrance the engine's mutex rule holds. Who is first in line is woken by every change among the permits,
+//! **Who wakes whom.** At the gate lock the engine's mutex rule holds. Who is first in line is woken by every change among the permits,
 //! and is the only one of ours that is.
 //!
-//! **Who owns what.** One task on the driver takes the steps, so that a caller who is not polled keeps nobody waiting at the entrance. It owns the guard of
-//! the entrance, and the acquisition under way or its permit. The caller's future owns the task and aborts it when it is dropped.
+//! **Who owns what.** One task on the driver takes the steps, so that a caller who is not polled keeps nobody waiting at the gate lock. It owns the guard of
+//! the gate lock, and the acquisition under way or its permit. The caller's future owns the task and aborts it when it is dropped.
 //!
 //! **At each await** dropping the task drops the guards and the acquisition under way, each of which cleans up after itself: nothing of
 //! either queue stays. A process that dies leaves two entries at most, which go with its session.
 //!
-//! **A lost session** in the line is the engine's business: on goes the wait, at the line's end. Later the entrance is lost with the
+//! **A lost session** in the line is the engine's business: on goes the wait, at the line's end. Later the gate lock is lost with the
 //! session, or is removed by an administrator: what was begun under it is dropped and everything begins again at the line's end, within the
 //! caller's time. (The engine may enter the permits by itself in a new session before that is seen; that entry is given back.) The permit is looked at
-//! last, after the entrance was left: a grant is never born stale.
+//! last, after the gate lock was released: a grant is never born stale.
 
 use async_trait::async_trait;
 use tokio::time::Instant;
@@ -54,7 +54,7 @@ use crate::util::environment::sleep_until_deadline;
 
 type PermitResult = Result<Option<HeldGuard>, Error>;
 
-/// Acquires one of the permits through the entrance, for the application; `None` when others were there, as far as the patience went.
+/// Acquires one of the permits through the gate lock, for the application; `None` when others were there, until the timeout.
 ///
 /// # Cancel safety
 /// Dropping the future gives up the place in the line and the permit.
@@ -111,7 +111,7 @@ impl GatedAcquire {
             let Some(remaining) = self.deadline.remaining() else { return Ok(None) };
             let first = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, remaining);
             let Some(gate_lock) = self.gate_lock.acquire_internal(first).await? else { return Ok(None) };
-            // An entrance that is lost meanwhile leads back to the line's end.
+            // A gate lock that is lost meanwhile leads back to the line's end.
             let Ok(permit) = gate_lock.held().while_held(self.acquire_permit()).await else { continue };
             self.release_gate(gate_lock).await;
             match permit? {

@@ -80,7 +80,7 @@ impl ForeignPath {
     /// the limit to be is not to be seen, and has to be the same.
     ///
     /// They take permits one by one, under a lock, and so do ours: more than one at once is [`ErrorKind::Unsupported`]. Who waits stands in
-    /// line for that lock, first come first served. A try also comes to nothing while somebody else is at the entrance, who may be
+    /// line for that lock, first come first served. A try also comes to nothing while somebody else is at the gate lock, who may be
     /// about to take one of several that are free.
     ///
     /// # Errors
@@ -194,11 +194,11 @@ impl Semaphore {
         self.acquire_within("try_acquire_many", count, AcquireTimeout::Immediate).await
     }
 
-    /// Acquires one permit, waiting at most `patience` in all, for the service's answers as well as for other holders;
-    /// `Ok(None)` if none was to be had for that long. No patience at all is [`Semaphore::try_acquire`].
+    /// Acquires one permit, waiting at most `timeout` in all, for the service's answers as well as for other holders;
+    /// `Ok(None)` if none was to be had for that long. A zero timeout is [`Semaphore::try_acquire`].
     ///
     /// # Errors
-    /// As [`Semaphore::acquire`], and [`ErrorKind::Unavailable`] if the service did not answer within `patience`.
+    /// As [`Semaphore::acquire`], and [`ErrorKind::Unavailable`] if the service did not answer within `timeout`.
     ///
     /// # Cancel safety
     /// As [`Semaphore::acquire`].
@@ -206,7 +206,7 @@ impl Semaphore {
         self.acquire_within("try_acquire_for", 1, timeout.into()).await
     }
 
-    /// Acquires `count` permits at once, waiting at most `patience` in all. See [`Semaphore::try_acquire_for`].
+    /// Acquires `count` permits at once, waiting at most `timeout` in all. See [`Semaphore::try_acquire_for`].
     ///
     /// # Errors
     /// As [`Semaphore::try_acquire_for`] and [`Semaphore::acquire_many`].

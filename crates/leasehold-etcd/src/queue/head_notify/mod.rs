@@ -28,7 +28,7 @@
 //! may open later than the entry is made: all that was missed shows in the look that follows the opening.
 //!
 //! **At each await.** [`HeadWaiters::visit_contenders`] and [`HeadWaiters::changed`] leave nothing behind; their registrations fall with them. The task that follows the key ends
-//! with the session, or some seconds after the last entry has gone ([`telling`]). `running` and its beginning and end change under the lock.
+//! with the session, or some seconds after the last entry has gone ([`notification_key`]). `running` and its beginning and end change under the lock.
 
 mod entries;
 pub(crate) mod notification;

@@ -4,7 +4,7 @@
 //!
 //! It is asked anew for every connection and nothing of the answer is kept, but for a word of the last server that
 //! refused us: a cluster's nodes tell who serves a slot instead. Who cannot be asked is passed over; what most of those
-//! say who answer in time is believed ([`survey`]), so that one sentinel or node that lags behind, or is cut off
+//! say who answer in time is believed ([`majority`]), so that one sentinel or node that lags behind, or is cut off
 //! together with an old primary, decides nothing while the others can be reached. In the end the server itself decides:
 //! one that is no primary is not connected to.
 

@@ -70,7 +70,7 @@ fn election(node: &Coordinator) -> Election {
     node.election(NAME)
 }
 
-/// A coordinator that the world's cuts do not concern.
+/// A coordinator that the test service's cuts do not concern.
 async fn become_leader(node: &Coordinator, value: &'static str) -> Leadership {
     soon("it leads", election(node).campaign(value)).await.expect("elected")
 }

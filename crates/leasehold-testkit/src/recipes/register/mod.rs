@@ -5,7 +5,7 @@
 //! | `versions_and_conditions` | versions grow; a write on a version that is gone is not applied |
 //! | `one_of_many_writers_wins` | of all writes on one version one is applied |
 //! | `updates_under_contention_are_exact` | no update is lost, none is applied twice |
-//! | `an_update_retries_on_conflict_until_its_timeout` | lost races, out of patience, declined |
+//! | `an_update_retries_on_conflict_until_its_timeout` | lost races, timed out, declined |
 //! | `a_write_depends_on_a_lock` | written while held; not after the release, the loss, the removal; not by another coordinator's guard |
 //! | `a_late_holder_writes_nothing` | conditional writes race the loss of the lock: none comes after the next holder's |
 //! | `a_holder_can_write_during_a_shutdown` | work that a shutdown waits for can write |

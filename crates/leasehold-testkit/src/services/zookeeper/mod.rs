@@ -1,4 +1,4 @@
-//! The world of ZooKeeper.
+//! The test service of ZooKeeper.
 
 mod raw_client;
 mod reset;
@@ -40,7 +40,7 @@ pub struct ZooKeeperTestService {
 }
 
 impl ZooKeeperTestService {
-    /// Reuses a server that an earlier world of this process has left, after emptying it. If there is none, starts one, with a tick of 500 ms.
+    /// Reuses a server that an earlier test service of this process has left, after emptying it. If there is none, starts one, with a tick of 500 ms.
     /// `connect` makes the backend for a server at `host:port`.
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
         let server =

@@ -5,7 +5,7 @@ pub(super) fn format(sequence: i32) -> String {
     format!("{sequence:010}")
 }
 
-/// Reads what [`format`] writes, and nothing else.
+/// Reads what [`format()`] writes, and nothing else.
 pub(super) fn parse(text: &str) -> Option<i32> {
     let sequence = text.parse::<i32>().ok()?;
     let digits = text.strip_prefix('-').unwrap_or(text);
