@@ -49,7 +49,7 @@ until_so() {
 }
 
 ours() { timeout "$patience" "$leasehold" --url "$etcd" "$@"; }
-place=(--path "$path" --profile etcd-v3)
+place=(--path "$path" --layout etcd-v3)
 # etcdctl wants the endpoint alone.
 theirs=(etcdctl --endpoints "${etcd#etcd://}")
 export ETCDCTL_API=3

@@ -9,7 +9,7 @@ use crate::exit::CliError;
 use crate::lock_request::LockRequest;
 
 /// The client layouts, as they are written.
-const PROFILES: &[&str] = &[
+const LAYOUTS: &[&str] = &[
     "etcd-v3",
     "curator",
     "kazoo",
@@ -22,7 +22,7 @@ const REDIS_PY: &str = "redis-py";
 
 /// Whose layout is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Profile {
+enum Layout {
     Queue(ClientLayout),
     /// A key of Redis.
     SingleKey,
@@ -36,19 +36,19 @@ pub(crate) struct LockTarget {
     name: Option<String>,
     /// Instead of a name: a path or key of another program's, taken as it is;
     /// who is there is shown as at a mutex, where no recipe is said
-    #[arg(long, value_name = "PATH", conflicts_with = "name", requires = "profile")]
+    #[arg(long, value_name = "PATH", conflicts_with = "name", requires = "layout")]
     path: Option<String>,
     /// Whose layout is used at PATH: that of etcdctl and Go's client of etcd, of
     /// Curator or kazoo for ZooKeeper, or of redis-py for Redis. At a key of
     /// redis-py's there is one lock, without a queue and without tokens
-    #[arg(long, requires = "path", value_parser = profile_parser())]
-    profile: Option<Profile>,
+    #[arg(long, requires = "path", value_parser = layout_parser())]
+    layout: Option<Layout>,
 }
 
-fn profile_parser() -> impl TypedValueParser<Value = Profile> {
-    PossibleValuesParser::new(PROFILES).try_map(|word| match word.as_str() {
-        REDIS_PY => Ok(Profile::SingleKey),
-        _ => word.parse::<ClientLayout>().map(Profile::Queue),
+fn layout_parser() -> impl TypedValueParser<Value = Layout> {
+    PossibleValuesParser::new(LAYOUTS).try_map(|word| match word.as_str() {
+        REDIS_PY => Ok(Layout::SingleKey),
+        _ => word.parse::<ClientLayout>().map(Layout::Queue),
     })
 }
 
@@ -61,7 +61,7 @@ impl LockTarget {
 
     /// Whether it is a key that is shared with redis-py.
     pub(crate) fn is_single_key(&self) -> bool {
-        self.profile == Some(Profile::SingleKey)
+        self.layout == Some(Layout::SingleKey)
     }
 
     /// Whether this can be claimed there, as far as can be told without asking.
@@ -70,7 +70,7 @@ impl LockTarget {
             return Ok(());
         }
         let what = request.recipe();
-        Err(self.unsupported(&format!("a {what}"), "take one by its name, without --path and --profile"))
+        Err(self.unsupported(&format!("a {what}"), "take one by its name, without --path and --layout"))
     }
 
     /// The recipe that is asked about, or an error if there is no such at the place.
@@ -88,46 +88,46 @@ impl LockTarget {
     }
 
     /// The layout of the queue, if it is not ours.
-    fn layout(&self) -> Option<ClientLayout> {
-        match self.profile {
-            Some(Profile::Queue(profile)) => Some(profile),
+    fn queue_layout(&self) -> Option<ClientLayout> {
+        match self.layout {
+            Some(Layout::Queue(layout)) => Some(layout),
             // A key is no queue, and whoever asks for one has looked.
-            Some(Profile::SingleKey) | None => None,
+            Some(Layout::SingleKey) | None => None,
         }
     }
 
     pub(crate) fn mutex(&self, coordinator: &Coordinator) -> Result<Mutex, Error> {
-        match self.layout() {
-            Some(profile) => coordinator.at(profile, self.name_or_path()).mutex(),
+        match self.queue_layout() {
+            Some(layout) => coordinator.at(layout, self.name_or_path()).mutex(),
             None => Ok(coordinator.mutex(self.name_or_path())),
         }
     }
 
     pub(crate) fn rw_lock(&self, coordinator: &Coordinator) -> Result<RwLock, Error> {
-        match self.layout() {
-            Some(profile) => coordinator.at(profile, self.name_or_path()).rw_lock(),
+        match self.queue_layout() {
+            Some(layout) => coordinator.at(layout, self.name_or_path()).rw_lock(),
             None => Ok(coordinator.rw_lock(self.name_or_path())),
         }
     }
 
     pub(crate) fn semaphore(&self, coordinator: &Coordinator, limit: u32) -> Result<Semaphore, Error> {
-        match self.layout() {
-            Some(profile) => coordinator.at(profile, self.name_or_path()).semaphore(limit),
+        match self.queue_layout() {
+            Some(layout) => coordinator.at(layout, self.name_or_path()).semaphore(limit),
             None => Ok(coordinator.semaphore(self.name_or_path(), limit)),
         }
     }
 
     pub(crate) fn election(&self, coordinator: &Coordinator) -> Result<Election, Error> {
-        match self.layout() {
-            Some(profile) => coordinator.at(profile, self.name_or_path()).election(),
+        match self.queue_layout() {
+            Some(layout) => coordinator.at(layout, self.name_or_path()).election(),
             None => Ok(coordinator.election(self.name_or_path())),
         }
     }
 
     /// What sees queues of such places.
     pub(crate) fn admin(&self, coordinator: &Coordinator) -> Admin {
-        match self.layout() {
-            Some(profile) => coordinator.admin().with_layout(profile),
+        match self.queue_layout() {
+            Some(layout) => coordinator.admin().with_layout(layout),
             None => coordinator.admin(),
         }
     }
@@ -159,7 +159,7 @@ impl LockTarget {
 
     /// The chosen recipe, or all that a name can be of. At a path they share one queue, so that it is the mutex's if none is chosen.
     pub(crate) fn recipes(&self, chosen: Option<RecipeArg>) -> Vec<RecipeArg> {
-        match self.profile {
+        match self.layout {
             Some(_) => vec![chosen.unwrap_or(RecipeArg::Mutex)],
             None => RecipeArg::or_all(chosen),
         }
@@ -171,9 +171,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_profile_can_be_written() {
-        let queues = ClientLayout::ALL.map(|profile| profile.to_string());
-        assert_eq!(&PROFILES[..queues.len()], &queues);
-        assert!(PROFILES[queues.len()..].iter().all(|word| *word == REDIS_PY));
+    fn every_layout_can_be_written() {
+        let queues = ClientLayout::ALL.map(|layout| layout.to_string());
+        assert_eq!(&LAYOUTS[..queues.len()], &queues);
+        assert!(LAYOUTS[queues.len()..].iter().all(|word| *word == REDIS_PY));
     }
 }

@@ -26,7 +26,7 @@ use exit::{CliError, CliResult, Exit};
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let outcome = match arguments.next() {
-        Some(word) if word == args::WATCHDOG_ARG => child::hold_leash(),
+        Some(word) if word == args::WATCHDOG_ARG => child::run_watchdog(),
         Some(word) if word == args::LAUNCH_ARG => child::launch(arguments),
         _ => match usage::parse_args() {
             Ok(cli) => start(cli),

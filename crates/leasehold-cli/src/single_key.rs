@@ -57,7 +57,7 @@ pub(crate) fn holder_json(lock: &SingleKeyLock, holder: Option<&SingleKeyHolder>
         })
     };
     let queue: Vec<_> = holder.map(entry).into_iter().collect();
-    json!({ "recipe": "mutex", "name": lock.key(), "profile": "redis-py", "queue": queue, "waiters": null })
+    json!({ "recipe": "mutex", "name": lock.key(), "layout": "redis-py", "queue": queue, "waiters": null })
 }
 
 /// Others wrote it: it must not break the line.

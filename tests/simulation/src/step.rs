@@ -35,7 +35,7 @@ pub(crate) enum Step {
     /// To be in the group, whatever happens to the session.
     Stay { time: Millis, polls: Option<usize> },
     /// To pass the double barrier of two.
-    Pass { patience: Millis, polls: Option<usize> },
+    Pass { max_wait: Millis, polls: Option<usize> },
     /// To break a mutex, or to ask its holder.
     Admin { name: usize, force: bool },
     /// To follow the election for a while.
@@ -147,7 +147,7 @@ impl Step {
             12 => Self::Latch { wait: rng.chance(500).then(wait), polls: polls() },
             13 => Self::Once { occurrence: rng.below(2), work: rng.below(settings.ttl), polls: polls() },
             14 => Self::Join { stay: wait(), end: HoldEnd::draw(rng, settings), polls: polls() },
-            15 => Self::Pass { patience: wait(), polls: polls() },
+            15 => Self::Pass { max_wait: wait(), polls: polls() },
             17 => Self::Stay { time: wait(), polls: polls() },
             16 => Self::Admin { name: rng.pick(&[0, 1]), force: rng.chance(500) },
             18 => Self::Cohort { name: rng.pick(&[0, 1]), ask: ask(), hold: hold() },
@@ -173,7 +173,7 @@ impl Step {
             Self::Latch { wait, .. } => wait.unwrap_or(0),
             Self::Once { work, .. } => *work,
             Self::Join { stay, end, .. } => *stay + end.longest(),
-            Self::Pass { patience: acquire_timeout, .. } => *acquire_timeout * 2,
+            Self::Pass { max_wait: acquire_timeout, .. } => *acquire_timeout * 2,
             Self::Register(_) | Self::Count { .. } | Self::Barrier(_) | Self::Admin { .. } => 0,
         }
     }

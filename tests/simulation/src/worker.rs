@@ -29,9 +29,9 @@ pub(crate) struct Actor {
 macro_rules! acquiring {
     ($lock:ident . $forever:ident ($($argument:expr),*), $try:ident, $try_for:ident) => {{
         let lock = &$lock;
-        let acquire: Acquire<'_, _> = Box::new(move |patience: Option<Duration>| {
+        let acquire: Acquire<'_, _> = Box::new(move |max_wait: Option<Duration>| {
             Box::pin(async move {
-                match patience {
+                match max_wait {
                     None => lock.$forever($($argument),*).await.map(Some),
                     Some(Duration::ZERO) => lock.$try($($argument),*).await,
                     Some(time) => lock.$try_for($($argument,)* time).await,
@@ -131,7 +131,7 @@ impl Actor {
             }
             Step::Join { stay, end, polls } => self.join_step(coordinator, *stay, *end, *polls).await,
             Step::Stay { time, polls } => self.persistent_membership_step(coordinator, *time, *polls).await,
-            Step::Pass { patience: acquire_timeout, polls } => {
+            Step::Pass { max_wait: acquire_timeout, polls } => {
                 self.double_barrier_step(coordinator, *acquire_timeout, *polls).await
             }
             Step::Admin { name, force } => self.admin_step(coordinator, *name, *force).await,

@@ -160,8 +160,8 @@ async fn run_party(
     for _ in 0..12 {
         sleep(random.millis(200)).await;
         // The others may be gone for good, and it alone in line.
-        let patience = if random.below(6) == 0 { random.millis(1_500) } else { TTL * 3 };
-        let entering = timeout(patience, barrier.enter());
+        let max_wait = if random.below(6) == 0 { random.millis(1_500) } else { TTL * 3 };
+        let entering = timeout(max_wait, barrier.enter());
         let entered = if random.below(5) == 0 {
             let expiry = async {
                 sleep(random.millis(300)).await;

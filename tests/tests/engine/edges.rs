@@ -82,7 +82,7 @@ async fn timeout_covers_an_unanswered_removal() {
     let service = MemoryService::with_tokio_time();
     let (holder, waiter) = (node(&service).await, node(&service).await);
     let held = holder.mutex("one").lock().await.unwrap();
-    for patience in [Some(secs(3)), None] {
+    for max_wait in [Some(secs(3)), None] {
         service.on_call(|call| match call.operation {
             Operation::Withdraw => Fault::LoseRequest,
             _ => Fault::None,
@@ -90,12 +90,12 @@ async fn timeout_covers_an_unanswered_removal() {
         let start = Instant::now();
         let waiting = tokio::spawn({
             let mutex = waiter.mutex("one");
-            async move { mutex.try_lock_for(patience.unwrap_or(Duration::MAX)).await }
+            async move { mutex.try_lock_for(max_wait.unwrap_or(Duration::MAX)).await }
         });
         sleep(secs(1)).await;
         remove_entry(&service, 1);
         sleep(secs(1)).await;
-        if patience.is_some() {
+        if max_wait.is_some() {
             assert!(waiting.await.unwrap().unwrap().is_none());
             assert_about(start.elapsed(), secs(3));
         } else {

@@ -50,11 +50,11 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
             tasks.spawn(async move {
                 for turn in 0..40 {
                     // Some never give up, some are dropped in the midst, some run out of time.
-                    let patience = millis((session * 7 + task * 13 + turn * 5) % 60);
+                    let max_wait = millis((session * 7 + task * 13 + turn * 5) % 60);
                     let permit = match task {
                         0 | 1 => Some(semaphore.acquire().await.unwrap()),
-                        2 => semaphore.try_acquire_for(patience).await.unwrap(),
-                        3 => timeout(patience, semaphore.acquire()).await.ok().map(Result::unwrap),
+                        2 => semaphore.try_acquire_for(max_wait).await.unwrap(),
+                        3 => timeout(max_wait, semaphore.acquire()).await.ok().map(Result::unwrap),
                         _ => semaphore.try_acquire().await.unwrap(),
                     };
                     if let Some(permit) = permit {
@@ -121,7 +121,7 @@ async fn one_timeout_covers_both_steps() {
     let service = MemoryService::with_tokio_time();
     let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
     let held = semaphore(&holder, 1).acquire().await.unwrap();
-    let patience = millis(1234);
+    let max_wait = millis(1234);
     // One is first in line, one stands behind it.
     for in_line in [false, true] {
         let waiting = in_line.then(|| {
@@ -131,9 +131,9 @@ async fn one_timeout_covers_both_steps() {
         wait_until_idle().await;
         let start = Instant::now();
         let semaphore = semaphore(&second, 1);
-        assert!(semaphore.try_acquire_for(patience).await.unwrap().is_none());
+        assert!(semaphore.try_acquire_for(max_wait).await.unwrap().is_none());
         let took = start.elapsed();
-        assert!(took >= patience && took <= patience + millis(1), "{took:?}");
+        assert!(took >= max_wait && took <= max_wait + millis(1), "{took:?}");
         wait_until_idle().await;
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
         let start = Instant::now();

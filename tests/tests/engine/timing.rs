@@ -16,11 +16,11 @@ async fn one_timeout_covers_the_whole_acquisition() {
     let service = MemoryService::with_tokio_time();
     let (holder, waiter) = (node(&service).await, node(&service).await);
     let held = holder.mutex("one").lock().await.unwrap();
-    let patience = Duration::from_millis(1234);
+    let max_wait = Duration::from_millis(1234);
     let start = Instant::now();
-    assert!(waiter.mutex("one").try_lock_for(patience).await.unwrap().is_none());
+    assert!(waiter.mutex("one").try_lock_for(max_wait).await.unwrap().is_none());
     let took = start.elapsed();
-    assert!(took >= patience && took <= patience + Duration::from_millis(1), "{took:?}");
+    assert!(took >= max_wait && took <= max_wait + Duration::from_millis(1), "{took:?}");
     wait_until_idle().await;
     assert_eq!(service.entries(&path("one")).len(), 1);
     assert!(held.is_held());
@@ -29,7 +29,7 @@ async fn one_timeout_covers_the_whole_acquisition() {
 /// Neither a change of the predecessor nor the grant of one member starts the time anew.
 #[tokio::test(start_paused = true)]
 async fn timeout_does_not_restart() {
-    let patience = Duration::from_secs(4);
+    let max_wait = Duration::from_secs(4);
     let service = MemoryService::with_tokio_time();
     let (holder, waiter) = (node(&service).await, node(&service).await);
     for multi in [false, true] {
@@ -41,7 +41,7 @@ async fn timeout_does_not_restart() {
         });
         wait_until_idle().await;
         let disturb = async {
-            sleep(patience / 2).await;
+            sleep(max_wait / 2).await;
             first.release().await.unwrap();
             ahead.abort();
         };
@@ -52,18 +52,18 @@ async fn timeout_does_not_restart() {
                 MultiLock::new()
                     .member("service", one)
                     .member("service", two)
-                    .try_lock_for(patience)
+                    .try_lock_for(max_wait)
                     .await
                     .unwrap()
                     .is_some()
             } else {
-                two.try_lock_for(patience).await.unwrap().is_some()
+                two.try_lock_for(max_wait).await.unwrap().is_some()
             };
             assert!(!granted);
             start.elapsed()
         };
         let ((), took) = tokio::join!(disturb, wait);
-        assert!(took >= patience && took <= patience + Duration::from_millis(1), "{took:?}");
+        assert!(took >= max_wait && took <= max_wait + Duration::from_millis(1), "{took:?}");
         second.release().await.unwrap();
     }
 }

@@ -15,7 +15,7 @@ const TTL_OF_ETCDCTL: Duration = Duration::from_secs(60);
 
 /// A process of ours that holds.
 async fn holder(server: &EtcdServer, recipe: &str) -> Worker {
-    let program = env!("CARGO_BIN_EXE_leasehold-test-wire-worker");
+    let program = env!("CARGO_BIN_EXE_leasehold-test-foreign-path-worker");
     let url = format!("etcd://{}/leasehold?ttl={}ms", server.endpoint(), TTL.as_millis());
     let mut ours = Worker::start(program, [url.as_str(), "etcd-v3", PATH, recipe]);
     ours.expect("held").await;

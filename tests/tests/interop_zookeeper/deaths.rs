@@ -22,7 +22,7 @@ const PEER_TIMEOUT_MS: u32 = 30_000;
 
 /// A process of ours that holds.
 async fn holder(endpoint: &str, layout: ClientLayout, path: &str, recipe: &str) -> Worker {
-    let program = env!("CARGO_BIN_EXE_leasehold-test-wire-worker");
+    let program = env!("CARGO_BIN_EXE_leasehold-test-foreign-path-worker");
     let url = format!("zookeeper://{endpoint}/leasehold?ttl={}ms", TTL.as_millis());
     let mut ours = Worker::start(program, [url.as_str(), &layout.to_string(), path, recipe]);
     ours.expect("held").await;
@@ -152,7 +152,7 @@ mod semaphore {
         let mut interop = peer.record_interop("semaphore");
         let outside = raw_client(&endpoint).await;
         let mut holds = holder(&endpoint, CURATOR, &path, "semaphore").await;
-        let program = env!("CARGO_BIN_EXE_leasehold-test-wire-worker");
+        let program = env!("CARGO_BIN_EXE_leasehold-test-foreign-path-worker");
         let url = format!("zookeeper://{endpoint}/leasehold?ttl={}ms", TTL.as_millis());
         let mut waits = Worker::start(program, [url.as_str(), "curator", &path, "semaphore"]);
         // First in line, with nothing among the permits.

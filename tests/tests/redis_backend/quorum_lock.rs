@@ -177,10 +177,10 @@ async fn without_a_majority_nothing_is_left() {
         for server in alive {
             assert_eq!(entries(server).await, 0, "given back before it returned");
         }
-        let (patience, start) = (Duration::from_millis(1500), Instant::now());
-        let error = one.try_lock_for(patience).await.unwrap_err();
+        let (max_wait, start) = (Duration::from_millis(1500), Instant::now());
+        let error = one.try_lock_for(max_wait).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-        assert!(start.elapsed() <= patience + SLACK, "one budget: {:?}", start.elapsed());
+        assert!(start.elapsed() <= max_wait + SLACK, "one budget: {:?}", start.elapsed());
         assert_no_leftovers(alive).await;
         // One that waits, and is given up; and one that waits until they are back.
         assert!(timeout(Duration::from_millis(700), one.lock()).await.is_err());

@@ -22,7 +22,7 @@ async fn lock_passes_from_killed_leasehold_to_python() {
     let mut met = record_interop();
     let server = server().await;
     let mut python = python(&server, 0).await;
-    let program = env!("CARGO_BIN_EXE_leasehold-test-shared-key-worker");
+    let program = env!("CARGO_BIN_EXE_leasehold-test-single-key-worker");
     let ttl = TTL.as_millis().to_string();
     let mut ours = Worker::start(program, [server.endpoint().as_str(), KEY, &ttl]);
     ours.expect("held").await;

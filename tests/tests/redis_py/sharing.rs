@@ -29,9 +29,9 @@ async fn clients_exclude_each_other() {
     assert_eq!(request(&mut python, "owned").await, "True");
     assert!(lock.try_lock().await.unwrap().is_none());
     let start = Instant::now();
-    let patience = Duration::from_secs(2);
-    assert!(lock.try_lock_for(patience).await.unwrap().is_none());
-    assert!((patience..patience * 2).contains(&start.elapsed()), "{:?}", start.elapsed());
+    let max_wait = Duration::from_secs(2);
+    assert!(lock.try_lock_for(max_wait).await.unwrap().is_none());
+    assert!((max_wait..max_wait * 2).contains(&start.elapsed()), "{:?}", start.elapsed());
     let waiting = tokio::spawn(async move { lock.lock().await.unwrap() });
     sleep(Duration::from_millis(200)).await;
     assert!(!waiting.is_finished());

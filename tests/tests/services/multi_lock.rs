@@ -100,10 +100,10 @@ async fn the_second_service_is_down() {
     let free = other.mutex("x").try_lock().await.unwrap().expect("given back before it returned");
     free.release().await.unwrap();
 
-    let (patience, start) = (Duration::from_secs(3), Instant::now());
-    let error = both.try_lock_for(patience).await.unwrap_err();
+    let (max_wait, start) = (Duration::from_secs(3), Instant::now());
+    let error = both.try_lock_for(max_wait).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(start.elapsed() < patience * 2, "one budget: {:?}", start.elapsed());
+    assert!(start.elapsed() < max_wait * 2, "one budget: {:?}", start.elapsed());
     soon(other.mutex("x").lock()).await.unwrap().release().await.unwrap();
 
     // Who waits is served when the service is back, and whoever drops the wait leaves nothing at the other one.

@@ -184,8 +184,8 @@ async fn a_thousand_waiters() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
     // All enter at once, and each request counts its time from then on.
-    let patience = Duration::from_secs(300);
-    let options = SessionOptions { request_timeout: patience, ..options(&ns) };
+    let max_wait = Duration::from_secs(300);
+    let options = SessionOptions { request_timeout: max_wait, ..options(&ns) };
     let session = backend(&server.endpoint()).open_session(options).await.unwrap();
     let path = lock(&ns, "a");
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
@@ -207,7 +207,7 @@ async fn a_thousand_waiters() {
     let contenders: Vec<_> = contenders.collect();
     drop(granted);
     // The first that fails ends it, since those behind it would wait for ever.
-    timeout(patience, try_join_all(contenders)).await.expect("a waiter waits in vain").unwrap();
+    timeout(max_wait, try_join_all(contenders)).await.expect("a waiter waits in vain").unwrap();
     let mut orders = Vec::new();
     while let Some(order) = grants.recv().await {
         orders.push(order);

@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub(crate) use launch::launch;
 use terminal::Terminal;
 use watchdog::Watchdog;
-pub(crate) use watchdog::run_watchdog as hold_leash;
+pub(crate) use watchdog::run_watchdog;
 
 use crate::exit::{CliError, Exit};
 use crate::output::note;

@@ -11,7 +11,7 @@ use crate::output::{self, Format};
 /// List the names that somebody holds or waits for
 ///
 /// Only those of the URL's namespace: other programs' locks, which the others
-/// find by --path and --profile, bear no mark by which they could be listed.
+/// find by --path and --layout, bear no mark by which they could be listed.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// Only names that begin with this text
@@ -21,17 +21,17 @@ pub(crate) struct Arguments {
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
     /// Nobody knows which paths and keys are other programs' locks
-    #[arg(long, hide = true, value_name = "PROFILE")]
-    profile: Option<String>,
+    #[arg(long, hide = true, value_name = "LAYOUT")]
+    layout: Option<String>,
     #[command(flatten)]
     format: Format,
 }
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
-    if let Some(profile) = &arguments.profile {
+    if let Some(layout) = &arguments.layout {
         return Err(CliError::usage(format!(
-            "the locks of {profile:?} bear no mark by which they could be listed; ask for one: leasehold who --path \
-             PATH --profile {profile}"
+            "the locks of {layout:?} bear no mark by which they could be listed; ask for one: leasehold who --path \
+             PATH --layout {layout}"
         )));
     }
     let coordinator = connection.connect(None, None).await?;

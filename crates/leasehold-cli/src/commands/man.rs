@@ -22,7 +22,7 @@ leasehold run table --shared -- ./report.sh
 leasehold run exports --permits 1/3 --max-hold 1h -- ./export.sh
 leasehold elect boss --value \"$HOSTNAME\" -- ./serve.sh
 leasehold who nightly
-leasehold run --path /app/lock --profile etcd-v3 -- ./beside-etcdctl.sh
+leasehold run --path /app/lock --layout etcd-v3 -- ./beside-etcdctl.sh
 leasehold doctor";
 
 pub(crate) fn run() -> CliResult {

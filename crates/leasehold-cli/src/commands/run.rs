@@ -55,7 +55,7 @@ pub(crate) struct Arguments {
     permits: Option<(u32, u32)>,
     /// What others read beside the lock; without it, the command's name.
     /// Another program's PATH has no room for it
-    #[arg(long, value_name = "TEXT", conflicts_with = "profile")]
+    #[arg(long, value_name = "TEXT", conflicts_with = "layout")]
     purpose: Option<String>,
     #[command(flatten)]
     limits: Limits,

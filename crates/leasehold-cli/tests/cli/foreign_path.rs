@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::support::{BINARY, TEST_TIMEOUT};
 
-const TARGET_ARGS: [&str; 4] = ["--path", "/app/lock", "--profile", "etcd-v3"];
+const TARGET_ARGS: [&str; 4] = ["--path", "/app/lock", "--layout", "etcd-v3"];
 
 async fn run_to_end(mut command: Command) -> Output {
     command.stdin(Stdio::null()).kill_on_drop(true);
@@ -78,14 +78,14 @@ async fn etcdctl_and_the_command_keep_each_other_out() {
 }
 
 #[tokio::test]
-async fn invalid_path_and_profile_combinations_are_refused() {
+async fn invalid_path_and_layout_combinations_are_refused() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     for (place, status, hint) in [
-        (&["--path", "/a", "--profile", "zoo"][..], 64, "etcd-v3"),
-        (&["--path", "/a"][..], 64, "--profile"),
-        (&["a", "--path", "/a", "--profile", "etcd-v3"][..], 64, "cannot be used with"),
-        (&["--path", "/a", "--profile", "kazoo"][..], 70, "kazoo"),
-        (&["--path", "/a", "--profile", "etcd-v3", "--shared"][..], 70, "read/write lock"),
+        (&["--path", "/a", "--layout", "zoo"][..], 64, "etcd-v3"),
+        (&["--path", "/a"][..], 64, "--layout"),
+        (&["a", "--path", "/a", "--layout", "etcd-v3"][..], 64, "cannot be used with"),
+        (&["--path", "/a", "--layout", "kazoo"][..], 70, "kazoo"),
+        (&["--path", "/a", "--layout", "etcd-v3", "--shared"][..], 70, "read/write lock"),
     ] {
         let arguments = [&["run"], place, &["--no-wait", "--", "true"]].concat();
         let ended = run_to_end(leasehold(&server, &arguments)).await;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::support::{command, json_output, output, spawn_cli, text, wait_for_exit_code, wait_until_exited};
 
-const TARGET_ARGS: [&str; 4] = ["--path", "reports:nightly", "--profile", "redis-py"];
+const TARGET_ARGS: [&str; 4] = ["--path", "reports:nightly", "--layout", "redis-py"];
 
 const KEY: &str = TARGET_ARGS[1];
 
@@ -148,17 +148,17 @@ async fn unsupported_operations_on_a_single_key_are_refused() {
         (redis, args_with_target("run", &[&["--shared"], &run[..]].concat()), 64, "read/write lock"),
         (redis, args_with_target("run", &[&["--exclusive"], &run[..]].concat()), 64, "read/write lock"),
         (redis, args_with_target("run", &[&["--permits", "1/3"], &run[..]].concat()), 64, "semaphore"),
-        (redis, args_with_target("run", &[&["--purpose", "x"], &run[..]].concat()), 64, "--profile"),
+        (redis, args_with_target("run", &[&["--purpose", "x"], &run[..]].concat()), 64, "--layout"),
         (redis, args_with_target("elect", &["--value", "x"]), 64, "election"),
         (redis, args_with_target("observe", &[]), 64, "leader"),
         (redis, args_with_target("watch", &[]), 64, "who"),
         (redis, args_with_target("who", &["--recipe", "semaphore"]), 64, "semaphore"),
         (redis, args_with_target("force-release", &["--yes", "--recipe", "rw-lock"]), 64, "read/write lock"),
         (redis, args_with_target("force-release", &[]), 64, "--yes"),
-        (redis, vec!["ls", "--profile", "redis-py"], 64, "leasehold who --path"),
+        (redis, vec!["ls", "--layout", "redis-py"], 64, "leasehold who --path"),
         (redis, args_with_target("run", &[&["--ttl", "1ms"], &run[..]].concat()), 64, "TTL"),
-        (redis, vec!["who", "--path", "list", "--profile", "redis-py"], 70, "a list"),
-        (redis, vec!["run", "--path", "list", "--profile", "redis-py", "--", "true"], 70, "a list"),
+        (redis, vec!["who", "--path", "list", "--layout", "redis-py"], 70, "a list"),
+        (redis, vec!["run", "--path", "list", "--layout", "redis-py", "--", "true"], 70, "a list"),
         (etcd, args_with_target("run", &run), 64, "redis://"),
     ] {
         let ended = output(url, &arguments).await;

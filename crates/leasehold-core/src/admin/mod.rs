@@ -120,7 +120,7 @@ impl Admin {
         let kind = recipe.kind();
         let resource = Resource::new(self.coordinator.clone(), kind, prefix);
         if let Some(layout) = self.layout {
-            let detail = format!("nobody knows all paths of the {layout} profile");
+            let detail = format!("nobody knows all paths of the {layout} layout");
             return Err(resource.error(ErrorKind::Unsupported, "list", &detail));
         }
         let paths = resource
@@ -227,7 +227,7 @@ impl Admin {
         match self.layout {
             None => Ok(resource()),
             Some(layout) if recipe == Recipe::Semaphore => {
-                let detail = format!("a semaphore of the {layout} profile does not show its limit");
+                let detail = format!("a semaphore of the {layout} layout does not show its limit");
                 Err(resource().error(ErrorKind::Unsupported, "admin", &detail))
             }
             Some(layout) => self.coordinator.at(layout, name).resource(recipe, None),

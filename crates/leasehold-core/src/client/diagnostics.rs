@@ -19,7 +19,7 @@ impl Coordinator {
     /// # Cancel safety
     /// Dropping it changes nothing.
     pub async fn server_reports(&self) -> Result<Vec<ServerReport>, Error> {
-        const OPERATION: &str = "examine";
+        const OPERATION: &str = "server_reports";
         let engine = self.engine();
         let error =
             |kind, detail: &str| Err(Error::new(kind, OPERATION, detail).with_backend(engine.backend_name));

@@ -74,7 +74,7 @@ impl fmt::Display for ClientLayout {
 
 /// The text is not that of a [`ClientLayout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a wire profile is etcd-v3, curator or kazoo")]
+#[error("a client layout is etcd-v3, curator or kazoo")]
 pub struct ParseClientLayoutError;
 
 impl FromStr for ClientLayout {

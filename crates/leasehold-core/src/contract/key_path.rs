@@ -31,10 +31,10 @@ pub enum NameError {
         at: usize,
     },
     /// The client whose layout was asked for has nothing at such a path.
-    #[error("no path of the {profile} profile: {why}")]
+    #[error("no path of the {layout} layout: {why}")]
     InvalidForLayout {
         /// The client layout.
-        profile: ClientLayout,
+        layout: ClientLayout,
         /// What is wrong with it.
         why: &'static str,
     },
@@ -180,7 +180,7 @@ impl KeyPath {
     ) -> Result<Self, NameError> {
         check_name(path)?;
         if let Some(why) = layout.client.invalid_path_reason(path) {
-            return Err(NameError::InvalidForLayout { profile: layout.client, why });
+            return Err(NameError::InvalidForLayout { layout: layout.client, why });
         }
         // Services that take paths for absolute do not tell `/a` from `a`.
         let (own, other) = (format!("{}/", namespace.as_str()), format!("{}/", path.trim_matches('/')));
@@ -347,7 +347,7 @@ mod tests {
     fn a_verbatim_path_is_kept_as_it_is_and_apart_from_the_namespace() {
         let namespace = Namespace::parse("team/prod").unwrap();
         let verbatim =
-            |profile, path| KeyPath::verbatim(&namespace, ForeignQueueLayout::new(profile, Kind::Lock), path);
+            |layout, path| KeyPath::verbatim(&namespace, ForeignQueueLayout::new(layout, Kind::Lock), path);
         for path in ["/app/lock", "app/lock", "lock", "a b/", "/team/products", "/prod"] {
             let made = verbatim(ClientLayout::EtcdV3, path).unwrap();
             assert_eq!((made.as_str(), made.name().as_str()), (path, path));

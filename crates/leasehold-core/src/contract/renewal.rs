@@ -213,7 +213,7 @@ mod tests {
         assert!((3600 / 5..3600 / 4).contains(&sent), "{sent}");
     }
 
-    /// The patience is longer than such a TTL.
+    /// The timeout is longer than such a TTL.
     #[tokio::test(start_paused = true)]
     async fn a_session_with_a_short_ttl_is_renewed_in_time() {
         for ttl in [100, 300].map(Duration::from_millis) {

@@ -95,14 +95,14 @@ pub(super) fn session_opened(backend: &'static str, session: &dyn Session) {
     info!(target: TARGET, backend, session, ttl, "session opened");
 }
 
-pub(super) fn session_suspect(backend: &'static str, session: &dyn Session, rest: Duration) {
-    let (session, rest) = (session.id(), rest.as_secs_f64());
-    warn!(target: TARGET, backend, session, rest, "session suspect");
+pub(super) fn session_suspect(backend: &'static str, session: &dyn Session, remaining: Duration) {
+    let (session, remaining) = (session.id(), remaining.as_secs_f64());
+    warn!(target: TARGET, backend, session, remaining, "session suspect");
 }
 
-pub(super) fn session_recovered(backend: &'static str, session: &dyn Session, rest: Duration) {
-    let (session, rest) = (session.id(), rest.as_secs_f64());
-    info!(target: TARGET, backend, session, rest, "session recovered");
+pub(super) fn session_recovered(backend: &'static str, session: &dyn Session, remaining: Duration) {
+    let (session, remaining) = (session.id(), remaining.as_secs_f64());
+    info!(target: TARGET, backend, session, remaining, "session recovered");
 }
 
 pub(super) fn session_lost(backend: &'static str, session: &dyn Session, reason: LossReason) {
@@ -119,7 +119,7 @@ pub(super) fn session_closed(backend: &'static str, session: &dyn Session) {
     info!(target: TARGET, backend, session, "session closed");
 }
 
-pub(super) fn renewal_late(backend: &'static str, session: &dyn Session, rest: Duration) {
-    let (session, rest) = (session.id(), rest.as_secs_f64());
-    warn!(target: TARGET, backend, session, rest, "renewal late");
+pub(super) fn renewal_late(backend: &'static str, session: &dyn Session, remaining: Duration) {
+    let (session, remaining) = (session.id(), remaining.as_secs_f64());
+    warn!(target: TARGET, backend, session, remaining, "renewal late");
 }

@@ -89,10 +89,10 @@ macro_rules! exclusive {
                 &self,
                 coordinator: &Coordinator,
                 name: &str,
-                patience: Duration,
+                timeout: Duration,
             ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>> {
                 let recipe = $recipe(coordinator, name);
-                Box::pin(async move { Ok(recipe.$try_lock_for($($value,)? patience).await?.map(AdapterGuard::new)) })
+                Box::pin(async move { Ok(recipe.$try_lock_for($($value,)? timeout).await?.map(AdapterGuard::new)) })
             }
 
             fn with(

@@ -43,22 +43,22 @@ impl Admin {
 
     twin::waits! {
         /// Asks the present holders to give up, and answers how many were asked.
-        ask_to_release(recipe: Recipe, name: impl AsRef<str>, who: impl AsRef<str>) => usize
+        ask_to_release(recipe: Recipe, name: impl AsRef<str>, requester: impl AsRef<str>) => usize
     }
 
     twin::waits! {
         /// Asks the owner of one entry to give up, and answers whether there was such an entry.
-        ask_entry_to_release(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, who: impl AsRef<str>) => bool
+        ask_entry_to_release(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, requester: impl AsRef<str>) => bool
     }
 
     twin::waits! {
         /// Asks the present holders to release the lock, and takes it from those that do not; see
         /// [`Admin::force_release`](crate::Admin::force_release).
-        force_release(recipe: Recipe, name: impl AsRef<str>, who: impl AsRef<str>) => Released
+        force_release(recipe: Recipe, name: impl AsRef<str>, requester: impl AsRef<str>) => Released
     }
 
     twin::waits! {
         /// Takes away one entry; see [`Admin::force_release_entry`](crate::Admin::force_release_entry).
-        force_release_entry(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, who: impl AsRef<str>) => Released
+        force_release_entry(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, requester: impl AsRef<str>) => Released
     }
 }

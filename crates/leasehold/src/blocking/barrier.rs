@@ -36,7 +36,7 @@ impl Barrier {
     }
 
     twin::waits! {
-        /// Waits until it is lifted, for at most `patience`; whether it was.
-        wait_for(patience: Duration) => bool
+        /// Waits until it is lifted, for at most `timeout`; whether it was.
+        wait_for(timeout: Duration) => bool
     }
 }

@@ -43,7 +43,7 @@ impl CohortMutex {
     }
 
     twin::waits! {
-        /// Locks, waiting at most `patience` in all; `Ok(None)` if others had the lock for that long.
-        try_lock_for(patience: Duration) -> Option<CohortMutexGuard>
+        /// Locks, waiting at most `timeout` in all; `Ok(None)` if others had the lock for that long.
+        try_lock_for(timeout: Duration) -> Option<CohortMutexGuard>
     }
 }

@@ -64,8 +64,8 @@ impl Election {
     }
 
     twin::waits! {
-        /// Stands for election for at most `patience` in all; `Ok(None)` if others led for that long.
-        try_campaign_for(value: impl Into<Bytes>, patience: Duration) -> Option<Leadership>
+        /// Stands for election for at most `timeout` in all; `Ok(None)` if others led for that long.
+        try_campaign_for(value: impl Into<Bytes>, timeout: Duration) -> Option<Leadership>
     }
 
     twin::waits! {

@@ -31,8 +31,8 @@ impl CountDownLatch {
     }
 
     twin::waits! {
-        /// Waits until it has counted down, for at most `patience`; whether it has.
-        wait_for(patience: Duration) => bool
+        /// Waits until it has counted down, for at most `timeout`; whether it has.
+        wait_for(timeout: Duration) => bool
     }
 
     twin::waits! {

@@ -46,7 +46,7 @@ impl MultiLock {
     }
 
     twin::waits! {
-        /// Locks all, waiting at most `patience` in all; `Ok(None)` if they were not all to be had by then.
-        try_lock_for(patience: Duration) -> Option<MultiLockGuard>
+        /// Locks all, waiting at most `timeout` in all; `Ok(None)` if they were not all to be had by then.
+        try_lock_for(timeout: Duration) -> Option<MultiLockGuard>
     }
 }

@@ -60,8 +60,8 @@ impl Mutex {
     }
 
     twin::waits! {
-        /// Locks, waiting at most `patience` in all; `Ok(None)` if others held the lock for that long.
-        try_lock_for(patience: Duration) -> Option<MutexGuard>
+        /// Locks, waiting at most `timeout` in all; `Ok(None)` if others held the lock for that long.
+        try_lock_for(timeout: Duration) -> Option<MutexGuard>
     }
 
     twin::waits! {
@@ -70,12 +70,12 @@ impl Mutex {
     }
 
     twin::waits! {
-        /// Asks the present holder to give up, in the words of `who`; whether there was one.
-        ask_to_release(who: impl AsRef<str>) => bool
+        /// Asks the present holder to give up, in the words of `requester`; whether there was one.
+        ask_to_release(requester: impl AsRef<str>) => bool
     }
 
     twin::waits! {
         /// Asks the present holder to release the lock, and takes it 10 s later if the holder has not.
-        force_release(who: impl AsRef<str>) => Released
+        force_release(requester: impl AsRef<str>) => Released
     }
 }

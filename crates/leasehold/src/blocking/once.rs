@@ -80,7 +80,7 @@ impl Once {
     }
 
     twin::waits! {
-        /// Waits until it is done, for at most `patience`; `Ok(None)` if it was not done by then.
-        wait_for(patience: Duration) => Option<Completion>
+        /// Waits until it is done, for at most `timeout`; `Ok(None)` if it was not done by then.
+        wait_for(timeout: Duration) => Option<Completion>
     }
 }

@@ -73,7 +73,7 @@ impl QuorumLock {
     }
 
     twin::waits! {
-        /// Locks, waiting at most `patience` in all; `Ok(None)` if others held it for that long.
-        try_lock_for(patience: Duration) -> Option<QuorumGuard>
+        /// Locks, waiting at most `timeout` in all; `Ok(None)` if others held it for that long.
+        try_lock_for(timeout: Duration) -> Option<QuorumGuard>
     }
 }

@@ -49,8 +49,8 @@ impl Register {
     }
 
     twin::waits! {
-        /// As [`Register::update`], giving up when it has lost its races for `patience`.
-        update_for(patience: Duration, compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>) => Updated
+        /// As [`Register::update`], giving up when it has lost its races for `timeout`.
+        update_for(timeout: Duration, compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>) => Updated
     }
 
     twin::waits! {

@@ -55,8 +55,8 @@ impl RwLock {
     }
 
     twin::waits! {
-        /// Locks for reading, waiting at most `patience` in all; `Ok(None)` if writers held the lock or waited for that long.
-        try_read_for(patience: Duration) -> Option<RwLockReadGuard>
+        /// Locks for reading, waiting at most `timeout` in all; `Ok(None)` if writers held the lock or waited for that long.
+        try_read_for(timeout: Duration) -> Option<RwLockReadGuard>
     }
 
     twin::waits! {
@@ -70,8 +70,8 @@ impl RwLock {
     }
 
     twin::waits! {
-        /// Locks for writing, waiting at most `patience` in all; `Ok(None)` if others held the lock for that long.
-        try_write_for(patience: Duration) -> Option<RwLockWriteGuard>
+        /// Locks for writing, waiting at most `timeout` in all; `Ok(None)` if others held the lock for that long.
+        try_write_for(timeout: Duration) -> Option<RwLockWriteGuard>
     }
 }
 

@@ -65,12 +65,12 @@ impl Semaphore {
     }
 
     twin::waits! {
-        /// Acquires a permit, waiting at most `patience` in all; `Ok(None)` if there was none for that long.
-        try_acquire_for(patience: Duration) -> Option<SemaphorePermit>
+        /// Acquires a permit, waiting at most `timeout` in all; `Ok(None)` if there was none for that long.
+        try_acquire_for(timeout: Duration) -> Option<SemaphorePermit>
     }
 
     twin::waits! {
-        /// Acquires `count` permits, waiting at most `patience` in all; `Ok(None)` if they were not free by then.
-        try_acquire_many_for(count: u32, patience: Duration) -> Option<SemaphorePermit>
+        /// Acquires `count` permits, waiting at most `timeout` in all; `Ok(None)` if they were not free by then.
+        try_acquire_many_for(count: u32, timeout: Duration) -> Option<SemaphorePermit>
     }
 }

@@ -100,8 +100,8 @@ impl SingleKeyLock {
     }
 
     twin::waits! {
-        /// Locks, waiting at most `patience` in all; `Ok(None)` if others held it for that long.
-        try_lock_for(patience: Duration) -> Option<SingleKeyGuard>
+        /// Locks, waiting at most `timeout` in all; `Ok(None)` if others held it for that long.
+        try_lock_for(timeout: Duration) -> Option<SingleKeyGuard>
     }
 }
 

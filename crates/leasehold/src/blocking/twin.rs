@@ -178,7 +178,7 @@ macro_rules! stream {
                 self.inner.name()
             }
 
-            /// What comes next, waiting for at most `patience`; `Ok(None)` if nothing came. Nothing is lost by that.
+            /// What comes next, waiting for at most `timeout`; `Ok(None)` if nothing came. Nothing is lost by that.
             ///
             /// # Errors
             /// [`ErrorKind::Closed`](crate::ErrorKind::Closed) if it has ended.
@@ -186,8 +186,8 @@ macro_rules! stream {
             /// # Panics
             /// When called from asynchronous code; see [the module](crate::blocking#panics).
             #[track_caller]
-            pub fn next_for(&mut self, patience: std::time::Duration) -> Result<Option<$item>, leasehold_core::Error> {
-                match $crate::blocking::wait_for(self.inner.next(), patience) {
+            pub fn next_for(&mut self, timeout: std::time::Duration) -> Result<Option<$item>, leasehold_core::Error> {
+                match $crate::blocking::wait_for(self.inner.next(), timeout) {
                     Some(Some(item)) => Ok(Some(item)),
                     Some(None) => {
                         let kind = leasehold_core::ErrorKind::Closed;

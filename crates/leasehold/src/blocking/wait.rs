@@ -213,7 +213,7 @@ mod tests {
             assert_eq!(wait_for(pending::<()>(), timeout), None);
             assert_eq!(wait_for(restless(), timeout), None);
             assert!(start.elapsed() >= 2 * timeout);
-            assert_eq!(wait_for(ready(7), timeout), Some(7), "what is there is answered without patience");
+            assert_eq!(wait_for(ready(7), timeout), Some(7), "what is there is answered without waiting");
         }
     }
 }

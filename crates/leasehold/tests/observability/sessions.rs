@@ -41,15 +41,15 @@ async fn suspect_and_recovered_by_a_late_renewal() {
     run_until_idle().await;
     let suspect = test_service.trace.event("session suspect");
     assert_eq!(suspect.level, Level::WARN);
-    let remaining = suspect.seconds("rest");
+    let remaining = suspect.seconds("remaining");
     assert!(remaining > 0.0 && remaining < TTL.as_secs_f64(), "{suspect:?}");
     tokio::time::sleep(Duration::from_secs_f64(remaining) - Duration::from_secs(2)).await;
     backend.heal();
     run_until_idle().await;
     let late = test_service.trace.event("renewal late");
     assert_eq!(late.level, Level::WARN);
-    assert!(late.seconds("rest") < TTL.as_secs_f64() / 4.0, "{late:?}");
-    assert!(test_service.trace.event("session recovered").seconds("rest") > TTL.as_secs_f64() / 2.0);
+    assert!(late.seconds("remaining") < TTL.as_secs_f64() / 4.0, "{late:?}");
+    assert!(test_service.trace.event("session recovered").seconds("remaining") > TTL.as_secs_f64() / 2.0);
     assert_eq!(test_service.metrics.value(r#"leasehold_late_renewals_total{backend="memory"}"#), 1.0);
     assert_eq!((changes(&test_service, "suspect"), changes(&test_service, "recovered")), (1.0, 1.0));
     assert_eq!(changes(&test_service, "lost"), 0.0);

@@ -30,9 +30,9 @@ pub(super) type Acquire<'a, G> = Box<
 macro_rules! acquiring {
     ($lock:ident . $forever:ident ($($argument:expr),*), $try:ident, $try_for:ident) => {{
         let lock = &$lock;
-        let acquire: $crate::worker::holder::Acquire<'_, _> = Box::new(move |patience: Option<std::time::Duration>| {
+        let acquire: $crate::worker::holder::Acquire<'_, _> = Box::new(move |max_wait: Option<std::time::Duration>| {
             Box::pin(async move {
-                match patience {
+                match max_wait {
                     None => lock.$forever($($argument),*).await.map(Some),
                     Some(std::time::Duration::ZERO) => lock.$try($($argument),*).await,
                     Some(time) => lock.$try_for($($argument,)* time).await,

@@ -71,9 +71,9 @@ async fn one_holder_of_all_members_and_nothing_afterwards() {
         assert_eq!(held(&guard), vec![true; count], "it goes on to take those that it does not need");
         assert!(guard.is_held() && guard.loss().is_none());
         assert!(other.lock.try_lock().await.unwrap().is_none());
-        let (patience, start) = (Duration::from_millis(1234), Instant::now());
-        assert!(other.lock.try_lock_for(patience).await.unwrap().is_none());
-        assert!(start.elapsed() >= patience && start.elapsed() <= patience + SLACK);
+        let (max_wait, start) = (Duration::from_millis(1234), Instant::now());
+        assert!(other.lock.try_lock_for(max_wait).await.unwrap().is_none());
+        assert!(start.elapsed() >= max_wait && start.elapsed() <= max_wait + SLACK);
         guard.release().await.unwrap();
         members.assert_no_leftovers().await;
         let sum = other.lock.with(|held| async move { u32::from(held.is_held()) + 1 }).await.unwrap();
@@ -132,10 +132,10 @@ async fn a_hung_majority_is_no_contention() {
         assert!(start.elapsed() <= MEMBER_TIMEOUT * 2 + SLACK, "{:?}", start.elapsed());
         assert_eq!(members.entries(), vec![0; count], "given back before it returned");
 
-        let (patience, start) = (Duration::from_millis(3210), Instant::now());
-        let error = one.lock.try_lock_for(patience).await.unwrap_err();
+        let (max_wait, start) = (Duration::from_millis(3210), Instant::now());
+        let error = one.lock.try_lock_for(max_wait).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-        assert!(start.elapsed() <= patience + SLACK, "one budget: {:?}", start.elapsed());
+        assert!(start.elapsed() <= max_wait + SLACK, "one budget: {:?}", start.elapsed());
         members.assert_no_leftovers().await;
 
         // Whoever has the time waits for them.

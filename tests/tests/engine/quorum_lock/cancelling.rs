@@ -44,8 +44,8 @@ async fn cancelled_while_the_lock_is_busy() {
             poll_times(one.lock.lock(), polls, POLL_INTERVAL).await.is_none(),
             "granted while another holds"
         );
-        let patience = Duration::from_secs(30);
-        assert!(poll_times(one.lock.try_lock_for(patience), polls, POLL_INTERVAL).await.is_none());
+        let max_wait = Duration::from_secs(30);
+        assert!(poll_times(one.lock.try_lock_for(max_wait), polls, POLL_INTERVAL).await.is_none());
         held.release().await.unwrap();
         soon(third.lock.lock()).await.unwrap().release().await.unwrap();
         members.assert_no_leftovers().await;

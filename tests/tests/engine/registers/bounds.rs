@@ -57,7 +57,7 @@ async fn waits_read_again_after_any_wakeup() {
 async fn update_respects_its_timeout() {
     let service = MemoryService::with_tokio_time();
     let (mine, theirs) = (node(&service).await, node(&service).await);
-    let patience = Duration::from_millis(500);
+    let max_wait = Duration::from_millis(500);
     // Each read of the one is followed by a write of the other.
     let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
     let session = session_of(&mine);
@@ -76,12 +76,12 @@ async fn update_respects_its_timeout() {
     let start = Instant::now();
     let mut runs = 0;
     let register = mine.register("one");
-    let updated = register.update_for(patience, |_| {
+    let updated = register.update_for(max_wait, |_| {
         runs += 1;
         Some("mine".into())
     });
     assert_eq!(updated.await.unwrap(), Updated::TimedOut);
-    assert!(start.elapsed() <= patience + Duration::from_millis(5), "{:?}", start.elapsed());
+    assert!(start.elapsed() <= max_wait + Duration::from_millis(5), "{:?}", start.elapsed());
     assert!(runs > 3, "{runs}");
     service.clear_on_call();
     rival.await.unwrap();

@@ -111,7 +111,7 @@ impl Group {
     /// # Cancel safety
     /// As [`Group::join`].
     pub async fn join_persistent(&self, value: impl Into<Bytes>) -> Result<PersistentMembership, Error> {
-        PersistentMembership::join(self, "stay", member::PLAIN_MEMBER_MODE, value.into()).await
+        PersistentMembership::join(self, "join_persistent", member::PLAIN_MEMBER_MODE, value.into()).await
     }
 
     /// The members, in the order in which they joined: as the service shows them to this coordinator's session,

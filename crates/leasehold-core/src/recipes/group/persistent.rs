@@ -138,7 +138,7 @@ impl fmt::Debug for PersistentMembership {
 
 /// The error of one whose task is gone with its runtime.
 fn driver_gone_error(group: &Group) -> Error {
-    group.resource.error(ErrorKind::DriverGone, "stay", &LossReason::DriverGone.to_string())
+    group.resource.error(ErrorKind::DriverGone, "join_persistent", &LossReason::DriverGone.to_string())
 }
 
 /// The task's side.
@@ -204,7 +204,7 @@ impl RejoinTask {
                 reply = &mut *leave_request => return MembershipEnd::Leave(reply.ok()),
                 _ = membership.lost() => return MembershipEnd::Lost,
                 () = engine.draining.cancelled() => {
-                    let closed = self.group.resource.error(ErrorKind::Closed, "stay", "the coordinator is shut down");
+                    let closed = self.group.resource.error(ErrorKind::Closed, "join_persistent", "the coordinator is shut down");
                     return MembershipEnd::Error(closed);
                 }
                 published = publish => match published {
@@ -220,7 +220,7 @@ impl RejoinTask {
 
     /// Tells those who listen, and then the one who asked for it, if somebody did.
     fn report_left(&self, reply: Option<LeaveReply>, outcome: Result<(), ReleaseError>) {
-        self.end(self.group.resource.add_context(Error::lost("stay", LossReason::Released)));
+        self.end(self.group.resource.add_context(Error::lost("join_persistent", LossReason::Released)));
         if let Some(reply) = reply {
             // Whoever asked may be gone.
             let _ = reply.send(outcome);

@@ -1,6 +1,6 @@
 //! A worker process: takes what another client shares, prints `held`, and holds it until it is killed or its standard input is closed.
 //!
-//! `leasehold-test-wire-worker URL PROFILE PATH [RECIPE]`: RECIPE is `mutex`, which it is if nothing is said, `semaphore`, of one permit,
+//! `leasehold-test-foreign-path-worker URL LAYOUT PATH [RECIPE]`: RECIPE is `mutex`, which it is if nothing is said, `semaphore`, of one permit,
 //! or `election`, where it proclaims `ours`.
 
 use std::error::Error;
@@ -10,11 +10,11 @@ use std::time::Duration;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [url, profile, path, recipe @ ..] = arguments.as_slice() else {
-        return Err("usage: leasehold-test-wire-worker URL PROFILE PATH [RECIPE]".into());
+    let [url, layout, path, recipe @ ..] = arguments.as_slice() else {
+        return Err("usage: leasehold-test-foreign-path-worker URL LAYOUT PATH [RECIPE]".into());
     };
     let coordinator = leasehold::connect(url).await?;
-    let at = coordinator.at(profile.parse()?, path);
+    let at = coordinator.at(layout.parse()?, path);
     match recipe.first().map_or("mutex", String::as_str) {
         "mutex" => {
             let guard = at.mutex()?.lock().await?;

@@ -1,6 +1,6 @@
 //! A worker process: takes a key as a lock, prints `held`, and holds it until it is killed or its standard input is closed.
 //!
-//! `leasehold-test-shared-key-worker ENDPOINT KEY TTL-IN-MS`
+//! `leasehold-test-single-key-worker ENDPOINT KEY TTL-IN-MS`
 
 use std::error::Error;
 use std::io;
@@ -12,7 +12,7 @@ use leasehold::redis::{RedisConfig, SingleKeyClient};
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [endpoint, key, ttl] = arguments.as_slice() else {
-        return Err("usage: leasehold-test-shared-key-worker ENDPOINT KEY TTL-IN-MS".into());
+        return Err("usage: leasehold-test-single-key-worker ENDPOINT KEY TTL-IN-MS".into());
     };
     let keys = SingleKeyClient::builder(RedisConfig::new(endpoint)).connect().await?;
     let guard = keys.lock(key).ttl(Duration::from_millis(ttl.parse()?)).lock().await?;
