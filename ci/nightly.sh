@@ -99,6 +99,14 @@ member() {
     env ${selected:+"$selected"} ci/chaos.sh --service "$1" --scenario member --minutes 5
 }
 
+# member_etcd VERSION: a chaos run seldom keeps a leader with a slow disk, so a test does that first.
+member_etcd() {
+    local selected
+    selected=$(ci/servers.sh etcd "$1")
+    env "$selected" cargo test "${workspace[@]}" --test etcd_backend slow_disk
+    member etcd "$1"
+}
+
 # endurance SERVICE
 endurance() {
     ci/chaos.sh --service "$1" --scenario load --minutes 4
@@ -137,7 +145,7 @@ for service in etcd zookeeper redis; do
 done
 # Debian's etcd 3.4 revokes leases that are renewed, after a change of leaders. With Debian's ZooKeeper 3.8.0, the logs of two servers had transactions of a
 # leader that was cut off, and none of them served those (compare ZOOKEEPER-4712); then the checker knows entries that never were.
-nightly member-etcd 'core etcd chaos' member etcd 3.6.17
+nightly member-etcd 'core etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis' ci/versions.sh
 nightly features 'leasehold core etcd zookeeper redis' \

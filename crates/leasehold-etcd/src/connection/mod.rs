@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! A [`Connection`] sends all requests and streams of a session over one connection to one endpoint, the [`ActiveServer`]. It chooses another one
+//! A [`Connection`] sends the requests and streams of a session over one connection to one endpoint, the [`ActiveServer`]. It chooses another one
 //!
 //! 1. when the chosen endpoint refuses a request for what it is, or cannot be reached, and another one serves ([`Connection::fail_over`]);
 //! 2. when the chosen endpoint is silent and another one is not ([`Connection::fail_over_when_silent`]). A request that has waited for [`FAILOVER_CHECK_DELAY`] makes this look, one at a
@@ -17,7 +17,7 @@
 //! - A write that the caller repeats ends, in doubt.
 //! - Any other write waits on: nothing is gained by an earlier doubt.
 //!
-//! Only a [hedged read](Connection::call_hedged) also goes to an endpoint that is not the active one. Its answer causes no failover.
+//! A [hedged read](Connection::call_hedged) also goes to an endpoint that is not the active one. Its answer causes no failover.
 //!
 //! The application's client is never replaced. Another choice only makes requests and streams begin anew, which the client may send to another endpoint.
 //!

@@ -20,7 +20,8 @@
 //! 4. A leader renews a lease only if it applies its committed entries within a second (`waitAppliedIndex` in etcd's source). With a slow
 //!    disk, it does so only at short moments. So an unanswered renewal is [sent again often](Lease::resend_interval).
 //! 5. Such a leader refuses its own clients earlier than the clients of its followers, and it still answers reads. A failover would take too long.
-//!    So a slow renewal [also goes to another endpoint](Connection::call_hedged).
+//!    So a slow renewal [also goes to another endpoint](Connection::call_hedged), if the configuration names one.
+//! 6. An answer ends all earlier renewals, with an error that the loop ignores. They could not extend the session, but could still cause a failover.
 //!
 //! Every renewal has a stream to itself, so that an answer belongs to the request whose time it is counted from.
 //!
@@ -40,8 +41,8 @@ use leasehold_core::{
     Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue, keep_renewed,
     renewal_timeout,
 };
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::key::SessionKey;
 use crate::connection::txn_batcher::{TxnBatcher, TxnOutcome};
@@ -254,9 +255,22 @@ impl Lease {
         let renew_after_failover = async {
             while active.changed().await.is_ok() {
                 renew_now.notify_one();
+                // A renewal can cause the next failover.
+                sleep(self.resend_interval()).await;
             }
         };
-        let renew = || self.renew(&connection, &key);
+        let newest_answered = watch::Sender::new(Instant::now());
+        let renew = || async {
+            let (sent, mut answered) = (Instant::now(), newest_answered.subscribe());
+            let loss = tokio::select! {
+                loss = self.renew(&connection, &key) => loss?,
+                _ = answered.wait_for(|newest| *newest > sent) => {
+                    return Err(BackendError::new(BackendErrorKind::Unavailable, "a later renewal was answered"));
+                }
+            };
+            newest_answered.send_modify(|newest| *newest = sent.max(*newest));
+            Ok(loss)
+        };
         tokio::select! {
             () = keep_renewed(&liveness, self.ttl, self.resend_interval(), &renew_now, renew) => {}
             () = renew_after_failover => {}
