@@ -77,7 +77,7 @@ pub(crate) fn backend_error(what: &str, effect: Idempotency, error: Error) -> Ba
         BackendErrorKind::Unauthenticated => {
             let message = format!("{what}: ZooKeeper does not accept the credentials");
             let remedy = "check the user and the password; a server that requires SASL needs auth=sasl in the URL, \
-                          and from version 3.9 also the setting -Dzookeeper.fips-mode=false";
+                          and from version 3.9 such a server must run with -Dzookeeper.fips-mode=false";
             return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
         }
         BackendErrorKind::PermissionDenied => format!("{what}: ZooKeeper does not permit it"),

@@ -59,7 +59,7 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
     if let Some(file) = find_executable(&text) {
         let content = fs::read(file).unwrap_or_default();
         let Some(script) = content.strip_prefix(b"#!") else {
-            return format!("the loader that it needs cannot be run on this machine: {error}");
+            return format!("the loader or interpreter that it needs cannot be run on this machine: {error}");
         };
         let line = script.split(|byte| *byte == b'\n').next().unwrap_or_default();
         return format!(

@@ -252,7 +252,7 @@ fn report_latency(
 fn remedy_of(status: u8, server_responded: bool) -> &'static str {
     match status {
         UNAVAILABLE if server_responded => {
-            "a server responds, but the request is not served: see the findings above and the server's log, and check whether writes are paused or slow"
+            "a server responds, but the request is not served: see the server's log; writes may be paused or slow, or a cluster may lack its majority"
         }
         UNAVAILABLE => {
             "see whether the service runs with a majority of its servers, whether this port is reached from here and is its port, and whether it uses TLS as the URL says"

@@ -47,7 +47,7 @@ impl Sentinels {
         command.arg("GET-MASTER-ADDR-BY-NAME").arg(master);
         let answer = dialer.request_once(user.as_ref(), what, sentinel, &command).await.map_err(|error| {
             if error.kind() != BackendErrorKind::Unsupported {
-                let remedy = "sentinels have their own credentials: set sentinel_password in the URL";
+                let remedy = "sentinels have their own credentials: check the URL options sentinel_password and sentinel_user";
                 return error.with_remedy(BackendErrorKind::Unauthenticated, remedy);
             }
             let kind = BackendErrorKind::InvalidConfig;
