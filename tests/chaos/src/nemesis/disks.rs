@@ -31,19 +31,20 @@ async fn target(context: &FaultContext, rng: &mut SeededRng) -> Option<(usize, O
 
 /// Starts a server again if it has ended, and waits for it: the next fault may take another one out. What keeps it from starting, now or the next time, is taken
 /// away as its operator would, when the others have all that it has.
-async fn restart_if_exited(context: &FaultContext, server: usize) {
+async fn recover_server(context: &FaultContext, server: usize) {
     let servers = context.service.servers();
     let is_corrupted = || context.service.is_corrupted(server);
     // The server may still be about to exit. It may also find its data corrupted only when it starts again.
     for _ in 0..2 {
         if is_running(context, server) {
             // A server with corrupted data may neither serve nor exit.
-            let _ = timeout(RECOVERY * 3, servers.ready_or_ended(server)).await;
+            let _ = timeout(RECOVERY * 3, servers.ready_or_exited(server)).await;
         }
         if is_corrupted() {
             if is_running(context, server) {
                 servers.kill(server).await;
             }
+            eprintln!("server {server} has corrupted data, and starts again without them");
             context.service.wipe(server);
         }
         if !is_running(context, server) {
@@ -118,7 +119,7 @@ impl Fault for SlowFsync {
     async fn heal(&mut self, context: &FaultContext) {
         self.fault = None;
         if let Some((server, _reserved)) = self.target.take() {
-            restart_if_exited(context, server).await;
+            recover_server(context, server).await;
         }
     }
 }
@@ -164,7 +165,7 @@ impl Fault for Eio {
     async fn heal(&mut self, context: &FaultContext) {
         self.fault = None;
         if let Some((server, _reserved)) = self.target.take() {
-            restart_if_exited(context, server).await;
+            recover_server(context, server).await;
         }
     }
 }
@@ -212,7 +213,7 @@ impl Fault for DiskFull {
     async fn heal(&mut self, context: &FaultContext) {
         if let Some((server, _reserved)) = self.target.take() {
             free_disk(&context.service.servers().dir(server));
-            restart_if_exited(context, server).await;
+            recover_server(context, server).await;
         }
     }
 }

@@ -29,7 +29,7 @@ pub trait Servers: Send + Sync {
     async fn ready(&self);
 
     /// Returns when a server serves, or has ended; whether it serves.
-    async fn ready_or_ended(&self, server: usize) -> bool;
+    async fn ready_or_exited(&self, server: usize) -> bool;
 
     /// Stops a server with SIGSTOP.
     fn pause(&self, server: usize);
@@ -67,7 +67,7 @@ impl<S: Service> Servers for Cluster<S> {
         self.ready().await;
     }
 
-    async fn ready_or_ended(&self, server: usize) -> bool {
+    async fn ready_or_exited(&self, server: usize) -> bool {
         self.node(server).ready_or_exited().await
     }
 
@@ -111,7 +111,7 @@ impl<S: Service> Servers for Server<S> {
         self.ready().await;
     }
 
-    async fn ready_or_ended(&self, _server: usize) -> bool {
+    async fn ready_or_exited(&self, _server: usize) -> bool {
         self.ready_or_exited().await
     }
 

@@ -120,7 +120,8 @@ impl Service for ZooKeeperService {
     ///
     /// A server whose disk was full may leave a torn record in its transaction log, and then fails to load that log.
     fn is_corrupted(&self, server: usize) -> bool {
-        if self.cluster.node(server).log().contains("QuorumPeer.loadDataBase") {
+        let log = self.cluster.node(server).log();
+        if log.contains("QuorumPeer.loadDataBase") && log.contains("FileTxnIterator") {
             return true;
         }
         let data = self.data(server);
