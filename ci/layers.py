@@ -3,6 +3,7 @@
 
 The table in the crate's lib.rs defines the layers and their order. A path counts as an import of
 the file that defines the item, also behind a re-export. Comments and tests do not count.
+The check does not see method calls: `coordinator.mutex(..)` needs no import of `recipes`.
 """
 
 import re
