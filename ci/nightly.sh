@@ -103,7 +103,7 @@ member() {
 member_etcd() {
     local selected
     selected=$(ci/servers.sh etcd "$1")
-    env "$selected" cargo test "${workspace[@]}" --test etcd_backend slow_disk
+    env "$selected" cargo test "${workspace[@]}" --test etcd_backend -- --ignored slow_disk
     member etcd "$1"
 }
 

@@ -65,6 +65,7 @@ async fn a_frozen_leader_ends_no_session() {
 
 /// While its disk is slow and clients write, the leader of etcd 3.6 renews leases only at short moments.
 #[tokio::test]
+#[ignore = "needs etcd 3.6 and a machine that is not overloaded: ci/nightly.sh member-etcd runs it"]
 async fn a_leader_with_a_slow_disk_ends_no_session() {
     // With the default of 1 s, the followers often elect another leader.
     let cluster = EtcdCluster::start(ServerOptions::default().arg("--election-timeout=3000")).await;
