@@ -108,8 +108,8 @@ fn read_srvr(response: &str, report: &mut ServerReport) {
     if response.contains("not currently serving requests") {
         report.findings.push(Finding::new(
             Severity::Problem,
-            "it serves no requests: it belongs to no majority",
-            "bring back a majority of the servers, and the network between them",
+            "it serves no requests: it is starting, or belongs to no majority",
+            "if this lasts, bring back a majority of the servers, and the network between them",
         ));
     } else if response.is_empty() {
         report.findings.push(Finding::new(

@@ -66,9 +66,10 @@ pub struct BackendError {
 }
 
 /// What systems and client crates say of a service that is not reached, and what helps.
-const CONNECT_REMEDIES: [(&str, &str); 6] = [
+const CONNECT_REMEDIES: [(&str, &str); 7] = [
     ("failed to lookup address", "see how the host is spelt, and whether the DNS knows it"),
     ("tls handshake eof", NO_TLS_REMEDY),
+    ("ended before it was secured", NO_TLS_REMEDY),
     ("does not speak TLS", NO_TLS_REMEDY),
     // What answers does not speak HTTP/2.
     ("frame with invalid size", WRONG_PROTOCOL_REMEDY),
@@ -173,5 +174,18 @@ impl fmt::Debug for BackendError {
 impl StdError for BackendError {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         self.source.as_deref().map(|source| source as _)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Redis at `maxclients` resets the connection during the handshake.
+    #[test]
+    fn a_reset_during_the_tls_handshake_names_the_connection_limit() {
+        let message = "the connection ended before it was secured: Connection reset by peer";
+        let error = BackendError::new(BackendErrorKind::Unavailable, message).with_connect_remedy();
+        assert!(error.remedy.unwrap().contains("more connections"));
     }
 }
