@@ -1,4 +1,4 @@
-//! Certificates for tests: of an authority, of servers, of clients, and all that are wrong.
+//! Valid and invalid test certificates for authorities, servers and clients.
 
 use std::path::{Path, PathBuf};
 
@@ -7,14 +7,14 @@ use rcgen::{
     date_time_ymd,
 };
 
-/// The names by which tests reach their servers.
+/// The host names of test servers.
 pub const LOCAL_HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
 
-/// Who signs certificates.
+/// A certificate authority.
 #[derive(Debug)]
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate, in PEM.
+    /// The authority's certificate, in PEM.
     pub pem: String,
 }
 
@@ -23,23 +23,23 @@ pub struct Authority {
 pub struct Identity {
     /// The certificate.
     pub certificate: String,
-    /// Its key.
+    /// The private key.
     pub key: String,
 }
 
-/// How a certificate of a server can be wrong by its own doing.
+/// A defect of a server certificate, independent of its issuer.
 #[derive(Debug, Clone, Copy)]
 pub enum Flaw {
-    /// It is over.
+    /// The validity period has ended.
     Expired,
-    /// It has not begun.
+    /// The validity period has not begun.
     NotYetValid,
-    /// It is for `server.example`.
+    /// The certificate is for `server.example`.
     OtherHost,
 }
 
 impl Authority {
-    /// One more, whom nobody trusts yet.
+    /// Creates an authority with a new key.
     pub fn new(name: &str) -> Self {
         let key = key();
         let mut params = params(&[], name);
@@ -49,17 +49,17 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), pem }
     }
 
-    /// A certificate for these hosts.
+    /// Issues a certificate for `hosts`.
     pub fn sign_for(&self, hosts: &[&str]) -> Identity {
         self.sign(params(hosts, hosts.first().copied().unwrap_or_default()))
     }
 
-    /// A certificate for a client of this name.
+    /// Issues a certificate for the client `name`.
     pub fn sign_client(&self, name: &str) -> Identity {
         self.sign(params(&[], name))
     }
 
-    /// A certificate for [`LOCAL_HOSTS`], but for one thing.
+    /// Issues a certificate that would be valid for [`LOCAL_HOSTS`] without `flaw`.
     pub fn sign_flawed(&self, flaw: Flaw) -> Identity {
         let (mut here, mut there) =
             (params(&LOCAL_HOSTS, LOCAL_HOSTS[0]), params(&["server.example"], "server.example"));
@@ -83,7 +83,7 @@ impl Authority {
 }
 
 impl Identity {
-    /// Writes both below a directory; their paths.
+    /// Writes the certificate and the key into `dir` and returns their paths.
     pub fn write(&self, dir: &Path, name: &str) -> (PathBuf, PathBuf) {
         let (certificate, key) = (dir.join(format!("{name}.pem")), dir.join(format!("{name}-key.pem")));
         std::fs::write(&certificate, &self.certificate).expect("the certificate is written");
@@ -98,8 +98,8 @@ fn key() -> KeyPair {
 
 fn params(hosts: &[&str], name: &str) -> CertificateParams {
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
-    let mut params = CertificateParams::new(hosts).expect("the hosts can stand in a certificate");
-    // Who has the name of its issuer counts as self-signed.
+    let mut params = CertificateParams::new(hosts).expect("the host names are valid");
+    // A certificate with the same name as its issuer counts as self-signed.
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params

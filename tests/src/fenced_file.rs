@@ -1,4 +1,4 @@
-//! A resource that several processes work on: a fenced register in a file.
+//! A fenced register in a file, shared between processes.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,29 +8,31 @@ use leasehold::FencingToken;
 use leasehold::fencing::{Fence, StaleToken};
 use rustix::fs::{FlockOperation, flock};
 
-/// A register in a file, with its [`Fence`] beside it: reads are checked too. Each operation is atomic, as a database's would be, whatever happens to the process in its midst; a read and a later write
-/// together are not: that is what the lock is for.
+/// A register in a file, with a [`Fence`] that checks both reads and writes.
+///
+/// Each operation is atomic, as in a database, even if the process dies. A read followed by a write
+/// is not atomic and needs the lock.
 #[derive(Debug, Clone)]
 pub struct FencedFile {
     path: PathBuf,
 }
 
-/// What the file holds.
+/// The contents of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The tokens seen.
+    /// The fence, which tracks the tokens seen.
     pub fence: Fence,
-    /// The register.
+    /// The register's value.
     pub value: u64,
-    /// How many writes each worker has made.
+    /// The number of writes by each worker.
     pub writes: Vec<u64>,
 }
 
 impl FencedFile {
-    /// Makes the file.
+    /// Creates the file.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Fails on an I/O error.
     pub fn create(path: &Path, workers: usize) -> io::Result<Self> {
         let register = Self { path: path.to_owned() };
         register.store(&Record { fence: Fence::new(), value: 0, writes: vec![0; workers] })?;
@@ -42,10 +44,10 @@ impl FencedFile {
         Self { path: path.to_owned() }
     }
 
-    /// What the file holds, without a token: for the judge at the end.
+    /// Reads the file without a token, for a test's final check.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Fails on an I/O error.
     pub fn inspect(&self) -> io::Result<Record> {
         let text = fs::read_to_string(&self.path)?;
         let mut words = text.split_whitespace();
@@ -56,18 +58,18 @@ impl FencedFile {
         Ok(Record { fence, value, writes: numbers.collect::<io::Result<_>>()? })
     }
 
-    /// The value.
+    /// Returns the value.
     ///
     /// # Errors
-    /// Those of the file system, and inside [`StaleToken`].
+    /// Fails on an I/O error. The inner error is [`StaleToken`].
     pub fn read(&self, token: FencingToken) -> io::Result<Result<u64, StaleToken>> {
         self.operate(token, |record| record.value)
     }
 
-    /// Replaces the value, in the name of a worker.
+    /// Replaces the value and counts the write for `worker`.
     ///
     /// # Errors
-    /// Those of the file system, and inside [`StaleToken`].
+    /// Fails on an I/O error. The inner error is [`StaleToken`].
     pub fn write(
         &self,
         token: FencingToken,

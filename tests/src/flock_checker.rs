@@ -1,10 +1,11 @@
-//! Who is inside, as the kernel sees it.
+//! Mutual exclusion checks based on the kernel's file locks.
 //!
 //! # Implementation
 //!
-//! `flock` belongs to an open file: two openings exclude each other in one process and in two, and the kernel lets go of what a
-//! process had the moment it dies. So between processes that are neither paused nor late, a lock of the service that
-//! excludes leaves the kernel's lock free for whoever is granted; the checker does not wait for it.
+//! 1. An `flock` belongs to an open file, so two opens conflict both within and across processes.
+//! 2. The kernel releases a process's file locks as soon as the process dies.
+//! 3. So if the distributed lock is correct and no process is paused or late, a new holder finds
+//!    the file lock free. The checker therefore never waits.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -14,13 +15,13 @@ use leasehold::FencingToken;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-/// Sees whether a lock of several processes excludes, and whether its tokens rise.
+/// A checker for mutual exclusion and increasing fencing tokens across processes.
 #[derive(Debug, Clone)]
 pub struct FlockChecker {
     path: PathBuf,
 }
 
-/// To be inside; dropping it is to be outside again.
+/// A file lock, released on drop.
 #[derive(Debug)]
 #[must_use = "dropped at once, it is outside at once"]
 pub struct FlockGuard {
@@ -28,16 +29,16 @@ pub struct FlockGuard {
 }
 
 impl FlockChecker {
-    /// The checker of one lock; its file is made when it is needed.
+    /// Returns the checker for the lock `name`. The file is created on first use.
     pub fn new(dir: &Path, name: &str) -> Self {
         Self { path: dir.join(name) }
     }
 
-    /// Goes in, alone.
+    /// Acquires the file lock exclusively.
     ///
     /// # Errors
-    /// Those of the file system; of kind `Other` if somebody is inside, or if the token is not greater than that of everybody who
-    /// was inside alone before.
+    /// Fails on an I/O error. Fails with kind `Other` if the file is locked, or if `token` is not
+    /// greater than the tokens of all earlier exclusive holders.
     pub fn enter_exclusive(&self, token: FencingToken) -> io::Result<FlockGuard> {
         let mut file = self.enter(FlockOperation::NonBlockingLockExclusive)?;
         check(&mut file, token)?;
@@ -46,10 +47,10 @@ impl FlockChecker {
         Ok(FlockGuard { _locked: file })
     }
 
-    /// Goes in, beside others of the same kind.
+    /// Acquires the file lock in shared mode.
     ///
     /// # Errors
-    /// As [`FlockChecker::enter_exclusive`], where somebody is inside alone.
+    /// As [`FlockChecker::enter_exclusive`], but only an exclusive holder conflicts.
     pub fn enter_shared(&self, token: FencingToken) -> io::Result<FlockGuard> {
         let mut file = self.enter(FlockOperation::NonBlockingLockShared)?;
         check(&mut file, token)?;
@@ -61,14 +62,15 @@ impl FlockChecker {
         match flock(&file, how) {
             Ok(()) => Ok(file),
             Err(Errno::WOULDBLOCK) => {
-                Err(io::Error::other(format!("somebody is inside of {}", self.path.display())))
+                Err(io::Error::other(format!("{} is already locked", self.path.display())))
             }
             Err(error) => Err(error.into()),
         }
     }
 }
 
-/// Tokens have a fixed width, so the file holds the newest and nothing else.
+/// Checks that `token` exceeds the stored token. Tokens have a fixed width, so each write fully
+/// replaces the file's contents.
 fn check(file: &mut File, token: FencingToken) -> io::Result<()> {
     let mut text = String::new();
     file.read_to_string(&mut text)?;
@@ -82,30 +84,30 @@ fn check(file: &mut File, token: FencingToken) -> io::Result<()> {
     Err(io::Error::other(format!("{token} comes after {last}")))
 }
 
-/// Counts how much is inside. What a killed process counted stays.
+/// The total weight of current holders, stored in a file. A killed process stays counted.
 #[derive(Debug, Clone)]
 pub struct FileConcurrencyCounter {
     path: PathBuf,
 }
 
 impl FileConcurrencyCounter {
-    /// The counter in a file, which is made when it is needed.
+    /// Returns the counter at `path`. The file is created on first use.
     pub fn new(path: &Path) -> Self {
         Self { path: path.to_owned() }
     }
 
-    /// Goes in with a weight; what is inside now.
+    /// Adds `weight` and returns the new total.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Fails on an I/O error.
     pub fn enter(&self, weight: u32) -> io::Result<u32> {
         self.change(i64::from(weight))
     }
 
-    /// Goes out.
+    /// Subtracts `weight` and returns the new total.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Fails on an I/O error.
     pub fn leave(&self, weight: u32) -> io::Result<u32> {
         self.change(-i64::from(weight))
     }

@@ -1,4 +1,4 @@
-//! What the tests of processes share with the worker processes.
+//! Helpers shared by the integration tests and their worker processes.
 
 pub mod certificates;
 mod fenced_file;

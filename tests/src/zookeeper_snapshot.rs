@@ -1,19 +1,22 @@
-//! The files of a ZooKeeper server that is not running.
+//! Edits to the snapshots of a stopped ZooKeeper server.
 
 use std::fs;
 use std::path::Path;
 
-/// The arguments of a server whose snapshots end with their checksum. By default newer servers write more after it.
+/// Server arguments that make snapshots end with their checksum. By default, newer servers append
+/// more data.
 pub const PLAIN_SNAPSHOTS: [&str; 2] =
     ["-Dzookeeper.digest.enabled=false", "-Dzookeeper.serializeLastProcessedZxid.enabled=false"];
 
-/// Sets the counter of a directory in the newest snapshot below `data`: two thousand million creations in no time.
+/// Sets a directory's sequence counter in the newest snapshot under `data`, to simulate up to two
+/// billion node creations.
 ///
-/// A snapshot holds, for each node, the path, the data, the access rights' number and the stat, all in big-endian, and at
-/// its end an Adler-32 checksum of everything before (`FileSnap.serialize`). The server has to run with [`PLAIN_SNAPSHOTS`].
+/// A snapshot stores each node's path, data, ACL number and stat in big-endian. It ends with an
+/// Adler-32 checksum of the preceding bytes (`FileSnap.serialize`). The server must run with
+/// [`PLAIN_SNAPSHOTS`].
 ///
 /// # Panics
-/// If there is no snapshot with the directory in it.
+/// Panics if there is no snapshot, or if the newest lacks the directory.
 pub fn set_counter(data: &Path, directory: &str, counter: i32) {
     let snapshots = fs::read_dir(data.join("version-2")).unwrap();
     let snapshots = snapshots

@@ -8,7 +8,7 @@ use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::contract::TestService;
 use leasehold_testkit::services::{RedisAddress, RedisTestService};
 
-/// A client that knows one of the nodes.
+/// Returns a backend with a single seed node.
 fn connect(nodes: &[RedisAddress]) -> Arc<dyn LockBackend> {
     let known = RedisConfig::cluster([&nodes[0].advertised]);
     let config = nodes.iter().fold(known, |config, node| config.map_address(&node.advertised, &node.actual));

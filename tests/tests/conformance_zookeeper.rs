@@ -1,4 +1,4 @@
-//! The conformance suites of the contract, the mutex and the other recipes, on the ZooKeeper backend and real servers.
+//! The conformance suites of the contract, the mutex and the other recipes, on a real ZooKeeper.
 
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Many tasks of one process that wait for one lock of a real service.
+//! Many tasks of a process waiting for the same lock on a real service.
 //!
-//! A program of its own: all coordinators of a process share the thread of the library's driver, which these keep busy for seconds where
-//! nothing is optimised, and others' time-outs would be late.
+//! This is a separate test program because all coordinators of a process share the driver thread.
+//! In debug builds, these tests keep the thread busy for seconds and would delay other tests'
+//! timeouts.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use tokio::task::JoinSet;
 
-/// A thousand tasks of one coordinator wait for one lock, and get it in turn.
+/// Spawns 1,000 waiters on the same coordinator, which acquire the lock in turn.
 async fn a_thousand_wait(url: &str) -> JoinSet<()> {
     const WAITERS: usize = 1_000;
     let coordinator = leasehold::connect(url).await.unwrap();
@@ -19,13 +20,13 @@ async fn a_thousand_wait(url: &str) -> JoinSet<()> {
         let mutex = coordinator.mutex("one");
         waiters.spawn(async move { mutex.lock().await.unwrap().release().await.unwrap() });
     }
-    // Until all of them watch: what they have sent before goes ahead of these on the one connection.
+    // Let all waiters start watching: their requests precede these on the shared connection.
     let other = coordinator.mutex("another");
     for _ in 0..10 {
         other.lock().await.unwrap().release().await.unwrap();
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    assert!(waiters.try_join_next().is_none(), "nobody is granted while another holds");
+    assert!(waiters.try_join_next().is_none(), "a waiter was granted a held lock");
     waiters.spawn(async move {
         held.release().await.unwrap();
         drop(coordinator);

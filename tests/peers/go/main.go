@@ -1,5 +1,5 @@
-// The peer of the interoperability tests: etcd's own client in Go, which takes and gives up locks and leaderships as it is told, a line
-// an order and a line an answer.
+// The peer of the interoperability tests. Uses etcd's Go client for locks and elections. Reads one
+// command per line and prints one reply per line.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// What is held by name, on one session.
+// peer stores the mutexes and elections of one session by name.
 type peer struct {
 	session   *concurrency.Session
 	mutexes   map[string]*concurrency.Mutex
@@ -30,7 +30,7 @@ func fail(err error) {
 
 func main() {
 	if len(os.Args) != 3 {
-		fail(errors.New("wants an endpoint and a TTL in seconds"))
+		fail(errors.New("expected an endpoint and a TTL in seconds"))
 	}
 	ttl, err := strconv.Atoi(os.Args[2])
 	if err != nil {
@@ -57,10 +57,10 @@ func main() {
 	session.Close()
 }
 
-// obey carries out one order; a name stands for one mutex and one election.
+// obey runs a command. Each name identifies a mutex and an election.
 func (p *peer) obey(words []string) (string, error) {
 	if len(words) < 2 {
-		return "", errors.New("no order")
+		return "", errors.New("incomplete command")
 	}
 	ctx, name, rest := context.Background(), words[1], words[2:]
 	mutex, ok := p.mutexes[name]
@@ -91,7 +91,7 @@ func (p *peer) obey(words []string) (string, error) {
 	case words[0] == "unlock":
 		return "unlocked", mutex.Unlock(ctx)
 	case words[0] == "owner":
-		// By the comparison that a fenced transaction of the Go client makes.
+		// Uses the same comparison as a fenced transaction of the Go client.
 		owned, err := p.session.Client().Txn(ctx).If(mutex.IsOwner()).Commit()
 		if err != nil {
 			return "", err
@@ -116,7 +116,7 @@ func (p *peer) obey(words []string) (string, error) {
 		}
 		return fmt.Sprintf("leader %s %d", got.Kvs[0].Value, got.Kvs[0].CreateRevision), nil
 	case words[0] == "observe" && len(rest) == 1:
-		// Until it is this value.
+		// Waits until the leader has the given value.
 		seen := 0
 		watching, stop := context.WithCancel(ctx)
 		defer stop()
@@ -139,7 +139,7 @@ func (p *peer) obey(words []string) (string, error) {
 		}
 		return "done", nil
 	}
-	return "", fmt.Errorf("no such order: %q", words)
+	return "", fmt.Errorf("unknown command: %q", words)
 }
 
 func (p *peer) created(key string) int64 {
@@ -150,7 +150,7 @@ func (p *peer) created(key string) int64 {
 	return got.Kvs[0].CreateRevision
 }
 
-// increment adds one to the number in the file, under the mutex alone.
+// increment adds 1 to the number in the file, protected only by the mutex.
 func (p *peer) increment(mutex *concurrency.Mutex, file string) error {
 	if err := mutex.Lock(context.Background()); err != nil {
 		return err

@@ -1,7 +1,8 @@
-//! A worker process: takes what another client shares, prints `held`, and holds it until it is killed or its standard input is closed.
+//! A worker process that acquires a lock in another client's layout and prints `held`. Holds the
+//! lock until the process is killed or its standard input is closed.
 //!
-//! `leasehold-test-foreign-path-worker URL LAYOUT PATH [RECIPE]`: RECIPE is `mutex`, which it is if nothing is said, `semaphore`, of one permit,
-//! or `election`, where it proclaims `ours`.
+//! Usage: `leasehold-test-foreign-path-worker URL LAYOUT PATH [RECIPE]`. RECIPE is `mutex` (the
+//! default), `semaphore` (with one permit) or `election` (with the value `ours`).
 
 use std::error::Error;
 use std::io;
@@ -31,13 +32,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
             hold();
             leadership.resign().await?;
         }
-        other => return Err(format!("no recipe is called {other}").into()),
+        other => return Err(format!("unknown recipe {other}").into()),
     }
     coordinator.shutdown(Duration::from_secs(5)).await?;
     Ok(())
 }
 
-/// It blocks the runtime; what renews has a thread of its own.
+/// Blocks the runtime until standard input is closed. Renewals run on their own thread.
 fn hold() {
     println!("held");
     io::stdin().lines().for_each(drop);

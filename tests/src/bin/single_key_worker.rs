@@ -1,4 +1,5 @@
-//! A worker process: takes a key as a lock, prints `held`, and holds it until it is killed or its standard input is closed.
+//! A worker process that acquires a single-key lock and prints `held`. Holds the lock until the
+//! process is killed or its standard input is closed.
 //!
 //! `leasehold-test-single-key-worker ENDPOINT KEY TTL-IN-MS`
 
@@ -17,7 +18,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let keys = SingleKeyClient::builder(RedisConfig::new(endpoint)).connect().await?;
     let guard = keys.lock(key).ttl(Duration::from_millis(ttl.parse()?)).lock().await?;
     println!("held");
-    // It blocks the runtime; what renews has a thread of its own.
+    // Blocks the runtime. Renewals run on their own thread.
     io::stdin().lines().for_each(drop);
     guard.release().await?;
     Ok(())

@@ -1,8 +1,11 @@
-//! A worker process: adds 1 to a register in a file, again and again, each time under a lock.
+//! A worker process that repeatedly increments a register in a file, under a lock.
 //!
-//! `leasehold-test-worker URL LOCK FILE WORKER TIMES [STALL-AT]` prints `ready` once connected and begins when it is
-//! sent a line. With STALL-AT it stops for ever in the midst of that round (it has read, and not written), after
-//! printing `stalled`. It says how far it is every 50 rounds, prints `done` at the end, and ends at once when its standard input is closed.
+//! `leasehold-test-worker URL LOCK FILE WORKER TIMES [STALL-AT]` prints `ready` once connected and
+//! starts after the first input line. It prints its progress every 50 rounds, and `done` at the
+//! end.
+//!
+//! In round STALL-AT, the worker prints `stalled` and hangs between the read and the write. It
+//! exits immediately when standard input is closed.
 
 use std::error::Error;
 use std::io;
@@ -48,7 +51,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Waits for the first line, and ends the process with the last: the test is gone then.
+/// Waits for the first input line. Exits the process when the input ends, since the test is over.
 async fn started() -> Result<(), oneshot::error::RecvError> {
     let (first, started) = oneshot::channel();
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! One conversation with one cut.
+//! A single conversation, interrupted by a connection cut.
 
 use std::time::{Duration, Instant};
 
@@ -8,42 +8,43 @@ use leasehold_testkit::proxy::{Proxy, ProxyCounts};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// Of the session that is cut. Nobody waits for its end, and a cut is over at once: only a machine that stands still for most of it loses the session.
+/// The session TTL. No step waits for expiry, and cuts heal immediately. So the session is lost
+/// only if the machine stalls for most of this time.
 pub(crate) const TTL: Duration = Duration::from_secs(10);
 
-/// Of a request, and of a shutdown. A reply that is lost with its connection is given up by then.
+/// The timeout of requests and of the shutdown. Limits the wait for a reply lost in a cut.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What a machine may take that is busy with other conversations, to connect again included.
+/// Extra time for a machine busy with parallel conversations, including a reconnect.
 const SLACK: Duration = Duration::from_secs(8);
 
-/// Which bytes are counted.
+/// The direction in which bytes are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
-    /// Those that reach the server.
+    /// From client to server.
     Requests,
-    /// Those that reach the client.
+    /// From server to client.
     Replies,
 }
 
-/// What came of one.
+/// The result of a conversation.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    /// After how many bytes it was to be cut.
+    /// The byte offset of the planned cut.
     pub(crate) bytes: usize,
     pub(crate) counts: ProxyCounts,
-    /// The cut kept the client from connecting at first.
+    /// `true` if the cut made the first `connect` fail.
     pub(crate) connected_again: bool,
-    /// The release was not confirmed.
+    /// `true` if the release was not confirmed.
     pub(crate) release_unknown: bool,
-    /// How long the next one waited for the lock.
+    /// The time the next contender waited for the lock.
     pub(crate) handed_over_after: Duration,
 }
 
-/// Cuts each connection after so many bytes, if it has as many, until one was cut. `direct` is a client that is not disturbed.
+/// Runs a conversation and cuts its connections after `bytes` bytes. `direct` bypasses the proxy.
 ///
 /// # Panics
-/// If a promise is broken.
+/// Panics if a guarantee is violated.
 pub(crate) async fn run_with_cut(
     endpoint: &str,
     builder: fn(&str) -> CoordinatorBuilder,
@@ -57,7 +58,7 @@ pub(crate) async fn run_with_cut(
         Direction::Requests => proxy.cut_after_request_bytes(bytes),
         Direction::Replies => proxy.cut_after_reply_bytes(bytes),
     }
-    // Each connection that there is by then is cut there, and none that is made when one was cut.
+    // The limit applies only to connections opened before the first cut.
     let healed = Notify::new();
     let healing = async {
         proxy.wait_until(|counts| counts.cut_after_bytes > 0).await;
@@ -68,7 +69,7 @@ pub(crate) async fn run_with_cut(
     let (connected_again, release_unknown, handed_over_after) = tokio::select! {
         biased;
         outcome = converse(&name, &proxy, &healed, builder, direct) => outcome,
-        () = healing => unreachable!("it only heals"),
+        () = healing => unreachable!("the healing future never completes"),
     };
     let left = direct.admin().contenders(Recipe::Mutex, &name).await.unwrap();
     assert!(left.is_empty(), "{name}: {left:?}");
@@ -99,15 +100,15 @@ async fn converse(
     let locked = within(name, "lock", coordinator.mutex(name).lock()).await;
     let guard = locked.unwrap_or_else(|error| panic!("{name}: {error:?}"));
     let entries = direct.admin().contenders(Recipe::Mutex, name).await.unwrap();
-    // The session outlives the cut, so the hold does.
-    assert!(guard.held().is_held(), "{name}: lost to a cut that was over at once");
+    // The session survives the cut, so the hold must survive too.
+    assert!(guard.held().is_held(), "{name}: lock lost after a brief cut");
     let first = entries.first().unwrap_or_else(|| panic!("{name}: granted without an entry"));
     assert_eq!(first.token, guard.fencing_token(), "{name}: granted behind another entry: {entries:?}");
     assert_eq!(entries.len(), 1, "{name}: {entries:?}");
     let tried = direct.mutex(name).try_lock().await.unwrap();
     assert!(tried.is_none(), "{name}: held twice");
     let (token, held) = (guard.fencing_token(), guard.held());
-    // What the holder hears by is a part of every conversation, and not only of those that last.
+    // A release request makes even a short conversation include the holder's watch.
     let asked = direct.admin().ask_to_release(Recipe::Mutex, name, "the next one").await;
     assert_eq!(asked.unwrap(), 1, "{name}: {:?}", held.lost().now_or_never());
     let heard = async {
@@ -118,7 +119,7 @@ async fn converse(
     };
     within(name, "the request to release", heard).await;
     let released = within(name, "release", guard.release()).await;
-    assert!(!held.is_held(), "{name}: released and believed in");
+    assert!(!held.is_held(), "{name}: still held after the release");
     let release_unknown = match released {
         Ok(()) => false,
         Err(ReleaseError::Unknown(_)) => true,

@@ -1,8 +1,9 @@
-//! The connection is cut after every number of bytes of a conversation that connects, locks, is asked to release, unlocks and leaves: once of
-//! what the server receives, once of what the client receives.
+//! Connection cuts at every byte offset of a conversation, in each direction. In a conversation, a
+//! client connects, acquires a lock, is asked to release, releases and shuts down.
 //!
-//! Every number is tried with `LEASEHOLD_NIGHTLY=1`; otherwise every n-th, where n is the service's, or `LEASEHOLD_SWEEP_STRIDE`. What was swept is
-//! printed. Each service has one server for its sweep; the conversations run some at a time, each over a proxy and a lock of its own.
+//! `LEASEHOLD_NIGHTLY=1` tests every offset. Otherwise the stride is `LEASEHOLD_SWEEP_STRIDE` or
+//! the service's default. The tested range is printed. Each sweep uses one server. Conversations
+//! run concurrently, each with its own proxy and lock.
 
 #![cfg(target_os = "linux")]
 

@@ -13,7 +13,7 @@ async fn redis() {
     Sweep { service: "redis", endpoint: server.endpoint(), builder, stride: 20 }.run().await;
     assert_no_leftovers(async || {
         let mut keys = server.keys("*").await;
-        // The counters of the tokens stay for ever.
+        // Token counters are never deleted.
         keys.retain(|key| !key.ends_with(":seq"));
         keys
     })

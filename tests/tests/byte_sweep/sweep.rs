@@ -1,4 +1,4 @@
-//! All conversations of a service.
+//! The sweep over all byte offsets for a service.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,29 +9,31 @@ use leasehold_testkit::conformance::is_nightly;
 
 use crate::conversation::{Direction, Outcome, REQUEST_TIMEOUT, TTL, run_with_cut};
 
-/// How many conversations run at a time: they mostly wait.
+/// The number of concurrent conversations. They mostly wait.
 const CONCURRENCY: usize = 12;
 
-/// How many are tried before it is looked whether any was cut. More than two conversations differ by, which is the lengths of numbers in them.
+/// The number of offsets tested before checking for cuts. Exceeds the variation in conversation
+/// length, which comes from the number of digits in values.
 const BATCH_SIZE: usize = 48;
 
 pub(crate) struct Sweep {
     pub(crate) service: &'static str,
     pub(crate) endpoint: String,
     pub(crate) builder: fn(&str) -> CoordinatorBuilder,
-    /// Every so manieth number is tried, unless the environment says otherwise.
+    /// The default distance between tested offsets.
     pub(crate) stride: usize,
 }
 
 impl Sweep {
-    /// Tries all numbers in both directions; nothing is left of the conversations then but what the server forgets within a TTL.
+    /// Sweeps both directions. Anything left on the server expires within a TTL.
     pub(crate) async fn run(self) {
         let direct = (self.builder)(&self.endpoint).ttl(TTL).connect().await.unwrap();
         let stride = stride(self.stride);
         let (service, began) = (self.service, Instant::now());
         let this = Arc::new(self);
         for direction in [Direction::Requests, Direction::Replies] {
-            // The first one of all may bring what the server keeps, as Redis's scripts.
+            // Warm-up: the first conversation may send data that the server caches, such as Redis
+            // scripts.
             this.run_conversation(&direct, direction, usize::MAX).await;
             let whole = this.run_conversation(&direct, direction, usize::MAX - 1).await;
             assert_eq!(whole.counts.cut_after_bytes, 0, "{whole:?}");
@@ -43,14 +45,15 @@ impl Sweep {
             let last = outcomes.iter().filter(|outcome| was_cut(outcome)).map(|outcome| outcome.bytes).max();
             let last = last.unwrap_or_default();
             println!(
-                "{service}: {direction:?}: cut after 0, {stride}, {} … {last} bytes: {} cuts, {} kept from connecting at first, {} releases not confirmed, handed over within {slowest:?}",
+                "{service}: {direction:?}: cut after 0, {stride}, {} … {last} bytes: {} cuts, {} failed first connects, {} releases not confirmed, handed over within {slowest:?}",
                 2 * stride,
                 how_many(was_cut),
                 how_many(|outcome| outcome.connected_again),
                 how_many(|outcome| outcome.release_unknown),
             );
             assert!(slowest < TTL - REQUEST_TIMEOUT, "waited for the end of a session: {slowest:?}");
-            // The check checked: the longest connection was swept. Its length differs from run to run, by less than a half.
+            // Verify that the sweep covered the longest connection. Its length varies between runs
+            // by less than half.
             let bytes = match direction {
                 Direction::Requests => whole.counts.request_bytes,
                 Direction::Replies => whole.counts.reply_bytes,
@@ -65,7 +68,7 @@ impl Sweep {
         println!("{service}: swept in {:?}", began.elapsed());
     }
 
-    /// Goes on until no connection is as long.
+    /// Runs batches until the offsets exceed the length of every connection.
     async fn until_none_is_cut(
         self: &Arc<Self>,
         direct: &Coordinator,
@@ -104,7 +107,7 @@ fn stride(of_the_service: usize) -> usize {
     }
 }
 
-/// Until nothing is left at a service, by its own word; what was lost ends by expiry.
+/// Waits until the service reports no leftovers. Lost sessions have to expire first.
 pub(crate) async fn assert_no_leftovers(mut left: impl AsyncFnMut() -> Vec<String>) {
     let began = Instant::now();
     loop {

@@ -12,7 +12,7 @@ async fn zookeeper() {
     };
     Sweep { service: "zookeeper", endpoint: server.endpoint(), builder, stride: 5 }.run().await;
     assert_no_leftovers(async || {
-        // Sessions with what they have, one path a line.
+        // Lists the sessions and their ephemeral nodes, one path per line.
         let dump = server.four_letter("dump").await;
         dump.lines().filter(|line| line.starts_with("\t/")).map(str::to_owned).collect()
     })

@@ -1,4 +1,5 @@
-//! A member of etcd without its quorum serves no transaction and renews no lease, a leader for at most the time it takes to step down.
+//! An etcd member without a quorum serves no transactions and renews no leases. A leader may still
+//! renew leases until it steps down.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use crate::fixture::*;
 
 const TTL: Duration = Duration::from_secs(3);
 
-/// What etcd takes at most to find that its leader is gone and to have another, by its default election time-out of a second.
+/// The maximum time for etcd to replace a lost leader, with the default election timeout of 1 s.
 const ELECTION: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy)]
@@ -26,7 +27,7 @@ async fn coordinator(endpoint: &str) -> Coordinator {
     Coordinator::builder(EtcdBackend::new(config).unwrap()).ttl(TTL).connect().await.unwrap()
 }
 
-/// The holder and a waiter are attached to the member that is cut off, another waiter to one that is not.
+/// Isolates the member that serves the holder and a waiter. A second waiter uses a healthy member.
 async fn a_member_is_cut_off(role: MemberRole) {
     let network = Network::start(3);
     let cluster = EtcdCluster::start(ServerOptions::default().network(&network)).await;
@@ -40,7 +41,7 @@ async fn a_member_is_cut_off(role: MemberRole) {
     let (holding, near_waiting, far_waiting) =
         (coordinator(&near).await, coordinator(&near).await, coordinator(&far).await);
     let held = lock(&recorder, "holder", holding.mutex("a")).await;
-    // Past what the opening of the sessions counts for.
+    // Wait past the sessions' initial deadlines.
     tokio::time::sleep(TTL).await;
     assert!(held.is_held());
 
@@ -54,7 +55,7 @@ async fn a_member_is_cut_off(role: MemberRole) {
     let far_next = async {
         let next = lock(&recorder, "far waiter", far_waiting.mutex("a")).await;
         let granted = began.elapsed();
-        // The other one is not let in before this, in whichever order it stands.
+        // The near waiter must not be granted during this hold, whatever its queue position.
         tokio::time::sleep(TTL).await;
         assert!(next.is_held());
         network.heal();
@@ -62,7 +63,7 @@ async fn a_member_is_cut_off(role: MemberRole) {
         granted
     };
     let loss = async {
-        // The waiters are in the queue by then, the near one first.
+        // Let both waiters enqueue, the near waiter first.
         tokio::time::sleep(TTL / 6).await;
         let cut_at = Instant::now();
         network.isolate(cut);
@@ -71,16 +72,17 @@ async fn a_member_is_cut_off(role: MemberRole) {
     };
     let (near_granted, far_granted, (lost, lost_after)) = tokio::join!(near_next, far_next, loss);
     println!(
-        "lost {lost_after:?} after the cut, at {lost:?}; far waiter at {far_granted:?}, near one at {near_granted:?}"
+        "lost {lost_after:?} after the cut, at {lost:?}; far waiter at {far_granted:?}, near waiter at {near_granted:?}"
     );
     let stale = match role {
         MemberRole::Follower => Duration::ZERO,
-        // A leader that has not stepped down yet acknowledges renewals, which the next one makes up for.
+        // The old leader confirms renewals until it steps down. The new leader compensates by
+        // extending the leases.
         MemberRole::Leader => ELECTION,
     };
     assert!(lost_after < TTL + stale, "{lost_after:?}");
     assert!(lost < far_granted);
-    // The next leader counts every lease anew, and an election more.
+    // The new leader restarts every lease's TTL and adds an election timeout.
     assert!(far_granted < TTL + 2 * ELECTION + Duration::from_secs(2), "{far_granted:?}");
     assert_exactly(&recorder, &[]);
 
@@ -93,7 +95,7 @@ async fn a_member_is_cut_off(role: MemberRole) {
     assert_no_leftovers(&far).await;
 }
 
-/// No lease and no key. Those that were lost end by expiry.
+/// Waits until no lease or key remains. Lost leases have to expire first.
 async fn assert_no_leftovers(endpoint: &str) {
     let mut admin = Client::connect([endpoint], None).await.unwrap();
     let began = Instant::now();

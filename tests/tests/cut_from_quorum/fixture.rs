@@ -1,4 +1,4 @@
-//! Who held when, as a history that the checker judges.
+//! Recording of holds for the history checker.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,26 +7,26 @@ use leasehold_core::{Clock, Mode, Mutex, MutexGuard};
 use leasehold_history::{Call, Checker, EventKind, History, OpId, Outcome, Recorder, Report, ViolationKind};
 pub(crate) use leasehold_testkit::soon;
 
-/// How late a process may be told of a loss on a busy machine.
+/// The allowed delay of a loss notification on a busy machine.
 const GRACE: Duration = Duration::from_millis(150);
 
 pub(crate) fn recorder() -> Recorder {
     Recorder::in_memory("harness", Clock::system())
 }
 
-/// Each history is of one lock.
+/// Records the start of an acquisition. Each history covers a single lock.
 pub(crate) fn invoke_acquire(recorder: &Recorder) -> OpId {
     recorder.invoke(Call::Acquire { lock: "the lock".into(), mode: Mode::Exclusive, only_if_free: false })
 }
 
-/// One hold, and who is to say when it ends.
+/// A hold and its recorder.
 pub(crate) struct Hold {
     recorder: Recorder,
     op: OpId,
     guard: MutexGuard,
 }
 
-/// Locks by the library, and records it.
+/// Acquires `mutex` and records the grant.
 pub(crate) async fn lock(recorder: &Recorder, who: &str, mutex: Mutex) -> Hold {
     let recorder = recorder.process(who);
     let op = invoke_acquire(&recorder);
@@ -40,7 +40,7 @@ impl Hold {
         self.guard.held().is_held()
     }
 
-    /// Waits until the holder is told that it is lost, and records it.
+    /// Waits until the lock is lost, and records the loss.
     pub(crate) async fn lost(&self) -> leasehold_core::LossReason {
         let reason = soon(self.guard.lost()).await;
         self.recorder.record(EventKind::Lost { hold: self.op, reason: format!("{reason:?}") });

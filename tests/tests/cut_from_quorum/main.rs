@@ -1,4 +1,5 @@
-//! A member is cut from its quorum while clients stay attached to it: nothing else is wrong, no process is paused and no clock is off.
+//! Tests that isolate a server from its quorum while its clients stay connected. No process is
+//! paused, and all clocks are correct.
 
 #![cfg(target_os = "linux")]
 

@@ -1,5 +1,5 @@
-//! A follower of ZooKeeper that has lost its leader answers its clients for `syncLimit` ticks more, pings included, while the leader gives away
-//! what their sessions held a session time-out after the cut.
+//! An isolated ZooKeeper follower still replies to clients, including pings, for `syncLimit` ticks.
+//! But the leader expires their sessions one session timeout after the cut.
 
 use std::time::{Duration, Instant};
 
@@ -12,10 +12,10 @@ use zookeeper_client::{Acls, Client, CreateMode, SessionState};
 
 use crate::fixture::*;
 
-/// The fixture's, as is its `syncLimit` of 10: a follower serves on for 5 s.
+/// The fixture's tick. With a `syncLimit` of 10, an isolated follower serves for another 5 s.
 const TICK: Duration = Duration::from_millis(500);
 
-/// Of the lock that is held by pings.
+/// The path of the `PingHolder`'s lock.
 const PATH: &str = "/app/lock";
 
 const TTL: Duration = Duration::from_secs(2);
@@ -25,8 +25,8 @@ async fn coordinator(endpoint: &str) -> Coordinator {
     Coordinator::builder(ZooKeeperBackend::new(config).unwrap()).ttl(TTL).connect().await.unwrap()
 }
 
-/// One run, two holders of a lock each, attached to the same follower. One is the library, which renews by `sync`. The other believes what its
-/// client believes, which renews by pings: the same judgement must fail it, or it would not judge anything.
+/// Two holders of different locks use the same follower. leasehold renews with `sync`. The second
+/// holder relies on pings. It is the negative control and must fail the same check.
 #[tokio::test]
 async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     let network = Network::start(3);
@@ -47,7 +47,7 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     let op = invoke_acquire(&holder);
     let token = ping_holder.token;
     holder.ok(op, Outcome::Granted { token, session: None });
-    // Past what the opening of the sessions counts for.
+    // Wait past the sessions' initial deadlines.
     tokio::time::sleep(TTL).await;
     assert!(held.is_held() && ping_holder.considers_held());
 
@@ -76,25 +76,25 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
         granted
     };
     let cutting = async {
-        // The waiters are in the queue by then.
+        // Let the waiters enqueue.
         tokio::time::sleep(TICK).await;
         network.isolate(cut);
     };
     let (lost, disbelieved, sync_granted, pings_granted, ()) =
         tokio::join!(lost, disbelieved, sync_next, pings_next, cutting);
     println!(
-        "cut at {TICK:?}; by sync: lost at {lost:?}, given away at {sync_granted:?}; by pings: given away at {pings_granted:?}, believed until {disbelieved:?}"
+        "cut at {TICK:?}; with sync: lost at {lost:?}, next grant at {sync_granted:?}; with pings: next grant at {pings_granted:?}, considered held until {disbelieved:?}"
     );
     assert!(lost < sync_granted);
-    assert!(sync_granted < TICK + TTL + 4 * TICK, "the leader waits for nobody: {sync_granted:?}");
-    // The follower has answered all the while.
+    assert!(sync_granted < TICK + TTL + 4 * TICK, "the leader expired the session late: {sync_granted:?}");
+    // The follower kept replying to pings.
     assert!(disbelieved > pings_granted + TTL / 2, "{disbelieved:?}");
     assert_exactly(&by_sync, &[]);
     assert_exactly(&by_pings, &[Violated::TwoHolders]);
 
     network.heal();
     cluster.ready().await;
-    // The one that was cut off gets in line again, at the other end of the same server.
+    // The former holder acquires the lock again through the same server.
     let again = lock(&by_sync, "holder", holding.mutex("a")).await;
     again.release().await;
     assert_exactly(&by_sync, &[]);
@@ -106,7 +106,7 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     assert_no_leftovers(&cluster).await;
 }
 
-/// No session, and so nothing that belongs to one. Those that were lost end by expiry.
+/// Waits until no session has ephemeral nodes. Lost sessions have to expire first.
 async fn assert_no_leftovers(cluster: &ZooKeeperCluster) {
     let leader = cluster.node(cluster.leader().await);
     let began = Instant::now();
@@ -120,7 +120,7 @@ async fn assert_no_leftovers(cluster: &ZooKeeperCluster) {
     }
 }
 
-/// Holds a lock in the way of Curator, and believes so for as long as its client does: while its server answers the pings.
+/// A Curator-style holder that considers the lock held while its server replies to pings.
 struct PingHolder {
     client: Client,
     token: FencingToken,

@@ -1,5 +1,5 @@
-//! What the engine's tasks do while nothing happens, counted on paused time over the memory service. With all features, as the gate runs it, spans and
-//! metrics are compiled in and nobody listens.
+//! Poll counts of idle engine tasks, on paused time over the memory service. The gate enables all
+//! features, so spans and metrics are compiled in but have no subscriber.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::fixture::*;
 
-/// A coordinator on this runtime, and how often its tasks have been polled.
+/// Returns a coordinator on this runtime and the poll counter of its tasks.
 async fn counted(service: &MemoryService) -> (Coordinator, Arc<AtomicU64>) {
     let polls = Arc::new(AtomicU64::new(0));
     let counting = polls.clone();
@@ -25,7 +25,7 @@ async fn counted(service: &MemoryService) -> (Coordinator, Arc<AtomicU64>) {
     (builder.poll_hook(gate).connect().await.unwrap(), polls)
 }
 
-/// Neither the clock nor the session's renewals concern them.
+/// Neither clock checks nor session renewals wake waiters or holders.
 #[tokio::test(start_paused = true)]
 async fn idle_waiters_and_holders_are_not_polled() {
     const WAITERS: u64 = 100;
@@ -38,13 +38,13 @@ async fn idle_waiters_and_holders_are_not_polled() {
             tokio::spawn(async move { mutex.lock().await })
         })
         .collect();
-    // Their own entries are watched by then.
+    // Let the waiters start watching their own entries.
     sleep(Duration::from_secs(1)).await;
     let before = polls.load(Ordering::Relaxed);
     sleep(TTL * 60).await;
     let polled = polls.load(Ordering::Relaxed) - before;
     assert!(held.is_held(), "renewed meanwhile");
-    // The session manager looks at the clock each second, and hears of each renewal.
+    // The session manager wakes each second to check the clock, and on each renewal.
     assert!(polled < 2000, "{polled} polls for {WAITERS} waiters in ten minutes");
     waiters.iter().for_each(|waiter| waiter.abort());
 }

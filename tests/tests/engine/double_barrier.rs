@@ -1,7 +1,7 @@
-//! The double barrier on paused time, over the memory service with seeded faults: parties that are slow, give up and
-//! die while requests and replies are lost, late and out of order, and waits end for no reason.
+//! The double barrier on paused time, over the memory service with seeded faults.
 //!
-//! A failure names its seed.
+//! Parties are slow, give up or die. Requests and replies are lost, delayed or reordered, and waits
+//! end spuriously. A failure prints its seed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
 
-/// How long a run may take, in its own time.
+/// The timeout of a run, in simulated time.
 const LIMIT: Duration = Duration::from_secs(36_000);
 
 impl SeededRng {
-    /// A fault in one of `rarity` calls; everything but the sessions themselves.
+    /// Picks a fault, less often for a higher `rarity`. Session operations never fail.
     fn fault(&self, call: &Call, rarity: u64) -> Fault {
         let is_wait = match call.operation {
             Operation::OpenSession | Operation::Renew | Operation::CloseSession => return Fault::None,
@@ -27,7 +27,7 @@ impl SeededRng {
             _ => false,
         };
         match self.below(rarity) {
-            // A wait that is refused ends for no reason.
+            // A refused wait is a spurious wake-up.
             0 => Fault::Refuse,
             1 if is_wait => Fault::Delay(self.millis(3_000)),
             1 => Fault::LoseReply,
@@ -39,7 +39,7 @@ impl SeededRng {
     }
 }
 
-/// What the parties of each round did, by the word of the parties.
+/// The events of each round, as reported by the parties.
 #[derive(Clone, Default)]
 struct History(Arc<Mutex<HashMap<u64, RoundRecord>>>);
 
@@ -47,7 +47,7 @@ struct History(Arc<Mutex<HashMap<u64, RoundRecord>>>);
 struct RoundRecord {
     let_in: u32,
     left: u32,
-    /// Let in, and not yet gone by their own doing.
+    /// The holds of all parties admitted to the round.
     inside: Vec<leasehold::Held>,
 }
 
@@ -61,7 +61,7 @@ impl History {
         let round = rounds.entry(inside.round()).or_default();
         round.let_in += 1;
         round.inside.push(inside.held());
-        assert!(round.let_in <= parties, "{} are let into round {}", round.let_in, inside.round());
+        assert!(round.let_in <= parties, "{} parties entered round {}", round.let_in, inside.round());
     }
 
     fn leaves(&self, round: u64) {
@@ -72,7 +72,7 @@ impl History {
     fn out(&self, round: u64, parties: u32) {
         let rounds = self.0.lock();
         let left = rounds[&round].left;
-        assert_eq!(left, parties, "a party is out of round {round} when {left} have left");
+        assert_eq!(left, parties, "a party finished round {round} when only {left} had left");
     }
 }
 
@@ -87,21 +87,21 @@ async fn assert_no_leftovers(service: &MemoryService) {
     .expect("nothing is left");
 }
 
-/// Passes so many rounds, none of which may fail.
+/// Enters and leaves the barrier `rounds` times. Panics on any error.
 async fn pass(barrier: DoubleBarrier, random: SeededRng, history: History, rounds: u32) {
     for _ in 0..rounds {
         sleep(random.millis(20)).await;
-        let inside = barrier.enter().await.expect("nobody dies");
+        let inside = barrier.enter().await.expect("no party dies");
         history.let_in(&inside, barrier.parties());
         let round = inside.round();
         sleep(random.millis(20)).await;
         history.leaves(round);
-        inside.leave().await.expect("nobody dies");
+        inside.leave().await.expect("no party dies");
         history.out(round, barrier.parties());
     }
 }
 
-/// No fault of requests and waits is one of the barrier: as long as nobody dies, each round is passed by all.
+/// Unless a party dies, all parties pass every round despite failed requests and waits.
 #[tokio::test(start_paused = true)]
 async fn faults_alone_break_no_round() {
     for seed in 0..150 {
@@ -117,13 +117,13 @@ async fn faults_alone_break_no_round() {
         let faults = random.clone();
         service.on_call(move |call| faults.fault(call, 60));
         for party in passing {
-            timeout(LIMIT, party).await.expect("nobody hangs").unwrap();
+            timeout(LIMIT, party).await.expect("no party hangs").unwrap();
         }
         assert_no_leftovers(&service).await;
     }
 }
 
-/// More parties than are let in at once: each round that a party passes has exactly n.
+/// With more than n parties waiting, each round admits exactly n.
 #[tokio::test(start_paused = true)]
 async fn a_crowd_passes_in_rounds_of_n() {
     for seed in 1_000..1_080 {
@@ -141,14 +141,14 @@ async fn a_crowd_passes_in_rounds_of_n() {
             })
             .collect();
         for party in crowd {
-            timeout(LIMIT, party).await.expect("nobody hangs").unwrap();
+            timeout(LIMIT, party).await.expect("no party hangs").unwrap();
         }
         let passed = history.0.lock().values().filter(|round| round.let_in == parties).count();
         assert_eq!(passed, rounds as usize);
     }
 }
 
-/// What a party does, whatever happens to it, until it is told to stop.
+/// Tries 12 times to pass the barrier, with random cancellations and session losses.
 async fn run_party(
     service: MemoryService,
     node: Coordinator,
@@ -159,7 +159,7 @@ async fn run_party(
     let barrier = node.double_barrier("one", parties);
     for _ in 0..12 {
         sleep(random.millis(200)).await;
-        // The others may be gone for good, and it alone in line.
+        // Always use a timeout: this may be the last remaining party.
         let max_wait = if random.below(6) == 0 { random.millis(1_500) } else { TTL * 3 };
         let entering = timeout(max_wait, barrier.enter());
         let entered = if random.below(5) == 0 {
@@ -196,7 +196,7 @@ async fn run_party(
                 let left = if choice == 2 {
                     timeout(random.millis(500), leaving).await.ok()
                 } else {
-                    Some(timeout(LIMIT, leaving).await.expect("nobody hangs"))
+                    Some(timeout(LIMIT, leaving).await.expect("no party hangs"))
                 };
                 match left {
                     None => {}
@@ -216,8 +216,8 @@ fn expire(service: &MemoryService, node: &Coordinator) {
     }
 }
 
-/// Parties give up, drop out and lose their sessions at every step, under faults. Nobody is let in wrongly, nobody
-/// is out too early, nobody hangs; and when it is over, the barrier works as if nothing had been.
+/// Parties give up, drop their guards and lose sessions at every step, under faults. No party
+/// enters wrongly, leaves early or hangs. Afterwards the barrier still works.
 #[tokio::test(start_paused = true)]
 async fn crash_at_any_step_breaks_only_its_own_round() {
     for seed in 2_000..2_300 {
@@ -235,7 +235,7 @@ async fn crash_at_any_step_breaks_only_its_own_round() {
         let faults = random.clone();
         service.on_call(move |call| faults.fault(call, 120));
         for party in muddling {
-            timeout(LIMIT, party).await.expect("nobody hangs").unwrap();
+            timeout(LIMIT, party).await.expect("no party hangs").unwrap();
         }
         service.clear_on_call();
         assert_no_leftovers(&service).await;
@@ -245,7 +245,7 @@ async fn crash_at_any_step_breaks_only_its_own_round() {
             passing.push(tokio::spawn(pass(barrier, random.clone(), history.clone(), 3)));
         }
         for party in passing {
-            timeout(LIMIT, party).await.expect("nobody hangs").unwrap();
+            timeout(LIMIT, party).await.expect("no party hangs").unwrap();
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The engine at its edges, on paused time over the memory service with injected faults: requests that arrive late, callers that go at the
-//! wrong moment, times without an end.
+//! Edge cases of the engine: late requests, badly timed cancellations and huge durations. Runs on
+//! paused time over the memory service with injected faults.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
 
-/// The first enqueue of the coordinator arrives after four seconds, once more made good by then, and its watches tell everything a second
-/// late.
+/// Delivers the coordinator's first enqueue after 4 s, when a retry has already succeeded. Delays
+/// its watch notifications by 1 s.
 fn send_the_first_enqueue_late(service: &MemoryService, node: &Coordinator) {
     let (session, enqueues) = (session_of(node), AtomicU64::new(0));
     service.on_call(move |call| match call.operation {
@@ -34,8 +34,8 @@ fn remove_entry(service: &MemoryService, place: usize) {
     assert!(service.remove_entry(&path("one"), entry.attempt));
 }
 
-/// A holder's entry is removed, and before the holder hears of it an enqueue that went unanswered brings another one of the same attempt, at
-/// the queue's end: that is not what was granted.
+/// A holder's entry is removed. Before the holder is notified, a delayed enqueue recreates the
+/// entry at the end of the queue. The grant does not apply to the new entry.
 #[tokio::test(start_paused = true)]
 async fn recreated_entry_does_not_continue_the_hold() {
     let service = MemoryService::with_tokio_time();
@@ -47,16 +47,16 @@ async fn recreated_entry_does_not_continue_the_hold() {
     remove_entry(&service, 0);
     let fresh = waiting.await.unwrap();
     sleep(millis(300)).await;
-    assert_eq!(entries(&service), 2, "the late one has arrived");
+    assert_eq!(entries(&service), 2, "the delayed enqueue has arrived");
     sleep(secs(2)).await;
-    assert!(fresh.is_held() && !guard.is_held(), "two believe that they hold");
+    assert!(fresh.is_held() && !guard.is_held(), "only the new holder may hold the lock");
     assert_eq!(guard.lost().await, LossReason::EntryRemoved);
-    assert_eq!(entries(&service), 1, "and it was withdrawn");
+    assert_eq!(entries(&service), 1, "the recreated entry was withdrawn");
 }
 
-/// The same while waiting: who is granted by the entry that came back has not waited with it from the beginning.
+/// A waiter's entry is removed and recreated. The fencing token must reflect the new position.
 #[tokio::test(start_paused = true)]
-async fn a_token_is_that_of_the_entry_that_is_granted() {
+async fn token_belongs_to_the_granted_entry() {
     let service = MemoryService::with_tokio_time();
     let (holder, waiter, other) = (node(&service).await, node(&service).await, node(&service).await);
     let held = holder.mutex("one").lock().await.unwrap();
@@ -76,7 +76,7 @@ async fn a_token_is_that_of_the_entry_that_is_granted() {
     assert!(third.is_held() && entries(&service) == 1);
 }
 
-/// Giving up an entry that cannot be waited with any more takes as long as it takes, and the caller's timeout is over when it is over.
+/// A slow withdrawal of an unusable entry does not extend the caller's timeout.
 #[tokio::test(start_paused = true)]
 async fn timeout_covers_an_unanswered_removal() {
     let service = MemoryService::with_tokio_time();
@@ -114,7 +114,7 @@ async fn timeout_covers_an_unanswered_removal() {
     assert!(held.is_held());
 }
 
-/// Why a try is contended is worth a look, but no more time than the try has.
+/// A contended try looks up the holders, but only within its own timeout.
 #[tokio::test(start_paused = true)]
 async fn try_timeout_covers_the_holder_lookup() {
     let service = MemoryService::with_tokio_time();
@@ -130,7 +130,7 @@ async fn try_timeout_covers_the_holder_lookup() {
     assert!(start.elapsed() <= REQUEST_TIMEOUT + TICK, "{:?}", start.elapsed());
 }
 
-/// Somebody who comes when everything has ended is turned away, and is nothing that the shutdown has left behind.
+/// A caller that arrives during shutdown is rejected and does not count as unfinished.
 #[tokio::test(start_paused = true)]
 async fn shutdown_does_not_count_rejected_callers() {
     let service = MemoryService::with_tokio_time();
@@ -150,11 +150,11 @@ async fn shutdown_does_not_count_rejected_callers() {
     assert!(service.is_empty());
 }
 
-/// The lock is lost between the grant and the moment when the caller's task runs again: the work is not even begun.
+/// The lock is lost after the grant, before the caller's task runs again.
 #[tokio::test(start_paused = true)]
 async fn work_is_not_begun_under_a_lock_that_is_lost() {
     let service = MemoryService::with_tokio_time();
-    // Not granted in the first poll of whoever asks.
+    // Prevent a grant during the caller's first poll.
     service.on_call(|call| match call.operation {
         Operation::Enqueue => Fault::Delay(millis(1)),
         _ => Fault::None,
@@ -182,20 +182,20 @@ async fn work_is_not_begun_under_a_lock_that_is_lost() {
             _ => Box::pin(async { election.lead(stop(), |_| count()).await.err().map(|error| error.kind()) }),
         };
         assert!(poll!(working.as_mut()).is_pending());
-        // Nobody polls it, so that the driver has taken it over by then, and granted it.
+        // The future is not polled, so the driver takes over and completes the acquisition.
         sleep(millis(200)).await;
         backend.cut();
         sleep(TTL).await;
         let polled = poll!(working.as_mut());
         assert_eq!(begun.load(Ordering::SeqCst), 0, "recipe {recipe}");
         match recipe {
-            4 | 5 => assert!(polled.is_pending(), "recipe {recipe}: it locks anew, or stands again"),
+            4 | 5 => assert!(polled.is_pending(), "recipe {recipe}: acquires or campaigns again"),
             _ => assert_eq!(polled, Poll::Ready(Some(ErrorKind::Lost)), "recipe {recipe}"),
         }
     }
 }
 
-/// Who waits out the grace of a holder hears at once that the coordinator is shut down.
+/// A shutdown interrupts a forced release that is waiting for the holder's grace period.
 #[tokio::test(start_paused = true)]
 async fn a_release_by_force_ends_with_its_coordinator() {
     let service = MemoryService::with_tokio_time();
@@ -216,7 +216,7 @@ async fn a_release_by_force_ends_with_its_coordinator() {
     drop(guard);
 }
 
-/// Times that no clock reaches are times without an end, whatever is done with them.
+/// Every operation treats a duration beyond the clock's range as unlimited.
 #[tokio::test(start_paused = true)]
 async fn huge_durations_mean_no_limit() {
     let service = MemoryService::with_tokio_time();
@@ -252,13 +252,13 @@ async fn huge_durations_mean_no_limit() {
     assert!(service.is_empty());
 }
 
-/// A minimum hold is one of whoever got the lock. Somebody who is gone at the moment of the grant never had it.
+/// The minimum hold applies only if the caller received the guard.
 #[tokio::test(start_paused = true)]
 async fn minimum_hold_skips_an_undelivered_grant() {
     let service = MemoryService::with_tokio_time();
     let node = node(&service).await;
     let mutex = node.mutex("one").min_hold(secs(3600));
-    // Not granted in the first poll of whoever asks.
+    // Prevent a grant during the caller's first poll.
     service.on_call(|call| match call.operation {
         Operation::Enqueue => Fault::Delay(millis(1)),
         _ => Fault::None,
@@ -267,18 +267,18 @@ async fn minimum_hold_skips_an_undelivered_grant() {
         let locking = mutex.lock();
         tokio::pin!(locking);
         assert!(poll!(locking.as_mut()).is_pending());
-        // Nobody polls it, so that the driver has taken it over by then.
+        // The future is not polled, so the driver takes over.
         sleep(millis(200)).await;
-        assert_eq!(mutex.stats().acquisitions(), 1, "granted, and the guard is on its way");
+        assert_eq!(mutex.stats().acquisitions(), 1, "granted, but the guard is not delivered yet");
     }
     wait_until_idle().await;
     assert_eq!(entries(&service), 0);
     drop(mutex.lock().await.unwrap());
     wait_until_idle().await;
-    assert_eq!(entries(&service), 1, "who had it keeps it");
+    assert_eq!(entries(&service), 1, "the minimum applies to a delivered guard");
 }
 
-/// What a multi-lock took and gives back because it did not get everything was nobody's either.
+/// The caller never held the members that a failed multi-lock rolls back.
 #[tokio::test(start_paused = true)]
 async fn minimum_hold_skips_members_of_a_failed_multi_lock() {
     let service = MemoryService::with_tokio_time();
@@ -298,11 +298,11 @@ async fn minimum_hold_skips_members_of_a_failed_multi_lock() {
     busy.release().await.unwrap();
     drop(both.lock().await.unwrap());
     wait_until_idle().await;
-    assert_eq!(entries(&service), 1, "who had both keeps them");
+    assert_eq!(entries(&service), 1, "the minimum applies to a granted multi-lock");
 }
 
-/// On a runtime of the application's that does not come to run nobody is told of a loss, but whoever asks is answered rightly, and a guard
-/// that is dropped then was lost all the same.
+/// A blocked application runtime delivers no loss notification. `is_held` is still correct, and a
+/// guard dropped after the deadline counts as lost.
 #[test]
 fn loss_is_visible_while_the_runtime_is_blocked() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -313,7 +313,7 @@ fn loss_is_visible_while_the_runtime_is_blocked() {
         let mutex = driver.block_on(builder.connect()).unwrap().mutex("one");
         let guard = driver.block_on(mutex.lock()).unwrap();
         let held = guard.held();
-        // Until the deadline has passed, during which nothing may happen.
+        // Let the deadline pass while no task runs.
         std::thread::sleep(millis(150));
         assert!(!asked || !held.is_held());
         drop(guard);
@@ -322,7 +322,7 @@ fn loss_is_visible_while_the_runtime_is_blocked() {
     }
 }
 
-/// Its first sessions are over before they are open, as those of a process that is paused then.
+/// Hooks that end the first three sessions while they open, as if the process were paused.
 #[derive(Debug, Clone, Default)]
 struct SlowToOpen(Arc<AtomicU64>);
 
@@ -331,15 +331,15 @@ impl BackendHooks for SlowToOpen {
     async fn on_session_opened(&self, session: &Arc<dyn Session>) -> Result<(), BackendError> {
         if self.0.fetch_add(1, Ordering::SeqCst) < 3 {
             session.close().await;
-            return Err(BackendError::new(BackendErrorKind::SessionLost, "it has ended"));
+            return Err(BackendError::new(BackendErrorKind::SessionLost, "the session has ended"));
         }
         Ok(())
     }
 }
 
-/// Nobody has lost anything by that: whoever waits for a session waits on.
+/// No lock is lost, so callers keep waiting for a session.
 #[tokio::test(start_paused = true)]
-async fn a_session_that_ends_while_it_is_opened_is_followed_by_another_one() {
+async fn session_ending_during_open_is_replaced() {
     let service = MemoryService::with_tokio_time();
     let backend = HookedBackend::new(service.backend(), SlowToOpen::default());
     let builder = builder_for(backend);

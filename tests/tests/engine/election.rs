@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
-/// Who leads is found out by two looks. Between them the leader goes: then it is the next one that leads, or nobody.
+/// `leader` needs two reads. If the leader resigns in between, the result is its successor or
+/// `None`.
 #[tokio::test(start_paused = true)]
 async fn leader_leaving_between_two_reads_is_no_error() {
     for followed in [true, false] {
@@ -37,7 +38,7 @@ async fn leader_leaving_between_two_reads_is_no_error() {
     }
 }
 
-/// A change that is under way when its guard is given up does not hold the release up, and comes to nothing.
+/// A proclamation in flight neither delays the resignation nor takes effect afterwards.
 #[tokio::test(start_paused = true)]
 async fn a_resignation_does_not_wait_for_a_proclamation() {
     let service = MemoryService::with_tokio_time();

@@ -1,4 +1,4 @@
-//! Coordinators over a memory service, and short ways to use them.
+//! Helpers for coordinators over a memory service.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 pub(crate) const TTL: Duration = Duration::from_secs(10);
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// What timers and yields may add on paused time.
+/// The delay that timers and yields may add on paused time.
 pub(crate) const TICK: Duration = Duration::from_millis(2);
 
 /// Configures a coordinator that runs on the test's runtime and uses its clock.
@@ -30,7 +30,7 @@ pub(crate) fn path(name: &str) -> KeyPath {
     KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()
 }
 
-/// How many entries the mutex `one` has.
+/// Returns the number of entries of the mutex `one`.
 pub(crate) fn entries(service: &MemoryService) -> usize {
     service.entries(&path("one")).len()
 }
@@ -43,7 +43,7 @@ pub(crate) fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// On paused time a sleep ends when everything else is idle.
+/// Waits until all tasks are idle: on paused time, a sleep ends only then.
 pub(crate) async fn wait_until_idle() {
     sleep(millis(1)).await;
 }
@@ -53,7 +53,7 @@ pub(crate) fn assert_about(took: Duration, expected: Duration) {
     assert!(took >= expected && took <= expected + TICK, "{took:?} instead of {expected:?}");
 }
 
-/// Random numbers that follow from a seed. Clones draw from one sequence.
+/// A seeded random number generator. Clones share the sequence.
 #[derive(Clone)]
 pub(crate) struct SeededRng(RandomSource);
 

@@ -1,5 +1,5 @@
-//! Another client's semaphore, whose permits are taken under a lock, over the memory service on paused time: every moment between the
-//! two steps.
+//! Curator's semaphore, which has two steps: acquire a gate lock, then a permit. Tests each point
+//! between the steps, on paused time over the memory service.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ use crate::fixture::*;
 
 const PATH: &str = "/app/permits";
 
-/// A coordinator over the memory service, which also declares Curator's semaphore.
+/// Returns a coordinator over a memory backend that declares support for Curator's semaphore.
 async fn node(service: &MemoryService) -> Coordinator {
     let mut promised = service.backend().capabilities();
     promised.client_layouts = &[(ClientLayout::Curator, Kind::Semaphore)];
@@ -28,7 +28,7 @@ fn semaphore(node: &Coordinator, limit: u32) -> Semaphore {
     node.at(ClientLayout::Curator, PATH).semaphore(limit).unwrap()
 }
 
-/// How many entries there are at the gate lock and among the permits.
+/// Returns the number of entries of the gate lock and of the permit queue.
 fn entries(service: &MemoryService, limit: u32) -> (usize, usize) {
     let layout = ForeignQueueLayout::new(ClientLayout::Curator, Kind::Semaphore);
     let at = |layout| service.entries(&KeyPath::verbatim(&Namespace::default(), layout, PATH).unwrap()).len();
@@ -49,7 +49,7 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
                 (semaphore(&node, LIMIT), held.clone(), most.clone(), granted.clone());
             tasks.spawn(async move {
                 for turn in 0..40 {
-                    // Some never give up, some are dropped in the midst, some run out of time.
+                    // Acquisitions wait without limit, time out or are dropped.
                     let max_wait = millis((session * 7 + task * 13 + turn * 5) % 60);
                     let permit = match task {
                         0 | 1 => Some(semaphore.acquire().await.unwrap()),
@@ -71,7 +71,7 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
             });
         }
     }
-    timeout(Duration::from_secs(600), tasks.join_all()).await.expect("they stand still");
+    timeout(Duration::from_secs(600), tasks.join_all()).await.expect("no task hangs");
     assert_eq!(most.load(Ordering::SeqCst), LIMIT as usize);
     assert!(granted.load(Ordering::SeqCst) >= 240);
     wait_until_idle().await;
@@ -79,11 +79,11 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropped_at_any_poll_it_leaves_nothing() {
+async fn cancellation_at_any_poll_leaves_no_entry() {
     let service = MemoryService::with_tokio_time();
     let (holder, node) = (node(&service).await, node(&service).await);
     let semaphore = semaphore(&node, 1);
-    // Free, and with somebody in the way for a while.
+    // First with a free permit, then behind a temporary holder.
     let permit = drop_at_every_poll(
         millis(50),
         || semaphore.acquire(),
@@ -102,7 +102,7 @@ async fn dropped_at_any_poll_it_leaves_nothing() {
             let waiting = semaphore.acquire();
             tokio::pin!(waiting);
             assert!(timeout(millis(120), &mut waiting).await.is_err());
-            assert_eq!(entries(&service, 1), (1, 1), "it waits at the entrance");
+            assert_eq!(entries(&service, 1), (1, 1), "the waiter holds the gate lock");
             drop(held);
             waiting.await
         },
@@ -122,7 +122,7 @@ async fn one_timeout_covers_both_steps() {
     let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
     let held = semaphore(&holder, 1).acquire().await.unwrap();
     let max_wait = millis(1234);
-    // One is first in line, one stands behind it.
+    // Time out first at the head of the queue, then behind another waiter.
     for in_line in [false, true] {
         let waiting = in_line.then(|| {
             let semaphore = semaphore(&first, 1);
@@ -138,7 +138,7 @@ async fn one_timeout_covers_both_steps() {
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
         let start = Instant::now();
         assert!(semaphore.try_acquire().await.unwrap().is_none());
-        assert!(start.elapsed() < millis(5), "a try waits for nobody");
+        assert!(start.elapsed() < millis(5), "a try does not wait");
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
         let stats = semaphore.stats();
         assert_eq!((stats.timed_out, stats.contended, stats.acquisitions()), (1, 1, 0));
@@ -165,7 +165,7 @@ async fn session_loss_in_either_step_requeues_at_the_end() {
     };
     let (mut one, mut two) = (waiting(&first), waiting(&second));
     sleep(millis(100)).await;
-    // The one that waits for a permit; then it waits in line, and loses its session there.
+    // `first` loses its session while waiting for a permit, then while waiting for the gate lock.
     expire(&first);
     sleep(TTL).await;
     expire(&first);
@@ -176,14 +176,14 @@ async fn session_loss_in_either_step_requeues_at_the_end() {
     let permit = (&mut two).await.unwrap();
     wait_until_idle().await;
     assert!(!one.is_finished());
-    // One that is granted loses its permit, and nobody waits longer for it.
+    // A holder loses its session, and the permit passes to the next waiter.
     expire(&second);
     assert!(!permit.is_held() || permit.lost().await == leasehold::LossReason::SessionEnded);
     (&mut one).await.unwrap().release().await.unwrap();
     assert_eq!(entries(&service, 1), (0, 0));
 }
 
-/// Whichever request goes wrong, and however: there is a permit in the end, and afterwards nothing.
+/// After any fault in any request, the permit is granted and no entry leaks.
 #[tokio::test(start_paused = true)]
 async fn every_request_may_go_wrong_once() {
     let faults = || [Fault::Refuse, Fault::LoseRequest, Fault::LoseReply, Fault::DeliverLate(millis(700))];
@@ -213,7 +213,7 @@ async fn every_request_may_go_wrong_once() {
             sleep(millis(5_000)).await;
             assert!(!waiting.is_finished());
             held.release().await.unwrap();
-            let permit = timeout(TTL * 3, waiting).await.expect("it stands still").unwrap();
+            let permit = timeout(TTL * 3, waiting).await.expect("the waiter is granted").unwrap();
             assert!(permit.is_held());
             let _ = permit.release().await;
             sleep(TTL).await;

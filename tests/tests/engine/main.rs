@@ -1,4 +1,5 @@
-//! The engine and the recipes over the memory service with injected faults, on paused time unless a test is about threads.
+//! The engine and the recipes over the memory service with injected faults. Time is paused, except
+//! in tests of threads.
 
 mod costs;
 mod double_barrier;

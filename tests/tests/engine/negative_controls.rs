@@ -1,8 +1,11 @@
-//! Negative controls: each safety is taken away from a client or a resource, which is then run on the memory service through a
-//! pause, an expiry or an administrator's deletion, and the checker must say exactly what is wrong, on every run.
+//! Negative controls for the history checker.
 //!
-//! What is wrong is built here, beside the product: a client that is a few lines over the contract, and a resource that checks what it is told
-//! to. The same schedules with nothing taken away are sound, which is checked too.
+//! Each test removes a safeguard from a client or a resource. It then causes a pause, an expiry or
+//! a deletion on the memory service. The checker must report exactly the expected violations on
+//! every run, and none with all safeguards in place.
+//!
+//! The faulty code lives here, outside the library: a minimal client of the backend contract, and a
+//! resource with configurable fencing.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -26,7 +29,7 @@ const TTL: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(50);
 const RUNS: u64 = 20;
 
-/// One service, one lock, one resource, and the history.
+/// A service, a lock, a resource and their history.
 struct Fixture {
     service: MemoryService,
     path: KeyPath,
@@ -76,7 +79,7 @@ impl Fixture {
     }
 }
 
-/// What the resource looks at.
+/// The accesses for which the resource checks fencing tokens.
 #[derive(Clone, Copy, PartialEq)]
 enum FenceChecks {
     Everything,
@@ -94,7 +97,7 @@ impl Resource {
         Self { checks, inside: Mutex::new((Fence::new(), 0, 0)) }
     }
 
-    /// The version, if the access is accepted.
+    /// Returns the version if the access is accepted.
     fn read(&self, client: &RawClient, hold: &Hold) -> Option<u64> {
         let token = hold.token;
         let op = client.recorder.invoke(Call::Read { resource: "R".into(), token, shared: false });
@@ -136,12 +139,12 @@ struct Hold {
     token: FencingToken,
 }
 
-/// When a client holds.
+/// The condition under which a client considers the lock granted.
 #[derive(Clone, Copy, PartialEq)]
 enum GrantCondition {
-    /// When its entry is the first.
+    /// The client's entry is first in the queue.
     First,
-    /// When the one that was ahead is gone: whether its own is still there it does not look.
+    /// The predecessor was removed. The client does not check its own entry.
     PredecessorGone,
 }
 
@@ -164,7 +167,7 @@ impl RawClient {
         Hold { op, attempt, token: FencingToken::new(0, order, 0) }
     }
 
-    /// Who is next ahead, and whether the own entry is there.
+    /// Returns the predecessor, and `true` if the entry `own` exists.
     async fn read_queue(&self, own: AttemptId) -> (Option<AttemptId>, bool) {
         let (mut ahead, mut present) = (None, false);
         let mut look = |contenders: &leasehold_core::Contenders| {
@@ -204,7 +207,8 @@ impl RawClient {
     }
 }
 
-/// A reads, is paused beyond its TTL, and writes; B has read in between, and writes before or after.
+/// A reads, pauses beyond its TTL, and writes. B reads during the pause, and writes before or after
+/// A.
 async fn a_pause_between_read_and_write(seed: u64, checks: FenceChecks, b_writes_first: bool) -> Fixture {
     let fixture = Fixture::new(seed, checks);
     let (a, b) = (fixture.client("a").await, fixture.client("b").await);
@@ -269,13 +273,13 @@ async fn with_a_fence_on_writes_only() {
             seed,
             &[ViolationKind::TokenRegressed, ViolationKind::LostUpdate, ViolationKind::SectionsOverlap],
         );
-        // It does see what comes after a write.
+        // This fence does reject a stale write after the new holder's write.
         let fixture = a_pause_between_read_and_write(seed, FenceChecks::WritesOnly, true).await;
         fixture.check_history(Checker::new().expect_stale_rejections(1)).assert_sound();
     }
 }
 
-/// A counter that lives in the queue's parent begins anew when an empty parent is reaped.
+/// A counter stored in the queue's parent node restarts when the empty parent is deleted.
 #[tokio::test(start_paused = true)]
 async fn with_sequence_numbers_as_tokens() {
     for seed in 0..RUNS {
@@ -304,7 +308,7 @@ async fn with_sequence_numbers_as_tokens() {
     }
 }
 
-/// An administrator removes the entry of B, who waits behind A and before C.
+/// Queues A, B and C, then removes B's entry as an administrator would.
 async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fixture {
     let fixture = Fixture::new(seed, FenceChecks::Everything);
     let (a, b, c) = (fixture.client("a").await, fixture.client("b").await, fixture.client("c").await);
@@ -325,7 +329,8 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
     a.wait(&tenures[0], GrantCondition::First).await;
     let waiting = async {
         if rule == GrantCondition::First {
-            // The library looks whether its entry is there, and gives up or enqueues again.
+            // Like the library, check the waiter's own entry. Without the entry, the library gives
+            // up or enqueues again.
             while b.read_queue(tenures[1].attempt).await.1 {
                 sleep(Duration::from_millis(1)).await;
             }
@@ -348,7 +353,7 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
         a.session.queue(&a.path).withdraw(tenures[0].attempt, EnqueueStatus::Confirmed).await.unwrap();
         a.recorder.ok(op, Outcome::Done);
     };
-    // C looks a moment after B, or the order of the two would be chance and one run would show more than another.
+    // C checks shortly after B, so that every run has the same order and the same violations.
     let patient = async {
         sleep(Duration::from_millis(first + second + 5)).await;
         c.wait(&tenures[2], GrantCondition::First).await;
@@ -367,7 +372,7 @@ async fn with_a_grant_that_does_not_look_for_its_own_entry() {
     }
 }
 
-/// Entries that one transaction creates have the transaction's order: nobody is ahead of either.
+/// Entries created in the same transaction have the same order, so neither has a predecessor.
 #[tokio::test(start_paused = true)]
 async fn with_two_enqueues_in_one_transaction() {
     for seed in 0..RUNS {
@@ -396,8 +401,8 @@ async fn with_two_enqueues_in_one_transaction() {
     }
 }
 
-/// Somebody between the client and the service answers its pings and relays none: what a follower of ZooKeeper does that is cut off from its leader.
-/// A client that believes by pings goes on while the service gives the lock away.
+/// Simulates an isolated ZooKeeper follower, which replies to pings but does not relay them. A
+/// client that trusts pings keeps working while the service grants the lock to another client.
 #[tokio::test(start_paused = true)]
 async fn with_renewal_by_pings_that_are_not_relayed() {
     for seed in 0..RUNS {
@@ -406,7 +411,7 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
             let (a, b) = (fixture.client("a").await, fixture.client("b").await);
             let until = |time: Duration| fixture.recorder.nanos(a.backend.clock().now() + time);
             let live = |until| EventKind::SessionLive { session: "a".into(), until };
-            // Less than the TTL, as the library does: its own deadline passes first.
+            // As in the library, the local deadline passes before the TTL ends.
             a.recorder.record(live(until(TTL - GRACE)));
             let op = a.invoke_acquire();
             let hold = a.enqueue(op).await;
@@ -419,7 +424,7 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
                         a.recorder.record(live(until(TTL - GRACE)));
                     }
                 }
-                // The follower gives up serving.
+                // The follower stops serving.
                 a.lost(&hold);
             };
             let loss = async {

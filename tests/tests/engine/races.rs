@@ -1,5 +1,5 @@
-//! The engine in single moments that other tests meet by chance at most, made to happen: over the memory service, on paused time unless it is
-//! about a thread that does not come to run.
+//! Deterministic reproductions of rare races, over the memory service. Time is paused, except in
+//! tests of a blocked thread.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
-/// A removal whose reply was lost is made again when the next one already holds: that one's entry is none of its business.
+/// The reply to a withdrawal is lost. The retry arrives after the next waiter was granted.
 #[tokio::test(start_paused = true)]
 async fn repeated_removal_keeps_the_next_holders_entry() {
     let service = MemoryService::with_tokio_time();
@@ -31,11 +31,11 @@ async fn repeated_removal_keeps_the_next_holders_entry() {
     held.release().await.unwrap();
     let fresh = waiting.await.unwrap();
     sleep(TTL).await;
-    assert_eq!(removals.load(Ordering::SeqCst), 2, "it was made again");
+    assert_eq!(removals.load(Ordering::SeqCst), 2, "the withdrawal was retried");
     assert!(fresh.is_held() && entries(&service) == 1);
 }
 
-/// A release has one waiter look at the queue, however many there are.
+/// Only one waiter reads the queue per release, regardless of the queue's length.
 #[tokio::test(start_paused = true)]
 async fn release_wakes_only_one_waiter() {
     const WAITERS: u64 = 20;
@@ -64,7 +64,6 @@ async fn release_wakes_only_one_waiter() {
     }
 }
 
-/// A try that meets somebody is over at once, whatever the recipe.
 #[tokio::test(start_paused = true)]
 async fn contended_try_returns_immediately() {
     let service = MemoryService::with_tokio_time();
@@ -83,7 +82,7 @@ async fn contended_try_returns_immediately() {
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
 
-/// A release that nobody confirms is over when the request time-out is, and the removal goes on.
+/// The withdrawal continues in the background after the timeout.
 #[tokio::test(start_paused = true)]
 async fn unconfirmed_release_returns_at_the_request_timeout() {
     let service = MemoryService::with_tokio_time();
@@ -103,10 +102,9 @@ async fn unconfirmed_release_returns_at_the_request_timeout() {
     assert_eq!(entries(&service), 1);
     service.clear_on_call();
     sleep(REQUEST_TIMEOUT).await;
-    assert_eq!(entries(&service), 0, "the removal went on");
+    assert_eq!(entries(&service), 0, "the withdrawal continued");
 }
 
-/// A question that is put several times has one timeout for all of them.
 #[tokio::test(start_paused = true)]
 async fn read_retries_share_one_timeout() {
     let service = MemoryService::with_tokio_time();
@@ -122,7 +120,8 @@ async fn read_retries_share_one_timeout() {
     assert!(start.elapsed() <= REQUEST_TIMEOUT + millis(2), "{:?}", start.elapsed());
 }
 
-/// The caller goes in the very moment in which its acquisition is granted: by the enqueue, or by a look after a wait.
+/// The future is dropped during the request that grants the lock: the enqueue, or the read after a
+/// wait.
 #[tokio::test(start_paused = true)]
 async fn caller_cancelled_at_the_grant_holds_nothing() {
     for (contended, moment) in [(false, Operation::Enqueue), (true, Operation::Contenders)] {
@@ -141,7 +140,7 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
         let refused = AtomicBool::new(false);
         service.on_call(move |call| {
             if call.session == session && call.operation == moment {
-                // The driver makes it once more, as nobody polls the caller.
+                // The future is not polled again, so the driver sends the retry.
                 if !contended && !refused.swap(true, Ordering::SeqCst) {
                     return Fault::Refuse;
                 }
@@ -157,13 +156,14 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
             *caller.lock().unwrap() = Some(locking);
         }
         sleep(millis(200)).await;
-        assert!(caller.lock().unwrap().is_none(), "gone at {moment}");
-        assert_eq!(entries(&service), 0, "gone at {moment}");
+        assert!(caller.lock().unwrap().is_none(), "cancelled at {moment}");
+        assert_eq!(entries(&service), 0, "cancelled at {moment}");
         assert!(holder.mutex("one").try_lock().await.unwrap().is_some());
     }
 }
 
-/// A try whose caller is gone before the answer, or before the request has arrived, keeps nothing, however long its session lives.
+/// The try is cancelled while its request or reply is in flight. The entry is removed although the
+/// session stays alive.
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_try_keeps_nothing() {
     for fault in [Fault::Delay(millis(700)), Fault::DelayReply(millis(700)), Fault::DeliverLate(millis(700))]
@@ -186,8 +186,8 @@ async fn a_cancelled_try_keeps_nothing() {
     }
 }
 
-/// The session is lost here while the service goes on to have it, with the entry of an enqueue that went unanswered. The next session has to wait
-/// for the end of that entry, and may not take it for its own: it does not live as long.
+/// The client loses its session, but the service still has the session and an unconfirmed entry.
+/// The next session must wait for the old entry to expire. Adopting the entry would lose the lock.
 #[tokio::test(start_paused = true)]
 async fn an_entry_of_a_dying_session_is_not_adopted() {
     let service = MemoryService::with_tokio_time();
@@ -207,7 +207,7 @@ async fn an_entry_of_a_dying_session_is_not_adopted() {
     }
 }
 
-/// A wait that the service refuses for good is over, and so is its entry.
+/// A permanent error ends the wait and withdraws the entry.
 #[tokio::test(start_paused = true)]
 async fn a_wait_that_is_refused_leaves_nothing() {
     for refused in [Operation::Contenders, Operation::Changed] {
@@ -227,7 +227,8 @@ async fn a_wait_that_is_refused_leaves_nothing() {
     }
 }
 
-/// The service counts from when a renewal arrives. So what a slow reply tells is old.
+/// The service restarts the TTL when a renewal arrives, so a slow reply must not extend the
+/// deadline further.
 #[tokio::test(start_paused = true)]
 async fn a_renewal_counts_from_its_sending() {
     let service = MemoryService::with_tokio_time();
@@ -248,8 +249,8 @@ async fn a_renewal_counts_from_its_sending() {
     assert_eq!(entries(&service), 1, "the service still has the entry");
 }
 
-/// The driver does not come to run between the enqueue's application and its reply, for longer than the session lives: the reply is there
-/// before anybody has told of the loss.
+/// The driver is blocked for longer than the TTL between an enqueue and its reply. The reply is
+/// then ready before the session loss is reported.
 #[test]
 fn a_grant_after_a_blocked_driver_is_not_born_stale() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -266,13 +267,13 @@ fn a_grant_after_a_blocked_driver_is_not_born_stale() {
             _ => Fault::None,
         });
         let guard = node.mutex("one").lock().await.unwrap();
-        assert!(guard.is_held(), "granted, and lost already");
-        assert_ne!(session_of(&node), first, "in a session that lives");
+        assert!(guard.is_held(), "the lock was already lost when granted");
+        assert_ne!(session_of(&node), first, "the grant belongs to a new session");
         assert_eq!(entries(&service), 1);
     });
 }
 
-/// Work that ends when the deadline has passed, and nobody has been told yet, was not done under the lock.
+/// Work that ends after the deadline fails with `Lost`, even before the loss is reported.
 #[test]
 fn work_that_ends_in_the_moment_of_the_loss_is_lost() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -281,7 +282,7 @@ fn work_that_ends_in_the_moment_of_the_loss_is_lost() {
     driver.block_on(async {
         let node = builder.connect().await.unwrap();
         let guard = node.mutex("one").lock().await.unwrap();
-        // Nothing else of the thread's runs meanwhile.
+        // Blocks all tasks on this thread.
         let worked = guard.while_held(async { std::thread::sleep(millis(150)) }).await;
         assert_eq!(worked.unwrap_err().kind(), ErrorKind::Lost);
     });

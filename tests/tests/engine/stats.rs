@@ -1,4 +1,4 @@
-//! What the handles count, recipe by recipe, on paused time. What each count means is tested with the mutex, in `holds`.
+//! Statistics of each recipe, on paused time. `holds` tests the meaning of each counter.
 
 use std::future::pending;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
 
-/// Acquisitions that were granted, holds that have ended, and losses among them.
+/// Returns the numbers of grants, finished holds and losses.
 fn holds(stats: &Stats) -> (u64, u64, u64) {
     (stats.acquisitions(), stats.holds.count(), stats.losses)
 }
 
-/// Acquisitions that were not granted.
+/// Returns the numbers of unsuccessful acquisitions, by cause.
 fn refusals(stats: &Stats) -> (u64, u64, u64, u64) {
     (stats.contended, stats.timed_out, stats.cancelled, stats.failed)
 }
@@ -43,7 +43,7 @@ async fn a_semaphore_counts_acquisitions_not_permits() {
     one.lost().await;
     let stats = semaphore.stats();
     assert_eq!(holds(&stats), (2, 2, 1));
-    assert_eq!(refusals(&stats), (1, 1, 1, 0), "what was never asked of the service is not counted");
+    assert_eq!(refusals(&stats), (1, 1, 1, 0), "locally rejected calls are not counted");
     assert_about(stats.holds.max(), secs(5));
     assert_eq!(holds(&node.semaphore("one", 3).stats()), (0, 0, 0), "another handle");
 }
@@ -64,7 +64,7 @@ async fn an_election_counts_candidacies() {
     assert_eq!(
         rival.lead(pending::<()>(), |_held| async { 7 }).await.unwrap(),
         Some(7),
-        "a candidacy like any other"
+        "`lead` counts as a candidacy"
     );
     let stats = election.stats();
     assert_eq!((holds(&stats), refusals(&stats)), ((1, 1, 0), (0, 0, 0, 0)));
@@ -89,7 +89,7 @@ async fn a_group_counts_memberships() {
     while staying.id().is_none() || staying.id() == first {
         sleep(TICK).await;
     }
-    assert_eq!(holds(&group.stats()), (3, 2, 1), "taken again");
+    assert_eq!(holds(&group.stats()), (3, 2, 1), "the member rejoined");
     staying.leave().await.unwrap();
     let stats = group.stats();
     assert_eq!((holds(&stats), refusals(&stats)), ((3, 3, 1), (0, 0, 0, 0)));
@@ -122,11 +122,11 @@ async fn once_counts_queue_entries() {
     assert_about(stats.holds.max(), secs(5));
     sleep(secs(1)).await;
     let stats = other.stats();
-    assert_eq!(stats.contended, 2, "and then it waited");
-    assert_eq!(stats.cancelled + stats.acquisitions(), 1, "until it was done, or its turn had come");
+    assert_eq!(stats.contended, 2, "`run` tries once before waiting");
+    assert_eq!(stats.cancelled + stats.acquisitions(), 1, "the wait ends with the completion or a grant");
 
     other.run(|_held| async { Ok::<_, ()>("again") }).await.unwrap().unwrap();
-    assert_eq!(refusals(&other.stats()), refusals(&stats), "what is done needs no place");
+    assert_eq!(refusals(&other.stats()), refusals(&stats), "a completed run needs no entry");
     let occurrence = other.occurrence("today");
     occurrence.run(|_held| async { Ok::<_, ()>("today") }).await.unwrap().unwrap();
     assert_eq!((holds(&occurrence.stats()), other.stats().acquisitions()), ((1, 1, 0), stats.acquisitions()));

@@ -1,4 +1,5 @@
-//! The engine on paused time, over the memory service with injected faults: exact times, every order of events.
+//! Exact timing and event order in the engine, on paused time over the memory service with injected
+//! faults.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +27,7 @@ async fn one_timeout_covers_the_whole_acquisition() {
     assert!(held.is_held());
 }
 
-/// Neither a change of the predecessor nor the grant of one member starts the time anew.
+/// Neither a new predecessor nor the grant of a multi-lock member restarts the timeout.
 #[tokio::test(start_paused = true)]
 async fn timeout_does_not_restart() {
     let max_wait = Duration::from_secs(4);
@@ -85,8 +86,7 @@ async fn a_service_that_does_not_answer_is_no_contention() {
     assert!(start.elapsed() <= REQUEST_TIMEOUT + Duration::from_millis(1), "{:?}", start.elapsed());
 }
 
-/// Each reply of an acquisition and its release is lost once, one by one, until a run needs no more calls than were
-/// disturbed.
+/// Injects each fault into each call of an acquisition and its release.
 #[tokio::test(start_paused = true)]
 async fn every_lost_reply_is_recovered() {
     for disturb in
@@ -104,14 +104,14 @@ async fn every_lost_reply_is_recovered() {
             let guard = node.mutex("one").lock().await.unwrap();
             assert_eq!(service.entries(&path("one")).len(), 1, "{disturb:?} of call {nth}");
             guard.release().await.unwrap();
-            // Beyond the late delivery: nothing may come of it any more.
+            // Wait past the late delivery, which must have no effect.
             sleep(Duration::from_secs(3)).await;
             assert!(service.entries(&path("one")).is_empty(), "{disturb:?} of call {nth}");
             let again = node.mutex("one").lock().await.unwrap();
             drop(again);
             node.shutdown(Duration::from_secs(1)).await.unwrap();
             assert!(service.is_empty(), "{disturb:?} of call {nth}");
-            // The calls of the renewals in those seconds come after those of the lock.
+            // Later calls are renewals, not part of the acquisition or release.
             if nth > 3 {
                 assert!(
                     calls.load(Ordering::SeqCst) >= nth,
@@ -123,7 +123,7 @@ async fn every_lost_reply_is_recovered() {
     }
 }
 
-/// For every k: the caller is gone at the moment of the k-th call, whatever happens to that call.
+/// For every k and every fault, cancels the acquisition at its k-th call.
 #[tokio::test(start_paused = true)]
 async fn cancelled_at_every_call() {
     let faults = [
@@ -157,7 +157,7 @@ async fn cancelled_at_every_call() {
                 tokio::select! {
                     _ = reaching.recv() => locking.abort(),
                     _ = &mut locking => {}
-                    // Fewer calls than that: it waits in the queue.
+                    // The acquisition makes fewer calls and is waiting in the queue.
                     () = sleep(Duration::from_millis(500)) => locking.abort(),
                 }
                 service.clear_on_call();
@@ -182,14 +182,14 @@ async fn a_grant_is_never_born_stale() {
     let first = session_of(&slow);
     let (session, count) = (first.clone(), AtomicU64::new(0));
     service.on_call(move |call| match call.operation {
-        // The entry is made at once, alone in its queue; the reply that says so arrives after the session has ended.
+        // The entry is created first in its queue, but the reply arrives after the session ends.
         Operation::Enqueue if count.fetch_add(1, Ordering::SeqCst) == 0 => Fault::DelayReply(TTL + TTL / 2),
         Operation::Renew if call.session == session => Fault::LoseRequest,
         _ => Fault::None,
     });
     let guard = slow.mutex("one").lock().await.unwrap();
     assert!(guard.is_held());
-    assert_ne!(slow.status().borrow().session, first, "granted in a session that lives");
+    assert_ne!(slow.status().borrow().session, first, "the grant belongs to a new session");
     assert_eq!(service.entries(&path("one")).len(), 1);
 }
 
@@ -233,9 +233,9 @@ async fn a_shutdown_keeps_to_its_grace() {
         start.elapsed()
     );
     assert_eq!(stubborn.lost().await, LossReason::ShutDown);
-    assert_eq!(service.entries(&path("one")).len(), 1, "not taken from work that may go on");
+    assert_eq!(service.entries(&path("one")).len(), 1, "the entry stays, since the work may still run");
     sleep(TTL + Duration::from_millis(1)).await;
-    assert!(service.is_empty(), "but closed a TTL later");
+    assert!(service.is_empty(), "the session is closed a TTL later");
 }
 
 #[tokio::test(start_paused = true)]
@@ -276,11 +276,11 @@ async fn an_entry_removed_while_its_enqueue_was_ambiguous_stays_away() {
     }
     assert_eq!(guard.lost().await, LossReason::EntryRemoved);
     sleep(Duration::from_secs(8)).await;
-    assert!(service.entries(&path("one")).is_empty(), "the first enqueue arrived late and came to nothing");
+    assert!(service.entries(&path("one")).is_empty(), "the delayed enqueue had no effect");
     assert!(node.mutex("one").try_lock().await.unwrap().is_some());
 }
 
-/// A waiter's entry that somebody has made something else of is no ground for a grant, and looking at it again would not help.
+/// If another client changes the mode of a waiter's entry, the entry can never be granted.
 #[tokio::test(start_paused = true)]
 async fn entry_with_externally_changed_mode_is_requeued() {
     let service = MemoryService::with_tokio_time();
@@ -314,7 +314,7 @@ async fn entry_with_externally_changed_mode_is_requeued() {
     session.close().await;
 }
 
-/// Of those who wait in a semaphore's queue for a neighbour that says nothing, each looks again by itself: soon, and then slowly.
+/// A semaphore waiter with a silent predecessor polls the queue: once soon, then slowly.
 #[tokio::test(start_paused = true)]
 async fn waiter_without_announcement_rereads_with_backoff() {
     let service = MemoryService::with_tokio_time();
@@ -334,10 +334,10 @@ async fn waiter_without_announcement_rereads_with_backoff() {
         waiting.push(tokio::spawn(async move { semaphore.acquire().await }));
         wait_until_idle().await;
     }
-    // The first in line, at its enqueue and at the newcomer's; the newcomer at its own.
+    // The first waiter reads at both enqueues, the second only at its own.
     assert_eq!(looks.load(Ordering::SeqCst), 3);
     sleep(Duration::from_millis(250)).await;
-    assert_eq!(looks.load(Ordering::SeqCst), 4, "the newcomer once more, soon after its enqueue");
+    assert_eq!(looks.load(Ordering::SeqCst), 4, "the second waiter reads again soon");
     sleep(TTL * 10).await;
     let slowly = looks.load(Ordering::SeqCst) - 4;
     assert!((19..=40).contains(&slowly), "every quarter to half of a TTL: {slowly}");
@@ -347,7 +347,7 @@ async fn waiter_without_announcement_rereads_with_backoff() {
     }
 }
 
-/// What one release makes room for comes in at once, each told by the one ahead of it.
+/// A release admits all waiters that fit. Each waiter is notified by its predecessor.
 #[tokio::test(start_paused = true)]
 async fn waiters_are_granted_by_announcements_without_polling() {
     const LIMIT: u32 = 6;
@@ -360,7 +360,7 @@ async fn waiters_are_granted_by_announcements_without_polling() {
         waiting.push(tokio::spawn(async move { semaphore.acquire_many(count).await }));
         wait_until_idle().await;
     }
-    // Long after every first look by itself.
+    // Wait until all waiters have made their first poll.
     sleep(TTL * 3).await;
     let start = Instant::now();
     held.release().await.unwrap();
@@ -371,7 +371,7 @@ async fn waiters_are_granted_by_announcements_without_polling() {
     }
     assert!(start.elapsed() <= Duration::from_millis(1), "{:?}", start.elapsed());
     wait_until_idle().await;
-    assert!(!last.is_finished(), "there is nothing left for it");
+    assert!(!last.is_finished(), "no permit is left for the last waiter");
     let start = Instant::now();
     permits.pop().unwrap().release().await.unwrap();
     assert_eq!(last.await.unwrap().unwrap().count(), 1);

@@ -1,4 +1,4 @@
-//! Many locks of one coordinator at once: their transactions share requests, and nothing else.
+//! Concurrent locks of a coordinator. Their transactions share requests but stay independent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,7 +22,7 @@ async fn many_locks_at_once_share_requests() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let coordinator = coordinator(&proxy.endpoint()).await;
-    // A service that answers faster than it is asked gets one by one whatever comes.
+    // Batches form only if requests arrive faster than the service replies.
     proxy.delay(Duration::from_millis(50));
     let before = handled_requests(&server, "Txn").await;
     let tasks: JoinSet<_> = (0..LOCKS)
@@ -31,12 +31,12 @@ async fn many_locks_at_once_share_requests() {
             async move { mutex.lock().await.unwrap().release().await.unwrap() }
         })
         .collect();
-    timeout(TIMEOUT, tasks.join_all()).await.expect("somebody waits in vain");
+    timeout(TIMEOUT, tasks.join_all()).await.expect("no waiter hangs");
     let requests = handled_requests(&server, "Txn").await - before;
     assert!(requests < LOCKS, "{requests} requests for {} transactions", LOCKS * 2);
 }
 
-/// A name is one of several that are wanted at once, and wanted by several at once, here and elsewhere.
+/// Tasks of two coordinators contend for many locks at once.
 #[tokio::test]
 async fn each_lock_has_one_holder_and_rising_tokens() {
     const NAMES: usize = 24;
@@ -54,7 +54,7 @@ async fn each_lock_has_one_holder_and_rising_tokens() {
             for _ in 0..ROUNDS {
                 let guard = mutex.lock().await.unwrap();
                 let (taken, last) = &inside[name];
-                assert!(!taken.swap(true, Ordering::SeqCst), "two are inside");
+                assert!(!taken.swap(true, Ordering::SeqCst), "two holders at once");
                 let token = guard.held().fencing_token().order();
                 let before = last.swap(token, Ordering::SeqCst);
                 assert!(token > before, "{token} after {before}");
@@ -64,7 +64,7 @@ async fn each_lock_has_one_holder_and_rising_tokens() {
             }
         });
     }
-    timeout(TIMEOUT, tasks.join_all()).await.expect("somebody waits in vain");
+    timeout(TIMEOUT, tasks.join_all()).await.expect("no waiter hangs");
 }
 
 #[tokio::test]
@@ -75,14 +75,14 @@ async fn rejected_batch_is_retried_one_by_one() {
     let ids = AttemptIds::new().unwrap();
     let enqueues = (0..QUEUES).map(|name| {
         let queue = session.queue(&path(Kind::Lock, &format!("{name}")));
-        // Together they are more than etcd takes in a request.
+        // Together, the values exceed etcd's request size limit.
         let entry = NewEntry { value: vec![b'x'; 100_000].into(), ..entry(ids.next()) };
         async move { queue.enqueue(entry).await }
     });
     for placed in join_all(enqueues).await {
         assert!(matches!(placed.unwrap(), EnqueueOutcome::Placed { .. }));
     }
-    // And the session's own.
+    // The extra key belongs to the session.
     assert_eq!(keys(&server).await, QUEUES as i64 + 1);
 }
 
@@ -90,7 +90,7 @@ async fn rejected_batch_is_retried_one_by_one() {
 async fn cancellation_at_any_moment_leaves_nothing() {
     const LOCKS: usize = 400;
     let server = EtcdServer::start(ServerOptions::default()).await;
-    // The session of those that give up does not end before the test.
+    // A long TTL, so that session expiry cannot hide a leaked entry.
     let node = Coordinator::builder(backend(&server.endpoint())).ttl(TIMEOUT * 10).connect().await.unwrap();
     let other = coordinator(&server.endpoint()).await;
     let name = |lock: usize| format!("{lock}");

@@ -1,4 +1,4 @@
-//! What the etcd backend costs the service, by the service's own counters.
+//! The load that the backend puts on etcd, measured by the server's metrics.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
-/// The entry of a hold of this length is watched: a request to open the watch, one to end it, and a listing.
+/// The hold time after which a holder watches its entry. This costs two watch requests (open and
+/// cancel) and a listing.
 const WATCHED_FROM: Duration = Duration::from_millis(50);
 
-/// Each renewal reads the session's key beside.
+/// Returns the number of renewals. Each renewal also reads the session's key.
 fn renewals(metrics: &Metrics) -> f64 {
     metrics.with("grpc_server_msg_received_total", &[("grpc_method", "LeaseKeepAlive")])
 }
@@ -41,7 +42,7 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     for none in ["DeleteRange", "Put", "LeaseGrant", "LeaseRevoke"] {
         assert_eq!(counted(none), 0, "{none}");
     }
-    // That of the session's key, whenever it came, and those of holds that a busy machine made long.
+    // Allow for the watch on the session's key, and for long holds on a busy machine.
     assert!(count(&after, "Watch") <= 1 + 2 * long_holds);
     assert!(count(&after, "Range") <= 1 + renewals(&after) as u64 + long_holds);
 }
@@ -77,20 +78,20 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     assert_eq!(proxy.connections(), 1);
     for pair in attempts.windows(2) {
         queue.withdraw(pair[0], EnqueueStatus::Confirmed).await.unwrap();
-        let next = timeout(Duration::from_secs(60), grants.recv()).await.expect("nobody was woken");
+        let next = timeout(Duration::from_secs(60), grants.recv()).await.expect("the next waiter is woken");
         assert_eq!(next, Some(pair[1]));
     }
     let after = server.metrics().await;
     let ranges = after.with("grpc_server_msg_received_total", &[("grpc_method", "Range")]);
-    // A renewal that is under way may have been counted, and the read beside it not yet, or the other way round.
+    // A renewal in flight may be counted without its read, or the reverse.
     let others = ranges - renewals(&after);
-    assert!((others - WATCHES).abs() <= 1.0, "one listing for all of it: {others}");
-    assert!(grants.try_recv().is_err(), "nobody was woken twice");
+    assert!((others - WATCHES).abs() <= 1.0, "expected one listing per watch: {others}");
+    assert!(grants.try_recv().is_err(), "a waiter was woken twice");
 }
 
-/// etcd serves a watch that begins in the past only every 100 ms, so a handoff that opens one waits for that loop. Here each
-/// session opens its one watch before it is needed, and then none, however often the lock changes hands. More of them wait to be
-/// told of their turn instead (`head_notify.rs`).
+/// etcd serves watches from a past revision only every 100 ms, which would delay each handoff. So
+/// each session opens a single watch in advance and reuses it. Waiters in longer queues are
+/// notified directly instead (`head_notify.rs`).
 #[tokio::test]
 async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
     const SESSIONS: usize = 4;
@@ -106,21 +107,20 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
             coordinator
         });
     }
-    let coordinators =
-        timeout(Duration::from_secs(60), tasks.join_all()).await.expect("somebody waits in vain");
+    let coordinators = timeout(Duration::from_secs(60), tasks.join_all()).await.expect("no waiter hangs");
     let metrics = server.metrics().await;
     let received =
         |method| metrics.with("grpc_server_msg_received_total", &[("grpc_method", method)]) as usize;
-    // The first one creates the session's own key.
+    // Each session's first transaction creates the session's key.
     assert_eq!(received("Txn"), SESSIONS * (1 + ROUNDS * 2));
-    // One of the queue, and one of the session's own key. On a busy machine some holds are long, and are watched too.
+    // Each session watches the queue and its own key. Long holds on a busy machine add watches.
     assert!(received("Watch") < ROUNDS, "{} watches", received("Watch"));
     let listings = received("Range") - renewals(&metrics) as usize;
     assert!(listings < ROUNDS, "{listings} listings");
     drop(coordinators);
 }
 
-/// The server goes through all keys that a range ever had, until its history is compacted.
+/// A range read scans deleted keys too, until the history is compacted.
 #[tokio::test]
 async fn a_lock_has_few_keys_however_often_it_is_taken() {
     const SESSIONS: usize = 3;
@@ -139,13 +139,13 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
             });
         }
     }
-    timeout(Duration::from_secs(60), tasks.join_all()).await.expect("somebody waits in vain");
+    timeout(Duration::from_secs(60), tasks.join_all()).await.expect("no waiter hangs");
     let all = WatchOptions::new().with_prefix().with_start_revision(1);
     let mut history =
         admin(&server).await.watch(format!("{}/", path(Kind::Lock, "a")), Some(all)).await.unwrap();
     let (mut keys, mut changes) = (HashSet::new(), 0);
     while changes < SESSIONS * TASKS * ROUNDS * 2 {
-        let answer = timeout(Duration::from_secs(10), history.message()).await.expect("all of it");
+        let answer = timeout(Duration::from_secs(10), history.message()).await.expect("all events arrive");
         for event in answer.unwrap().unwrap().events() {
             keys.insert(event.kv().unwrap().key().to_vec());
             changes += 1;
@@ -154,7 +154,7 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
     assert_eq!(keys.len(), SESSIONS * TASKS);
 }
 
-/// A try that is turned away has listed the queue to see that, and need not open a watch to see why.
+/// A contended try has already listed the queue, so it needs no watch to find the cause.
 #[tokio::test]
 async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     const TRIES: usize = 10;
@@ -165,7 +165,8 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
         metrics.with("grpc_server_msg_received_total", &[("grpc_method", method)]) as usize
     };
     let listings = |metrics: &Metrics| count(metrics, "Range").saturating_sub(renewals(metrics) as usize);
-    // Each session watches its own key, and the holder its entry when it has held for a while; each is listed once.
+    // Each session watches its own key, and the holder soon watches its entry. Each watch lists
+    // once.
     let watched = 3;
     let settled = async {
         loop {
@@ -186,7 +187,7 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     for method in ["Watch", "Txn"] {
         assert_eq!(count(&after, method), count(&before, method), "{method}");
     }
-    // A renewal that is under way may have been counted, and the read beside it not yet, or the other way round.
+    // A renewal in flight may be counted without its read, or the reverse.
     let listed = listings(&after) - listings(&before);
     assert!(listed.abs_diff(TRIES + 1) <= 1, "{listed} listings");
 }
@@ -200,19 +201,19 @@ async fn unused_watch_is_cancelled() {
     enqueue(&*queue, &ids).await;
     contenders(&*queue).await;
     let watchers = async || server.metrics().await.sum("etcd_debugging_mvcc_watcher_total");
-    // One of them is over the session's own key.
+    // The second watch is on the session's key.
     assert_eq!(watchers().await, 2.0);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert_eq!(watchers().await, 2.0, "it lingers");
+    assert_eq!(watchers().await, 2.0, "an idle watch stays open for a while");
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(watchers().await, 1.0);
-    // The next look opens it again, and misses nothing.
+    // The next read reopens the watch and misses nothing.
     enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await.len(), 2);
     assert_eq!(watchers().await, 2.0);
 }
 
-/// More than fits into one page of a listing, and more than the client decodes by default.
+/// The queue exceeds both a listing page and the client's default message size limit.
 #[tokio::test]
 async fn a_long_queue_is_listed_whole() {
     const ENTRIES: usize = 4_500;
@@ -228,7 +229,7 @@ async fn a_long_queue_is_listed_whole() {
             let new = NewEntry { value: vec![b'x'; 2_000].into(), ..entry(*attempt) };
             match queue.enqueue(new).await.unwrap() {
                 EnqueueOutcome::Placed { order, .. } => (order, *attempt),
-                EnqueueOutcome::Busy { .. } => panic!("nobody asked whether it is free"),
+                EnqueueOutcome::Busy { .. } => panic!("busy without `only_if_free`"),
             }
         });
         orders.extend(futures::future::join_all(placed).await);

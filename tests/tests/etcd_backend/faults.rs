@@ -24,7 +24,7 @@ async fn refused_connection_is_reported_immediately() {
     drop(listener);
     let (backend, options) = (backend(&endpoint), options(TTL));
     let opened = timeout(options.connect_timeout / 2, backend.open_session(options));
-    let error = opened.await.expect("at once, not at the time-out").err().unwrap();
+    let error = opened.await.expect("fails before the timeout").err().unwrap();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable);
     assert!(error.to_string().contains(&endpoint) && error.to_string().contains("refused"), "{error}");
 }
@@ -89,7 +89,7 @@ async fn users_and_passwords() {
     let queue = session.queue(&path(Kind::Lock, "a"));
     let attempt = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [attempt]);
-    // A session has a key of its own, so who may not write is refused when it is opened.
+    // Opening a session writes a key, and so requires write permission.
     for (user, kind) in [
         (None, BackendErrorKind::Unauthenticated),
         (Some(("other", "o")), BackendErrorKind::PermissionDenied),
@@ -97,13 +97,13 @@ async fn users_and_passwords() {
         let error = open(user).await.err().unwrap();
         assert_eq!(error.kind(), kind, "{error:?}");
     }
-    // Who may have sessions and nothing else is refused later.
+    // A user with access to session keys only is refused later.
     let outsider = open(Some(("visitor", "v"))).await.unwrap();
     let queue = outsider.queue(&path(Kind::Lock, "a"));
     let error = queue.enqueue(entry(ids.next())).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error:?}");
     let error =
-        timeout(SOON, queue.changed(entry_interest(attempt))).await.expect("it waits in vain").unwrap_err();
+        timeout(SOON, queue.changed(entry_interest(attempt))).await.expect("the wait ends").unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error:?}");
     outsider.close().await;
     session.close().await;
@@ -168,7 +168,7 @@ async fn changes_during_a_broken_watch_are_not_missed() {
     }
 }
 
-/// An enqueue that is still on its way when its attempt is withdrawn must not come to be.
+/// An enqueue still in flight when its attempt is withdrawn must not create an entry.
 #[tokio::test]
 async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -179,11 +179,11 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     enqueue(&*queue, &ids).await;
     let attempt = ids.next();
     proxy.hold_requests();
-    // Larger than anything else that is on its way.
+    // Larger than all remaining traffic.
     let late = NewEntry { value: vec![b'x'; 4_000].into(), ..entry(attempt) };
     let (enqueued, ()) = tokio::join!(queue.enqueue(late), async {
         proxy.wait_until(|counts| counts.held_bytes > 4_000).await;
-        // The client hears nothing, and the server does not hear that the client gave up.
+        // The client gets no reply, and the server sees no cancellation.
         proxy.close_clients();
     });
     let error = enqueued.unwrap_err();
@@ -205,10 +205,10 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
     assert_eq!(session.queues(Kind::Lock).await.unwrap(), [path(Kind::Lock, "a")]);
     session.close().await;
-    assert_eq!(keys(&server).await, 0, "entry and tombstone went with the session");
+    assert_eq!(keys(&server).await, 0, "entry and tombstone are deleted with the session");
 }
 
-/// The reply to an enqueue is lost, and its repetition finds the same place.
+/// The reply to an enqueue is lost. The retry keeps the queue position.
 #[tokio::test]
 async fn a_repeated_enqueue_finds_its_place() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -234,11 +234,11 @@ async fn a_revoked_lease_ends_the_session() {
     let queue = session.queue(&path(Kind::Lock, "a"));
     let attempt = enqueue(&*queue, &ids).await;
     let (removed, ()) = tokio::join!(queue.changed(entry_interest(attempt)), async {
-        // The watch is open once the copy can be looked at.
+        // The watch is open once the replica can be read.
         assert_eq!(contenders(&*queue).await, [attempt]);
         revoke(&server, &*session).await;
     });
-    // The end of the session is told beside the end of the entry.
+    // Either the entry's removal or the session's end may be reported first.
     assert!(removed.is_ok() || removed.is_err_and(|error| error.kind() == BackendErrorKind::SessionLost));
     assert_eq!(timeout(SOON, session.liveness().lost()).await, Ok(LossReason::SessionEnded));
     let error = queue.enqueue(entry(ids.next())).await.unwrap_err();
@@ -267,7 +267,7 @@ async fn a_session_outlives_its_ttl_and_a_short_outage() {
     tokio::time::sleep(ttl * 3 / 2).await;
     assert!(session.liveness().is_alive());
     proxy.cut();
-    timeout(SOON, until_suspect(&*session)).await.expect("trouble is suspect");
+    timeout(SOON, until_suspect(&*session)).await.expect("the session becomes suspect");
     proxy.heal();
     timeout(SOON, until_live(&*session)).await.expect("it recovers");
 }
@@ -293,7 +293,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     timeout(SOON, queue.changed(entry_interest(ahead))).await.expect("the removal was missed").unwrap();
 }
 
-/// A busy service answers nothing in time. What comes late comes, though, unless one stops listening to ask again.
+/// A busy service replies late. A retry must not discard the reply to an earlier renewal.
 #[tokio::test]
 async fn renewals_that_are_answered_late_count() {
     let _cited = record_behaviours("etcd", &[67]);
@@ -301,14 +301,14 @@ async fn renewals_that_are_answered_late_count() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let ttl = Duration::from_secs(6);
     let session = open(&proxy.endpoint(), ttl).await;
-    // There and back it takes longer than the sixth of the TTL that a renewal has before the next is tried beside it.
+    // The round trip exceeds TTL / 6, after which a parallel renewal is sent.
     proxy.delay(Duration::from_millis(700));
     timeout(SOON, until_suspect(&*session)).await.expect("a renewal is late");
     tokio::time::sleep(ttl * 2).await;
     assert!(session.liveness().is_alive(), "{:?}", session.liveness().current());
 }
 
-/// The lease counts from its grant, after which the session still has to be written down.
+/// The TTL starts with the lease grant, before the session's key is written.
 #[tokio::test]
 async fn a_session_that_is_opened_slowly_is_renewed_in_time() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -369,7 +369,7 @@ async fn closed_session_leaves_nothing_and_ends_pending_waits() {
     assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::ShutDown));
     assert_eq!(keys(&server).await, 0);
     assert!(admin(&server).await.leases().await.unwrap().leases().is_empty());
-    let error = timeout(SOON, waiting).await.expect("it waits in vain").unwrap().unwrap_err();
+    let error = timeout(SOON, waiting).await.expect("the wait ends").unwrap().unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::SessionLost);
 }
 
@@ -388,7 +388,7 @@ async fn a_dropped_session_stops_renewing() {
         }
     })
     .await
-    .expect("somebody renews");
+    .expect("the session expires");
 }
 
 #[tokio::test]
@@ -416,13 +416,14 @@ async fn sessions_outlive_the_leader() {
         }
     })
     .await
-    .expect("two of three do not serve");
+    .expect("two of three members still serve");
     timeout(Duration::from_secs(10), changed).await.expect("the removal was missed").unwrap().unwrap();
-    timeout(Duration::from_secs(10), until_live(&*session)).await.expect("nobody renews");
+    timeout(Duration::from_secs(10), until_live(&*session)).await.expect("renewals resume");
     assert_eq!(contenders(&*queue).await, [own]);
 }
 
-/// A leader without followers serves on for an election time-out at most, and the followers have never renewed anything.
+/// A leader without followers serves for at most an election timeout. Followers never renew leases
+/// themselves.
 #[tokio::test]
 async fn without_a_quorum_nothing_is_renewed() {
     let _cited = record_behaviours("etcd", &[66]);
@@ -437,18 +438,18 @@ async fn without_a_quorum_nothing_is_renewed() {
     for session in &sessions {
         assert!(matches!(session.liveness().current(), Liveness::Live { .. }));
     }
-    // One node is left to each session, with nobody to agree with.
+    // Leave the leader without a quorum.
     cluster.node((leader + 2) % 3).kill().await;
     cluster.node((leader + 1) % 3).pause();
     let reason = timeout(ttl * 3, sessions[0].liveness().lost()).await.expect("renewed by a minority");
     assert_eq!(reason, LossReason::DeadlinePassed);
     assert!(stopped.elapsed() < ttl + Duration::from_secs(2), "{:?}", stopped.elapsed());
-    let reason = timeout(ttl, sessions[1].liveness().lost()).await.expect("renewed by nobody");
+    let reason = timeout(ttl, sessions[1].liveness().lost()).await.expect("renewed by a paused member");
     assert_eq!(reason, LossReason::DeadlinePassed);
     cluster.node((leader + 1) % 3).resume();
 }
 
-/// The next leader counts every lease anew, so it gives nothing away before the holder has stopped believing.
+/// The new leader restarts every lease's TTL, so the entry outlives the holder's deadline.
 #[tokio::test]
 async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let _cited = record_behaviours("etcd", &[70]);
@@ -514,13 +515,13 @@ async fn an_expired_token_is_replaced() {
     let ids = AttemptIds::new().unwrap();
     for name in ["a", "b", "c"] {
         let queue = session.queue(&path(Kind::Lock, name));
-        // The stream of watches was opened with an old token.
+        // The watch stream was opened with an old auth token.
         let listed = queue.entries().await.unwrap().len();
         let attempt = enqueue(&*queue, &ids).await;
         assert_eq!((listed, contenders(&*queue).await), (0, vec![attempt]));
         tokio::time::sleep(Duration::from_secs(3)).await;
         let looked = session.queue(&path(Kind::Election, name));
-        assert_eq!(contenders(&*looked).await, [], "a new watch with nothing but an old token");
+        assert_eq!(contenders(&*looked).await, [], "a new watch works after the token has expired");
         assert_eq!(
             queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap(),
             WithdrawOutcome::Removed

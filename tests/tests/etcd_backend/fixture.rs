@@ -1,4 +1,4 @@
-//! What the tests of the etcd backend share.
+//! Helpers for the etcd backend tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,23 +59,23 @@ pub(crate) async fn contenders(queue: &dyn Queue) -> Vec<AttemptId> {
     seen
 }
 
-/// How many requests of a method the server has handled.
+/// Returns the number of `method` requests that the server has handled.
 pub(crate) async fn handled_requests(server: &EtcdServer, method: &str) -> u64 {
     server.metrics().await.with("grpc_server_handled_total", &[("grpc_method", method)]) as u64
 }
 
-/// A client of its own, for what administrators do behind a backend's back.
+/// Returns a separate client that bypasses the backend.
 pub(crate) async fn admin(server: &EtcdServer) -> Client {
     Client::connect([server.endpoint()], None).await.unwrap()
 }
 
-/// How many keys there are.
+/// Returns the number of keys on the server.
 pub(crate) async fn keys(server: &EtcdServer) -> i64 {
     let all = GetOptions::new().with_all_keys().with_count_only();
     admin(server).await.get("", Some(all)).await.unwrap().count()
 }
 
-/// Forgets all history.
+/// Compacts the whole history.
 pub(crate) async fn compact(server: &EtcdServer) {
     let mut admin = admin(server).await;
     let now = admin.put("elsewhere", "", None).await.unwrap().header().unwrap().revision();

@@ -1,4 +1,4 @@
-//! Waiting in a long queue of etcd's for one's turn alone.
+//! Head notification: a waiter in a long queue is notified only when it reaches the head.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
-/// Nothing is copied.
+/// Returns a backend that uses head notification for queues of any length.
 fn head_notify_backend(endpoint: &str) -> EtcdBackend {
     EtcdBackend::new(EtcdConfig::new([endpoint]).copies_up_to(0)).unwrap()
 }
@@ -36,7 +36,7 @@ fn name() -> leasehold_core::KeyPath {
     path(Kind::Lock, "a")
 }
 
-/// The key of an entry.
+/// Returns the key of an entry.
 async fn key_of(server: &EtcdServer, attempt: AttemptId) -> String {
     let entries =
         admin(server).await.get(format!("{}/", name()), Some(GetOptions::new().with_prefix())).await;
@@ -45,7 +45,7 @@ async fn key_of(server: &EtcdServer, attempt: AttemptId) -> String {
     own.unwrap().key_str().unwrap().to_owned()
 }
 
-/// Each in a queue of its own making, as the engine has them.
+/// A contender with its own queue handle, as in the engine.
 struct Waiter {
     session: Arc<dyn Session>,
     queue: Arc<dyn Queue>,
@@ -68,11 +68,11 @@ impl Waiter {
         let look = &mut |c: &leasehold_core::Contenders| seen = c.iter().map(|c| c.attempt).collect();
         soon(self.queue.predecessor(look)).await.unwrap();
         assert!(seen.is_empty() || seen.last() == Some(&self.attempt), "{seen:?}");
-        assert!(!seen.is_empty(), "it is not in the queue");
+        assert!(!seen.is_empty(), "the waiter is not in the queue");
         seen.len().checked_sub(2).map(|at| seen[at])
     }
 
-    /// How long it takes until nobody is ahead.
+    /// Waits until the entry has no predecessor, and returns the time taken.
     async fn wait_until_first(&self) -> Duration {
         let begun = Instant::now();
         let first = async {
@@ -97,7 +97,7 @@ fn renewals(metrics: &Metrics) -> usize {
     received(metrics, "LeaseKeepAlive")
 }
 
-/// Whoever is at the head tells the next one, and nobody else hears anything.
+/// The head notifies only the next waiter.
 #[tokio::test]
 async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     const WAITERS: usize = 24;
@@ -109,7 +109,7 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
         waiters.last().unwrap().predecessor().await;
     }
     assert_eq!(waiters[0].predecessor().await, None);
-    // Each session watches its own key, and the one by which it is told of its turn.
+    // Each session watches its own key and its notification key.
     let watchers = async || server.metrics().await.sum("etcd_debugging_mvcc_watcher_total") as usize;
     soon(async {
         while watchers().await != 2 * WAITERS {
@@ -118,7 +118,7 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     })
     .await;
     let events = |metrics: &Metrics| metrics.sum("etcd_debugging_mvcc_events_total") as usize;
-    // Those of its making are counted when they are sent.
+    // Events from the setup are counted only when sent, so wait until the count settles.
     let mut before = server.metrics().await;
     loop {
         sleep(Duration::from_millis(100)).await;
@@ -129,7 +129,8 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     }
     let mut leaving = waiters.iter();
     let mut current = leaving.next().unwrap();
-    // The first one has to look who is there; then as many are told at once as a turn has room for.
+    // The first holder must read the queue. Each notification then passes on a limited list of
+    // successors.
     for next in leaving {
         current.leave().await;
         next.wait_until_first().await;
@@ -143,13 +144,13 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
         "{} transactions",
         counted("Txn")
     );
-    // On a busy machine somebody waits so long that he watches the entry ahead as well.
+    // On a busy machine, a waiter may wait long enough to also watch its predecessor.
     let watches = counted("Watch");
     let told = events(&after) - events(&before);
     assert!(told <= WAITERS - 1 + watches, "{told} events, {watches} watches");
     assert!(counted("Range") <= renewals(&after) - renewals(&before) + 2 * watches + looks + 1);
     current.leave().await;
-    // Nothing is left but what the sessions have: the mark went with the last one who waited.
+    // The marker key was deleted with the last waiter. Only per-session keys remain.
     let left = admin(&server).await.get(format!("{}!near", name()), None).await.unwrap();
     assert!(left.kvs().is_empty(), "{left:?}");
 }
@@ -164,7 +165,7 @@ async fn next_waiter_detects_a_dead_head() {
     assert_eq!(waiters[0].predecessor().await, None);
     revoke(&server, &*waiters[0].session).await;
     assert!(waiters[1].wait_until_first().await < Duration::from_secs(2));
-    // In the middle it makes no difference to anybody yet.
+    // A dead waiter in the middle of the queue has no effect yet.
     revoke(&server, &*waiters[2].session).await;
     let ahead = waiters[3].predecessor().await.unwrap();
     let mut waits = Box::pin(waiters[3].queue.predecessor_changed(entry_interest(ahead)));
@@ -186,7 +187,7 @@ async fn entry_deleted_by_an_administrator_is_detected() {
     let mut admin = admin(&server).await;
     let a_key = key_of(&server, a.attempt).await;
     let c_key = key_of(&server, c.attempt).await;
-    // The holder hears of its own, and who comes next that it is its turn.
+    // The holder is notified of the deletion, and the next waiter becomes the head.
     let mut own = Box::pin(a.queue.predecessor_changed(entry_interest(a.attempt)));
     assert!(timeout(Duration::from_millis(100), &mut own).await.is_err());
     admin.delete(a_key, None).await.unwrap();
@@ -195,17 +196,17 @@ async fn entry_deleted_by_an_administrator_is_detected() {
     a.queue.predecessor(&mut |contenders| seen = contenders.len()).await.unwrap();
     assert_eq!(seen, 0);
     b.wait_until_first().await;
-    // A waiter hears of its own too.
+    // A waiter is also notified when its entry is deleted.
     assert!(c.predecessor().await.is_some());
     let waits = c.queue.predecessor_changed(entry_interest(c.attempt));
     admin.delete(c_key, None).await.unwrap();
     soon(waits).await.unwrap();
-    // Nobody is behind any more.
+    // `b` has no successor now.
     b.leave().await;
     assert_eq!(a.queue.entries().await.unwrap(), []);
 }
 
-/// A queue that was long is as cheap as any once those have gone who did not copy it.
+/// A formerly long queue costs nothing extra once all waiters without a replica have left.
 #[tokio::test]
 async fn marker_key_is_deleted_after_its_waiters_leave() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -218,7 +219,7 @@ async fn marker_key_is_deleted_after_its_waiters_leave() {
     let mut last = enqueue(&*held, &ids).await;
     let waiter = Waiter::enter(&server.endpoint()).await;
     assert!(marked().await && waiter.predecessor().await == Some(last));
-    // It copies, as the holder does, and the queue is never empty.
+    // Like the holder, this session uses a replica. The queue is never empty.
     let other = open(&server.endpoint(), TTL).await;
     let (copied, other_ids) = (other.queue(&name()), AttemptIds::new().unwrap());
     let mut next = enqueue(&*copied, &other_ids).await;
@@ -235,13 +236,13 @@ async fn marker_key_is_deleted_after_its_waiters_leave() {
         }
     })
     .await;
-    // And then it is one transaction again.
+    // A withdrawal takes a single transaction again.
     let before = received(&server.metrics().await, "Txn");
     copied.withdraw(next, EnqueueStatus::Confirmed).await.unwrap();
     assert_eq!(received(&server.metrics().await, "Txn"), before + 1);
 }
 
-/// Keys that are none of ours neither make a queue long nor are they ahead of anybody.
+/// Keys not created by leasehold count neither toward the queue's length nor as predecessors.
 #[tokio::test]
 async fn foreign_keys_are_not_contenders() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -254,18 +255,18 @@ async fn foreign_keys_are_not_contenders() {
     let copies = open(&server.endpoint(), TTL).await;
     for _ in 0..3 {
         Waiter::of(copies.clone(), &AttemptIds::new().unwrap()).await.leave().await;
-        assert_eq!(helpers().await, 0, "it waits for its turn alone");
+        assert_eq!(helpers().await, 0, "foreign keys triggered head notification");
     }
     let waits = head_notify_session(&server.endpoint()).await;
     for _ in 0..3 {
         let waiter = Waiter::of(waits.clone(), &AttemptIds::new().unwrap()).await;
         assert_eq!(waiter.predecessor().await, None);
         waiter.leave().await;
-        assert_eq!(helpers().await, 1, "the session's key stays for a while, the mark does not");
+        assert_eq!(helpers().await, 1, "the notification key stays for a while, the marker does not");
     }
 }
 
-/// Once a queue is long, a session does not hear of everything in it any more.
+/// A session stops watching the whole queue once the queue is long.
 #[tokio::test]
 async fn waiter_in_a_long_queue_drops_its_replica() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -280,7 +281,7 @@ async fn waiter_in_a_long_queue_drops_its_replica() {
     assert_eq!(contenders(&*first.queue).await.len(), 6);
     first.leave().await;
     drop(first);
-    // Both sessions watch their own keys, and this one the queue, and by what it is told.
+    // Both sessions watch their own keys. `session` also watches the queue and its notification key.
     soon(async {
         while watchers().await != 4 {
             sleep(Duration::from_millis(10)).await;
@@ -295,11 +296,11 @@ async fn waiter_in_a_long_queue_drops_its_replica() {
         }
     })
     .await;
-    // Unused, it would have stayed for five.
+    // A replica that was merely idle would have stayed for 5 s.
     assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
 }
 
-/// Entries that their owners neither withdraw nor ask about: the coordinators do.
+/// The callers neither withdraw nor check the deleted entries, so the coordinators must clean up.
 #[tokio::test]
 async fn forced_removal_leaves_no_helper_keys() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -323,12 +324,12 @@ async fn forced_removal_leaves_no_helper_keys() {
         }
     })
     .await;
-    // Of the one who waits first, before it could be granted.
+    // Delete the waiter's entry first, before it can be granted.
     for entry in entries.iter().rev() {
         let key = key_of(&server, entry.attempt).await;
         admin(&server).await.delete(key, None).await.unwrap();
     }
-    // It queues again.
+    // The waiter enqueues again.
     let next = soon(waits).await.unwrap();
     next.release().await.unwrap();
     soon(async {
@@ -340,14 +341,14 @@ async fn forced_removal_leaves_no_helper_keys() {
     assert!(held.release().await.unwrap_err().is_lost());
 }
 
-/// An entry that its session sees in a copy is told like the others, and nothing comes of that.
+/// A waiter that uses a replica is notified like any waiter, and ignores the notification.
 #[tokio::test]
 async fn notification_of_a_replicating_session_has_no_effect() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let holder = Waiter::enter(&server.endpoint()).await;
     let (session, ids) = (head_notify_session(&server.endpoint()).await, AttemptIds::new().unwrap());
     let queue = session.queue(&name());
-    // Of the entries of one handle the first one waits to be told. It leaves the key by which the session is told behind.
+    // Only a handle's first entry uses head notification. The notification key outlives this entry.
     let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
     queue.withdraw(first, EnqueueStatus::Confirmed).await.unwrap();
     assert_eq!(holder.predecessor().await, None);
@@ -363,7 +364,7 @@ async fn notification_of_a_replicating_session_has_no_effect() {
     assert_eq!(told().await, before + 1);
 }
 
-/// Somebody gives up just when he is told that it is his turn.
+/// A waiter withdraws just as it is notified of its turn.
 #[tokio::test]
 async fn notification_of_a_withdrawn_waiter_is_passed_on() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -380,7 +381,7 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
         }
         begun.elapsed()
     };
-    // It waits, as far as it knows, and tells nobody.
+    // `b` still considers itself a waiter, so its withdrawal sends no notification.
     let turn = format!("{}!turn-{:016x}", name(), b.attempt.session_nonce());
     let key = key_of(&server, b.attempt).await;
     let (_, slot) = key.rsplit_once('/').unwrap();
@@ -396,10 +397,10 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
         .unwrap();
     a.leave().await;
     let took = soon(told).await;
-    assert!(took < Duration::from_millis(500), "{took:?}: it has found out by itself");
+    assert!(took < Duration::from_millis(500), "{took:?}: the notification was not passed on");
 }
 
-/// A turn comes while the way to the service is broken.
+/// The notification is sent while the waiter is disconnected.
 #[tokio::test]
 async fn missed_notification_is_read_after_reconnect() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -427,11 +428,11 @@ async fn entry_change_is_reported_to_its_owner() {
     let waits = a.queue.predecessor_changed(seen(order));
     let change =
         UpdateEntry { attempt: a.attempt, mode: Mode::Exclusive, value: "new".into(), if_version: None };
-    // By somebody else.
+    // Another session updates the entry.
     let (told, published) = tokio::join!(soon(waits), b.queue.update_entry(change.clone()));
     told.unwrap();
     let Ok(UpdateEntryOutcome::Done { version }) = published else { panic!("{published:?}") };
-    // It holds on.
+    // `a` still holds the lock.
     assert_eq!(a.predecessor().await, None);
     soon(a.queue.predecessor_changed(seen(order))).await.unwrap();
     let mut waits = Box::pin(a.queue.predecessor_changed(seen(version)));
@@ -441,8 +442,7 @@ async fn entry_change_is_reported_to_its_owner() {
     soon(waits).await.unwrap();
 }
 
-/// Sessions that copy the queue and sessions that do not, tries, people who give up, and ends of sessions: nobody is forgotten, and never
-/// two are inside.
+/// Mixes sessions with and without replicas, tries, timeouts and cancellations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mixed_contenders_exclude_each_other_and_none_starves() {
     const CLIENTS: u64 = 24;
@@ -467,7 +467,7 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
                     0 => mutex.try_lock().await.unwrap(),
                     1 => match mutex.try_lock_for(Duration::from_millis(seed % 40)).await {
                         Ok(guard) => guard,
-                        // The service did not answer in that time.
+                        // The service did not reply in time.
                         Err(error) if error.kind() == ErrorKind::Unavailable => None,
                         Err(error) => panic!("{error}"),
                     },
@@ -478,7 +478,7 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
                     _ => Some(soon(mutex.lock()).await.unwrap()),
                 };
                 let Some(guard) = guard else { continue };
-                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two are inside");
+                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders at once");
                 let token = guard.fencing_token().order();
                 assert!(newest.swap(token, Ordering::SeqCst) < token, "tokens rise");
                 if seed % 4 == 0 {
@@ -494,11 +494,11 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
             (coordinator, held)
         });
     }
-    let ended = timeout(Duration::from_secs(120), clients.join_all()).await.expect("somebody is forgotten");
+    let ended = timeout(Duration::from_secs(120), clients.join_all()).await.expect("no waiter starves");
     assert!(ended.iter().map(|(_, held)| held).sum::<u64>() > CLIENTS * ROUNDS / 2);
     drop(head_notify_coordinator(&server.endpoint()).await);
     for (coordinator, _) in ended {
         coordinator.shutdown(Duration::from_secs(10)).await.unwrap();
     }
-    assert_eq!(keys(&server).await, 0, "something is left");
+    assert_eq!(keys(&server).await, 0, "keys leaked");
 }

@@ -1,4 +1,4 @@
-//! What operators of etcd do to a cluster, and what happens to its members, while sessions go on.
+//! Cluster maintenance and member failures while sessions are open.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -22,14 +22,15 @@ fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-/// Until so many hold the mutex or wait for it.
+/// Waits until the mutex has at least `count` contenders.
 async fn until_queued(coordinator: &Coordinator, name: &str, count: usize) {
     while coordinator.admin().contenders(Recipe::Mutex, name).await.unwrap().len() < count {
         sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// A suspended machine, or a container that is paused: connections are accepted, and nothing is answered.
+/// Freezes a member, like a suspended machine or paused container: it accepts connections but never
+/// replies.
 async fn sessions_outlive(frozen: impl AsyncFn(&EtcdCluster) -> usize) {
     const TTL: Duration = Duration::from_secs(9);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
@@ -38,7 +39,7 @@ async fn sessions_outlive(frozen: impl AsyncFn(&EtcdCluster) -> usize) {
     for _ in 0..8 {
         sessions.push(backend.open_session(options(TTL)).await.unwrap());
     }
-    // The next renewals come before the others have another leader.
+    // Make the next renewals start before a new leader is elected.
     sleep_until(begun + TTL / 3 - Duration::from_millis(200)).await;
     let frozen = cluster.node(frozen(&cluster).await);
     frozen.pause();
@@ -57,13 +58,13 @@ async fn a_frozen_follower_ends_no_session() {
     sessions_outlive(async |cluster| (cluster.leader().await + 1) % 3).await;
 }
 
-/// A follower waits for 7 s for the answer to a renewal that it has passed on to the leader.
+/// A follower waits 7 s for the leader's reply to a forwarded renewal.
 #[tokio::test]
 async fn a_frozen_leader_ends_no_session() {
     sessions_outlive(async |cluster| cluster.leader().await).await;
 }
 
-/// While its disk is slow and clients write, the leader of etcd 3.6 renews leases only at short moments.
+/// With a slow disk and under write load, an etcd 3.6 leader renews leases only in short windows.
 #[tokio::test]
 #[ignore = "needs etcd 3.6 and a machine that is not overloaded: ci/nightly.sh member-etcd runs it"]
 async fn a_leader_with_a_slow_disk_ends_no_session() {
@@ -94,7 +95,7 @@ async fn requests_go_on_at_another_member_when_one_is_killed() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let backend = backend_for_all_members(cluster.endpoints());
     let mut sessions = Vec::new();
-    // One of three endpoints is chosen at random for each.
+    // Each session picks an endpoint at random.
     for _ in 0..16 {
         sessions.push(backend.open_session(options(TTL)).await.unwrap());
     }
@@ -119,7 +120,7 @@ async fn sessions_open_beside_a_frozen_member() {
     assert!(refused.is_empty(), "{} of 10: {refused:#?}", refused.len());
 }
 
-/// The waiter's stream of watches may be at the frozen member, and then it tells nothing.
+/// The waiter's watch stream may use the frozen member and then delivers no events.
 #[tokio::test]
 async fn a_lock_changes_hands_beside_a_frozen_member() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
@@ -127,7 +128,7 @@ async fn a_lock_changes_hands_beside_a_frozen_member() {
     let frozen = cluster.node((leader + 1) % 3);
     let holder = coordinator(&cluster.node(leader).endpoint()).await;
     let endpoints = vec![frozen.endpoint(), cluster.node((leader + 2) % 3).endpoint()];
-    // One of two endpoints is chosen at random for each.
+    // Each waiter picks an endpoint at random.
     let mut waits = Vec::new();
     for number in 0..8 {
         let waiter = Coordinator::builder(backend_for_all_members(endpoints.clone()))
@@ -145,14 +146,14 @@ async fn a_lock_changes_hands_beside_a_frozen_member() {
     frozen.pause();
     for (guard, waiting) in waits {
         guard.release().await.unwrap();
-        // The TTL is 15 s, so no renewal need have found the member silent.
+        // With a TTL of 15 s, a renewal may not have detected the frozen member yet.
         let got = timeout(Duration::from_secs(60), waiting).await;
         assert!(matches!(got, Ok(Ok(Ok(())))), "{got:?}");
     }
     frozen.resume();
 }
 
-/// A new member is a learner at first, as etcd's own guide has it, and is often named by the URL already.
+/// etcd's guide adds new members as learners. The URL often lists such a member already.
 #[tokio::test]
 async fn a_learner_is_passed_over() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -176,7 +177,7 @@ async fn a_learner_is_passed_over() {
     assert!(refused.is_empty(), "{} of 20: {:?}", refused.len(), refused[0]);
 }
 
-/// The proxy gives watches other numbers than were asked for.
+/// The proxy ignores the requested watch IDs and assigns its own.
 #[tokio::test]
 async fn a_waiter_behind_etcds_own_proxy_gets_the_lock() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -215,7 +216,7 @@ async fn as_root(server: &EtcdServer) -> Coordinator {
     Coordinator::builder(backend).ttl(Duration::from_secs(6)).connect().await.unwrap()
 }
 
-/// The programs are given their user first, and authentication is enabled when all have one.
+/// Operators first give all clients credentials, then enable authentication.
 #[tokio::test]
 async fn a_lock_outlives_the_start_of_authentication() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -243,7 +244,7 @@ async fn a_lock_outlives_the_end_of_authentication() {
     assert!(lost.is_err(), "{lost:?}");
 }
 
-/// The data of an earlier time come back, as from a snapshot, while the sessions go on.
+/// The server is restored to an earlier state while the sessions stay open.
 #[tokio::test]
 async fn restored_backup_ends_holds_granted_after_it() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -264,18 +265,19 @@ async fn restored_backup_ends_holds_granted_after_it() {
     std::fs::rename(&backup, &data).unwrap();
     server.restart().await;
     let reason = timeout(Duration::from_secs(60), guard.held().lost()).await;
-    assert_eq!(reason.expect("the holder is not told"), LossReason::EntryRemoved);
+    assert_eq!(reason.expect("the holder is notified"), LossReason::EntryRemoved);
     let waited = timeout(Duration::from_secs(60), waiting).await;
-    assert!(waited.expect("the waiter waits for no one").unwrap().is_ok());
+    assert!(waited.expect("the waiter is granted").unwrap().is_ok());
 }
 
-/// Over its quota, etcd refuses all that takes space, until an administrator has made some and has disarmed the alarm.
+/// Over its quota, etcd refuses writes that need space, until an administrator frees space and
+/// disarms the alarm.
 #[tokio::test]
-async fn a_full_server_keeps_no_lock_taken_and_is_waited_for() {
+async fn full_server_allows_handoffs_and_delays_new_acquisitions() {
     let server = EtcdServer::start(ServerOptions::default().arg("--quota-backend-bytes=8388608")).await;
     let holder = coordinator(&server.endpoint()).await;
     let guard = holder.mutex("a").lock().await.unwrap();
-    // So many that they wait to be told of their turn, which takes a write.
+    // Enough waiters to use head notification, which needs a write.
     let mut waiting = Vec::new();
     for _ in 0..8 {
         let waiter = coordinator(&server.endpoint()).await;
@@ -307,7 +309,7 @@ async fn a_full_server_keeps_no_lock_taken_and_is_waited_for() {
     assert!(matches!(locked, Ok(Ok(Ok(_)))), "{locked:?}");
 }
 
-/// A member that has lost its data and comes back as a cluster of its own knows no session.
+/// A member that loses its data and restarts as a new cluster knows no sessions.
 #[tokio::test]
 async fn a_member_of_another_cluster_is_left_alone() {
     let (ours, other) = tokio::join!(
@@ -320,7 +322,7 @@ async fn a_member_of_another_cluster_is_left_alone() {
     other.kill().await;
     let session = backend.open_session(options(TTL)).await.unwrap();
     other.restart().await;
-    // It is the only one that answers now.
+    // Now only the foreign member replies.
     ours.pause();
     let lost = timeout(Duration::from_secs(8), session.liveness().lost()).await;
     ours.resume();

@@ -1,4 +1,4 @@
-//! Holders and leaders that are killed or stopped.
+//! Killed or paused holders and leaders.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use tokio::time::{sleep, timeout};
 use crate::fixture::*;
 
 const SOON: Duration = Duration::from_secs(30);
-/// What `etcdctl elect` asks for, and cannot be told otherwise.
+/// The fixed TTL of `etcdctl elect`.
 const TTL_OF_ETCDCTL: Duration = Duration::from_secs(60);
 
-/// A process of ours that holds.
+/// Starts a leasehold process and waits until it holds the lock.
 async fn holder(server: &EtcdServer, recipe: &str) -> Worker {
     let program = env!("CARGO_BIN_EXE_leasehold-test-foreign-path-worker");
     let url = format!("etcd://{}/leasehold?ttl={}ms", server.endpoint(), TTL.as_millis());
@@ -50,7 +50,7 @@ async fn lock_passes_from_killed_leasehold_to_go_client() {
     met.add_acquisitions(2);
 }
 
-/// Stopped and not killed: what it sends when it runs again is a dead session's.
+/// After the pause, the process sends requests for an expired session.
 #[tokio::test]
 async fn paused_peer_loses_its_lock() {
     let mut met = record_interop("Go concurrency", go_version(), "mutex");
@@ -61,7 +61,7 @@ async fn paused_peer_loses_its_lock() {
     stopped.pause();
     let answer = timeout(SOON, go.line()).await.unwrap().unwrap();
     assert!(answer.starts_with("locked "), "{answer}");
-    // It is told that it has lost it, and takes it from nobody.
+    // The resumed process notices the loss and does not affect the new holder.
     stopped.resume();
     stopped.close_input();
     assert!(!stopped.wait().await.success(), "its release fails");
@@ -69,7 +69,7 @@ async fn paused_peer_loses_its_lock() {
     assert!(mutex.try_lock().await.unwrap().is_none());
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
 
-    // The other way round: Go is stopped, and ours follows.
+    // The reverse: Go is paused, and leasehold takes over.
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
     sleep(Duration::from_millis(200)).await;
     go.pause();
@@ -138,8 +138,8 @@ async fn lock_passes_from_killed_leasehold_to_etcdctl() {
     let (mut holds, mut leads) = (holder(&locked, "mutex").await, holder(&led, "election").await);
     let mut locks = Worker::spawn(etcdctl(&locked, &["lock", PATH]));
     let mut stands = Worker::spawn(etcdctl(&led, &["elect", PATH, "theirs"]));
-    assert!(timeout(Duration::from_millis(300), locks.line()).await.is_err(), "it waits");
-    assert!(timeout(Duration::from_millis(1), stands.line()).await.is_err(), "it waits");
+    assert!(timeout(Duration::from_millis(300), locks.line()).await.is_err(), "etcdctl must wait");
+    assert!(timeout(Duration::from_millis(1), stands.line()).await.is_err(), "etcdctl must wait");
     holds.kill().await;
     leads.kill().await;
     locks.expect(&format!("{PATH}/")).await;
@@ -148,7 +148,7 @@ async fn lock_passes_from_killed_leasehold_to_etcdctl() {
     met_leading.add_acquisitions(2);
 }
 
-/// It takes as long as the lease of `etcdctl elect` lasts.
+/// Slow: waits for the lease of `etcdctl elect` to expire.
 #[tokio::test]
 async fn leadership_passes_from_killed_etcdctl_to_leasehold() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "election");

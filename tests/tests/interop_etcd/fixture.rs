@@ -1,4 +1,4 @@
-//! A server, and the clients that share a path of it.
+//! A server, and clients that share a lock path.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -27,25 +27,25 @@ pub(crate) fn foreign_path(coordinator: &Coordinator) -> ForeignPath {
     coordinator.at(ClientLayout::EtcdV3, PATH)
 }
 
-/// A program in Go, that is connected.
+/// Starts the Go peer and waits until it is connected.
 pub(crate) async fn go(server: &EtcdServer) -> Worker {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ci/go-peer.sh");
     let built = Command::new(script).stderr(Stdio::inherit()).output().await.expect("ci/go-peer.sh is there");
-    assert!(built.status.success(), "ci/go-peer.sh says why");
+    assert!(built.status.success(), "ci/go-peer.sh failed; see its output");
     let program = String::from_utf8(built.stdout).unwrap();
     let mut worker = Worker::start(program.trim(), [server.endpoint(), TTL.as_secs().to_string()]);
     worker.expect("ready").await;
     worker
 }
 
-/// The client in Go, as `tests/peers/go/go.mod` names it.
+/// Returns the Go client's version from `tests/peers/go/go.mod`.
 pub(crate) fn go_version() -> &'static str {
     let module = include_str!("../../peers/go/go.mod");
     let line = module.lines().find(|line| line.starts_with("require go.etcd.io/etcd/client/v3 "));
-    line.and_then(|line| line.rsplit_once(" v")).expect("go.mod names it").1
+    line.and_then(|line| line.rsplit_once(" v")).expect("go.mod lists the client").1
 }
 
-/// What `etcdctl` is called with, over the current interface.
+/// Returns an `etcdctl` command for the v3 API.
 pub(crate) fn etcdctl(server: &EtcdServer, arguments: &[&str]) -> Command {
     let mut command = Command::new("etcdctl");
     command.env("ETCDCTL_API", "3").arg("--endpoints").arg(server.endpoint()).args(arguments);
@@ -60,8 +60,8 @@ pub(crate) async fn etcdctl_version() -> String {
     text.lines().next().and_then(|line| line.rsplit(' ').next()).expect("a version").to_owned()
 }
 
-/// What the other program answers.
+/// Sends a command to the peer and returns the reply.
 pub(crate) async fn request(worker: &mut Worker, line: &str) -> String {
     worker.send(line).await;
-    worker.line().await.expect("it has ended")
+    worker.line().await.expect("the peer is running")
 }

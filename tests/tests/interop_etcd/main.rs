@@ -1,4 +1,5 @@
-//! Locks and elections that are shared with etcd's own clients: Go's package `concurrency`, `etcdctl`, and the server's lock and election calls.
+//! Locks and elections shared with etcd's own clients: Go's `concurrency` package, `etcdctl`, and
+//! the server's lock and election APIs.
 
 #![cfg(target_os = "linux")]
 

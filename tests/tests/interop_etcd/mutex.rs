@@ -19,7 +19,7 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
     let mutex = foreign_path(&coordinator).mutex().unwrap();
     let mut last = 0;
     for _ in 0..20 {
-        let guard = mutex.try_lock().await.unwrap().expect("Go has released it");
+        let guard = mutex.try_lock().await.unwrap().expect("Go has released the lock");
         assert!(guard.fencing_token().order() > last);
         last = guard.fencing_token().order();
         assert_eq!(request(&mut go, &format!("try {PATH}")).await, "busy");
@@ -28,7 +28,7 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
         assert!(revision > last);
         last = revision;
         assert!(mutex.try_lock().await.unwrap().is_none());
-        let [holder] = &mutex.contenders().await.unwrap()[..] else { panic!("one holds") };
+        let [holder] = &mutex.contenders().await.unwrap()[..] else { panic!("expected a single holder") };
         assert!(holder.holds() && holder.details.is_none());
         assert_eq!(holder.token.order(), revision);
         assert_eq!(request(&mut go, &format!("unlock {PATH}")).await, "unlocked");
@@ -52,7 +52,7 @@ async fn no_increment_is_lost_between_both() {
     }
     let coordinator = coordinator(&server).await;
     let mut tasks = JoinSet::new();
-    // Two of one session: they exclude each other too.
+    // Two tasks of the same session must also exclude each other.
     for _ in 0..2 {
         let (mutex, file) = (foreign_path(&coordinator).mutex().unwrap(), file.clone());
         tasks.spawn(async move {
@@ -85,7 +85,7 @@ async fn holds_of_both_clients_can_be_removed_by_force() {
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
     mutex.force_release("ops").await.unwrap();
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "false");
-    let guard = mutex.try_lock().await.unwrap().expect("it was removed");
+    let guard = mutex.try_lock().await.unwrap().expect("Go's entry was removed");
     let deleted = etcdctl(&server, &["del", "--prefix", PATH]).output().await.unwrap();
     assert!(deleted.status.success());
     let reason = timeout(SOON, guard.lost()).await.unwrap();

@@ -23,7 +23,7 @@ async fn leaders_are_seen_by_both_sides() {
     assert_eq!(request(&mut go, &format!("leader {PATH}")).await, format!("leader ours {order}"));
     leadership.proclaim("ours-2").await.unwrap();
     go.request(&format!("observe {PATH} ours-2"), "observed ").await;
-    // It waits behind us.
+    // Go waits behind leasehold.
     go.send(&format!("campaign {PATH} theirs")).await;
     leadership.resign().await.unwrap();
     let revision: u64 = go.expect("leading ").await.parse().unwrap();
@@ -75,27 +75,27 @@ async fn leadership_alternates_with_go() {
     }
 }
 
-/// Whoever waits is there.
+/// Waits until the second contender has enqueued.
 async fn until_there_are_two(mut count: impl AsyncFnMut() -> usize) {
     let two = async {
         while count().await < 2 {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(SOON, two).await.expect("the other one never comes");
+    timeout(SOON, two).await.expect("the second contender enqueues");
 }
 
 #[tokio::test]
-async fn etcdctl_waits_for_us_and_we_for_it() {
+async fn etcdctl_and_leasehold_wait_for_each_other() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "mutex");
     let server = server().await;
     let coordinator = coordinator(&server).await;
     let mutex = foreign_path(&coordinator).mutex().unwrap();
     let guard = mutex.lock().await.unwrap();
     let mut etcdctl = Worker::spawn(etcdctl(&server, &["lock", "--ttl", "2", PATH]));
-    assert!(timeout(Duration::from_millis(300), etcdctl.line()).await.is_err(), "it waits");
+    assert!(timeout(Duration::from_millis(300), etcdctl.line()).await.is_err(), "etcdctl must wait");
     guard.release().await.unwrap();
-    // It says its key once it holds.
+    // `etcdctl` prints its key once granted.
     etcdctl.expect(&format!("{PATH}/")).await;
     assert!(mutex.try_lock().await.unwrap().is_none());
     etcdctl.terminate();
@@ -110,7 +110,7 @@ async fn lock_alternates_with_etcdctl() {
     let coordinator = coordinator(&server).await;
     let mutex = foreign_path(&coordinator).mutex().unwrap();
     for _ in 0..handover_rounds() {
-        let guard = mutex.try_lock().await.unwrap().expect("it has given it up");
+        let guard = mutex.try_lock().await.unwrap().expect("etcdctl has released the lock");
         let mut command = etcdctl(&server, &["lock", PATH, "true"]);
         let theirs = tokio::spawn(async move { command.output().await.unwrap() });
         until_there_are_two(async || mutex.contenders().await.unwrap().len()).await;
@@ -129,13 +129,13 @@ async fn leadership_alternates_with_etcdctl() {
     let coordinator = coordinator(&server).await;
     let election = foreign_path(&coordinator).election().unwrap();
     for _ in 0..handover_rounds() {
-        let leadership = election.try_campaign("ours").await.unwrap().expect("it has resigned");
+        let leadership = election.try_campaign("ours").await.unwrap().expect("etcdctl has resigned");
         let mut theirs = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
         until_there_are_two(async || election.candidates().await.unwrap().len()).await;
         leadership.resign().await.unwrap();
         theirs.expect("theirs").await;
         assert!(election.try_campaign("ours").await.unwrap().is_none());
-        // It resigns when it is told to end.
+        // `etcdctl` resigns on SIGTERM.
         theirs.terminate();
         assert!(theirs.wait().await.success());
         met.add_acquisitions(2);
@@ -143,7 +143,7 @@ async fn leadership_alternates_with_etcdctl() {
 }
 
 #[tokio::test]
-async fn etcdctl_elects_behind_us_and_shows_us() {
+async fn etcdctl_observes_and_succeeds_a_leasehold_leader() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "election");
     let server = server().await;
     let coordinator = coordinator(&server).await;
@@ -152,7 +152,7 @@ async fn etcdctl_elects_behind_us_and_shows_us() {
     let mut listener = Worker::spawn(etcdctl(&server, &["elect", "--listen", PATH]));
     listener.expect("ours").await;
     let mut candidate = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
-    assert!(timeout(Duration::from_millis(300), candidate.line()).await.is_err(), "it waits");
+    assert!(timeout(Duration::from_millis(300), candidate.line()).await.is_err(), "etcdctl must wait");
     leadership.resign().await.unwrap();
     candidate.expect("theirs").await;
     assert_eq!(election.leader().await.unwrap().expect("it leads").value(), b"theirs");

@@ -1,4 +1,4 @@
-//! Holders that are killed or stopped.
+//! Killed or paused holders.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ with_both!(
     paused_peer_loses_its_lock,
 );
 
-/// How long the other programs wait, in milliseconds.
+/// The peers' acquisition timeout, in milliseconds.
 const PEER_TIMEOUT_MS: u32 = 30_000;
 
-/// A process of ours that holds.
+/// Starts a leasehold process and waits until it holds the lock.
 async fn holder(endpoint: &str, layout: ClientLayout, path: &str, recipe: &str) -> Worker {
     let program = env!("CARGO_BIN_EXE_leasehold-test-foreign-path-worker");
     let url = format!("zookeeper://{endpoint}/leasehold?ttl={}ms", TTL.as_millis());
@@ -85,7 +85,7 @@ async fn leadership_passes_from_killed_leasehold_to_peer(layout: ClientLayout) {
     interop.add_acquisitions(2);
 }
 
-/// Stopped and not killed: what it sends when it runs again is a dead session's.
+/// After the pause, the process sends requests for an expired session.
 async fn paused_peer_loses_its_lock(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
     let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
@@ -94,7 +94,7 @@ async fn paused_peer_loses_its_lock(layout: ClientLayout) {
     peer.send(&format!("acquire mutex {path} {}", PEER_TIMEOUT_MS)).await;
     stopped.pause();
     assert_eq!(peer.line().await, "got");
-    // It is told that it has lost it, and takes it from nobody.
+    // The resumed process notices the loss and does not affect the new holder.
     stopped.resume();
     stopped.close_input();
     assert!(!stopped.wait().await.success(), "its release fails");
@@ -102,7 +102,7 @@ async fn paused_peer_loses_its_lock(layout: ClientLayout) {
     let mutex = ours.at(layout, &path).mutex().unwrap();
     assert!(mutex.try_lock().await.unwrap().is_none());
 
-    // The other way round: theirs is stopped, and ours follows.
+    // The reverse: the peer is paused, and leasehold takes over.
     let waiting = tokio::spawn({
         let mutex = mutex.clone();
         async move { mutex.lock().await.unwrap() }
@@ -131,7 +131,7 @@ mod semaphore {
         let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
         let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
         assert_eq!(holds.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
-        // Between the two steps: it is first in line, and has its node among the permits.
+        // The waiting peer is between the two steps: it holds the gate lock and has a permit node.
         waits.send(&format!("acquire semaphore-1 {path} 20000")).await;
         wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
         let waiting = tokio::spawn({
@@ -155,7 +155,7 @@ mod semaphore {
         let program = env!("CARGO_BIN_EXE_leasehold-test-foreign-path-worker");
         let url = format!("zookeeper://{endpoint}/leasehold?ttl={}ms", TTL.as_millis());
         let mut waits = Worker::start(program, [url.as_str(), "curator", &path, "semaphore"]);
-        // First in line, with nothing among the permits.
+        // The waiter holds the gate lock but has no permit node.
         wait_for_semaphore_nodes(&outside, &path, 1, 1).await;
         assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 200")).await, "busy");
         peer.send(&format!("acquire semaphore-1 {path} {}", PEER_TIMEOUT_MS)).await;

@@ -1,4 +1,4 @@
-//! Both languages, one election.
+//! An election shared with Curator or kazoo.
 
 use leasehold::{ClientLayout, ErrorKind};
 use leasehold_testkit::interop::handover_rounds;
@@ -6,9 +6,9 @@ use leasehold_testkit::interop::handover_rounds;
 use crate::fixture::*;
 use crate::peer::Peer;
 
-with_both!(each_sees_the_other_lead, leadership_alternates_between_clients);
+with_both!(both_clients_see_the_same_leader, leadership_alternates_between_clients);
 
-async fn each_sees_the_other_lead(layout: ClientLayout) {
+async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     let endpoint = server().await.endpoint();
     let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
     let mut interop = peer.record_interop("election");
@@ -47,7 +47,7 @@ async fn each_sees_the_other_lead(layout: ClientLayout) {
     assert_eq!(peer.request("lead 300").await, "waiting");
     let proclaimed = leadership.proclaim("ours-too").await;
     if layout == ClientLayout::Curator {
-        // Its latch would wait for ever.
+        // After a proclamation, Curator's `LeaderLatch` would wait forever.
         assert_eq!(proclaimed.unwrap_err().kind(), ErrorKind::Unsupported);
         assert_eq!(peer.request("leader").await, "ours");
         assert_eq!(peer.request("participants").await, "ours again");

@@ -1,4 +1,4 @@
-//! A server, and short ways to use it.
+//! A shared server and test helpers.
 
 use std::time::Duration;
 
@@ -15,40 +15,40 @@ use zookeeper_client::{Acls, Client, CreateMode, Error};
 pub(crate) const TTL: Duration = Duration::from_secs(4);
 pub(crate) const TICK: Duration = Duration::from_millis(500);
 
-/// A server for tests that do it no harm.
+/// Returns the shared server. Tests must not disrupt it.
 pub(crate) async fn server() -> &'static ZooKeeperServer {
     static SERVER: OnceCell<ZooKeeperServer> = OnceCell::const_new();
     SERVER.get_or_init(|| ZooKeeperServer::start(ServerOptions::default())).await
 }
 
-/// Ours, with a session of its own.
+/// Returns a coordinator with its own session.
 pub(crate) async fn coordinator(endpoint: &str) -> Coordinator {
     let backend = ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap();
     Coordinator::builder(backend).ttl(TTL).request_timeout(Duration::from_secs(5)).connect().await.unwrap()
 }
 
-/// A path that no other test uses.
+/// Returns a unique path.
 pub(crate) fn path() -> String {
     format!("/app-{}/lock", AttemptIds::new().unwrap().next())
 }
 
-/// A client that looks at the server from outside.
+/// Returns a client that bypasses the backend.
 pub(crate) async fn raw_client(endpoint: &str) -> Client {
     Client::connect(endpoint).await.unwrap()
 }
 
-/// Creates a directory, as an administrator may.
+/// Creates a persistent directory.
 pub(crate) async fn directory(outside: &Client, path: &str) {
     outside.mkdir(path, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
 }
 
-/// Creates a node as somebody may who is not of the layout.
+/// Creates an ephemeral node with any name, regardless of the layout.
 pub(crate) async fn create_foreign_node(outside: &Client, path: &str, name: &str) {
     let options = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
     outside.create(&format!("{path}/{name}"), &[], &options).await.unwrap();
 }
 
-/// The names in a directory; none if the server has reaped it.
+/// Lists a directory. Returns no names if the server has deleted the directory.
 pub(crate) async fn children(outside: &Client, path: &str) -> Vec<String> {
     match outside.list_children(path).await {
         Err(Error::NoNode) => Vec::new(),
@@ -56,7 +56,7 @@ pub(crate) async fn children(outside: &Client, path: &str) -> Vec<String> {
     }
 }
 
-/// Waits until a semaphore of Curator's has so many nodes at its gate lock, and among its permits.
+/// Waits until a Curator semaphore has `locks` gate lock nodes and `leases` permit nodes.
 pub(crate) async fn wait_for_semaphore_nodes(outside: &Client, path: &str, locks: usize, leases: usize) {
     let is_so = async {
         loop {
@@ -69,10 +69,10 @@ pub(crate) async fn wait_for_semaphore_nodes(outside: &Client, path: &str, locks
     };
     tokio::time::timeout(Duration::from_secs(10), is_so)
         .await
-        .unwrap_or_else(|_| panic!("never {locks} at the entrance and {leases} permits"));
+        .unwrap_or_else(|_| panic!("expected {locks} gate lock nodes and {leases} permit nodes"));
 }
 
-/// Waits until a directory has so many nodes.
+/// Waits until a directory has `count` nodes.
 pub(crate) async fn wait_for_children(outside: &Client, path: &str, count: usize) {
     let is_so = async {
         while children(outside, path).await.len() != count {
@@ -82,7 +82,7 @@ pub(crate) async fn wait_for_children(outside: &Client, path: &str, count: usize
     soon(is_so).await;
 }
 
-/// Whether a node's name is of the layout.
+/// Returns `true` if a node's name follows the layout.
 pub(crate) fn matches_layout(layout: ClientLayout, name: &str, word: &str) -> bool {
     let hex = |text: &str| text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     let parts = match layout {
@@ -94,7 +94,7 @@ pub(crate) fn matches_layout(layout: ClientLayout, name: &str, word: &str) -> bo
     hex(&uuid.replace('-', "")) && sequence.len() == 10 && sequence.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// The same cases with each library's program: a module each.
+/// Generates each test for both Curator and kazoo, in separate modules.
 macro_rules! with_both {
     ($($case:ident),+ $(,)?) => {
         mod curator {

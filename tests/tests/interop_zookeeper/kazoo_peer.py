@@ -1,4 +1,4 @@
-"""A program that uses kazoo's recipes, and does what the lines of its standard input say: a line in, a line out.
+"""A peer that uses kazoo's recipes. Reads one command per line and prints one reply per line.
 
     kazoo_peer.py ENDPOINT SESSION-TIMEOUT-MS
 """
@@ -21,7 +21,7 @@ resigns = threading.Event()
 
 
 def lock(kind, path):
-    """A lock's object has one UUID for all of its acquisitions, so each is one object."""
+    """Returns a cached lock object, because kazoo identifies a contender by the object's UUID."""
     return locks.setdefault((kind, path), recipes[kind](path, "kazoo"))
 
 
@@ -35,7 +35,7 @@ def acquire(kind, path, patience):
 
 
 def increment(kind, path, file, times):
-    """Adds 1 to the number in a file, each time under the lock, by a read and a write apart."""
+    """Increments the number in a file under the lock, with a separate read and write."""
     for _ in range(int(times)):
         with lock(kind, path):
             with open(file) as old:
@@ -47,7 +47,7 @@ def increment(kind, path, file, times):
 
 
 def stand(path, identifier):
-    """Runs for the leadership on a thread of its own, and leads until it is told to resign."""
+    """Campaigns on a separate thread, and leads until the `resign` command."""
     global election
     election = client.Election(path, identifier)
     leads.clear()

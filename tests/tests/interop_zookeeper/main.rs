@@ -1,4 +1,4 @@
-//! One lock between ours and other languages' clients of ZooKeeper: Curator in Java, kazoo in Python.
+//! Locks shared with other ZooKeeper clients: Curator (Java) and kazoo (Python).
 
 mod deaths;
 mod elections;

@@ -1,4 +1,4 @@
-//! Both languages, one mutex.
+//! A mutex shared with Curator or kazoo.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::peer::Peer;
 with_both!(
     clients_exclude_each_other,
     lock_alternates_between_clients,
-    no_increment_is_lost_between_many_of_both
+    no_increment_is_lost_across_many_clients
 );
 
 async fn clients_exclude_each_other(layout: ClientLayout) {
@@ -31,7 +31,7 @@ async fn clients_exclude_each_other(layout: ClientLayout) {
     assert_eq!(guard.fencing_token().order(), stat.czxid.cast_unsigned());
     assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "busy");
     assert_eq!(peer.request(&format!("acquire mutex {path} 300")).await, "busy");
-    // It waits, and is woken by the release.
+    // The peer waits until the release.
     peer.send(&format!("acquire mutex {path} 10000")).await;
     sleep(Duration::from_millis(300)).await;
     assert!(guard.is_held());
@@ -42,7 +42,7 @@ async fn clients_exclude_each_other(layout: ClientLayout) {
     assert!(mutex.try_lock().await.unwrap().is_none());
     assert!(mutex.try_lock_for(Duration::from_secs(2)).await.unwrap().is_none());
     let seen = mutex.contenders().await.unwrap();
-    assert!(seen.len() == 1 && seen[0].details.is_none(), "of a stranger nothing is known: {seen:?}");
+    assert!(seen.len() == 1 && seen[0].details.is_none(), "a foreign entry has no details: {seen:?}");
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
     sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
@@ -63,7 +63,7 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     let (acquire, release) = (format!("acquire mutex {path} 0"), format!("release mutex {path}"));
     let mut last = None;
     for _ in 0..handover_rounds() {
-        let guard = mutex.try_lock().await.unwrap().expect("the other has released it");
+        let guard = mutex.try_lock().await.unwrap().expect("the peer has released the lock");
         assert!(last < Some(guard.fencing_token()));
         last = Some(guard.fencing_token());
         assert_eq!(peer.request(&acquire).await, "busy");
@@ -75,7 +75,7 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     }
 }
 
-async fn no_increment_is_lost_between_many_of_both(layout: ClientLayout) {
+async fn no_increment_is_lost_across_many_clients(layout: ClientLayout) {
     const TIMES: usize = 100;
     let endpoint = server().await.endpoint();
     let path = path();
@@ -90,7 +90,7 @@ async fn no_increment_is_lost_between_many_of_both(layout: ClientLayout) {
     }
     let mut tasks = JoinSet::new();
     for _ in 0..2 {
-        // Of each session's two tasks one stands behind the other as it does behind strangers.
+        // Two tasks of the same session queue like separate clients.
         let mutex = coordinator(&endpoint).await.at(layout, &path).mutex().unwrap();
         for _ in 0..2 {
             let (mutex, file) = (mutex.clone(), file.clone());

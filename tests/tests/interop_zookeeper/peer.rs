@@ -1,4 +1,4 @@
-//! A program in another language that uses its own library's recipes.
+//! The Curator and kazoo peer processes.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -10,7 +10,7 @@ use tokio::process::Command;
 
 use crate::fixture::TTL;
 
-/// A program of one library; it is connected.
+/// A connected peer process.
 pub(crate) struct Peer {
     library: &'static str,
     version: String,
@@ -23,7 +23,8 @@ impl Peer {
         let (library, mut worker) = match layout {
             ClientLayout::Curator => {
                 let class_path = run_build_script("curator-peer.sh").await;
-                // It lives for seconds: compiling it well costs more processor than it saves.
+                // The process runs for seconds, so full JIT compilation costs more CPU than it
+                // saves.
                 let options = ["-Xmx64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"];
                 let quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";
                 let java = std::env::var_os("LEASEHOLD_JAVA_BIN").unwrap_or_else(|| "java".into());
@@ -39,13 +40,13 @@ impl Peer {
                     Worker::start(interpreter, [program.to_str().unwrap(), endpoint, &timeout]),
                 )
             }
-            other => panic!("{other} is no profile of ZooKeeper"),
+            other => panic!("{other} is not a ZooKeeper layout"),
         };
         let version = worker.expect("ready").await;
         Self { library, version, worker }
     }
 
-    /// At the head of a test that shares `recipe` with it.
+    /// Records that this test shares `recipe` with the peer. Call at the start of the test.
     pub(crate) fn record_interop(&self, recipe: &str) -> InteropRecorder {
         interop::record_interop(self.library, &self.version, recipe)
     }
@@ -55,10 +56,10 @@ impl Peer {
     }
 
     pub(crate) async fn line(&mut self) -> String {
-        self.worker.line().await.expect("it has ended")
+        self.worker.line().await.expect("the peer is running")
     }
 
-    /// What it answers.
+    /// Sends a command and returns the reply.
     pub(crate) async fn request(&mut self, line: &str) -> String {
         self.send(line).await;
         self.line().await
@@ -81,11 +82,11 @@ fn here() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// What one of the scripts in `ci` makes, or finds.
+/// Runs a script in `ci` and returns the path it prints.
 async fn run_build_script(script: &str) -> String {
     let script = here().join("../ci").join(script);
     let made = Command::new(&script).stderr(Stdio::inherit()).output().await;
     let made = made.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
-    assert!(made.status.success(), "{} says why", script.display());
+    assert!(made.status.success(), "{} failed; see its output", script.display());
     String::from_utf8(made.stdout).unwrap().trim().to_owned()
 }

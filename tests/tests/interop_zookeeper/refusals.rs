@@ -37,7 +37,7 @@ async fn foreign_node_is_named_in_the_error_and_no_entry_stays() {
             assert!(error.to_string().contains(stranger), "{error}");
         }
         assert_eq!(children(&outside, &path).await, [stranger]);
-        // It can be used once that has gone.
+        // The lock works once the foreign node is deleted.
         outside.delete(&format!("{path}/{stranger}"), None).await.unwrap();
         mutex.lock().await.unwrap().release().await.unwrap();
     }
@@ -69,7 +69,8 @@ async fn real_programs_of_both_libraries_are_not_mixed() {
         assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got");
         let error = ours.at(layout, &path).mutex().unwrap().lock().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
-        // Nor do a mutex, a read/write lock and an election of one library go together where it tells them apart.
+        // Different recipes cannot share a path either, if the library names their nodes
+        // differently.
         let election = ours.at(other, &path).election().unwrap();
         let stood = election.try_campaign("ours").await.map(|leadership| leadership.is_some());
         match other {
@@ -79,7 +80,8 @@ async fn real_programs_of_both_libraries_are_not_mixed() {
     }
 }
 
-/// Neither sees the other then, so who is there first is not kept from what it holds; but nobody is granted any more.
+/// The late client ignores the existing nodes. The holder keeps its lock, but leasehold makes no
+/// further grants.
 #[tokio::test]
 async fn real_programs_of_another_library_that_come_later_end_the_wait() {
     let endpoint = server().await.endpoint();
@@ -96,7 +98,11 @@ async fn real_programs_of_another_library_that_come_later_end_the_wait() {
         });
         wait_for_children(&outside, &path, 2).await;
         let mut peer = Peer::start(other, &endpoint).await;
-        assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got", "it does not see ours");
+        assert_eq!(
+            peer.request(&format!("acquire mutex {path} 0")).await,
+            "got",
+            "the peer ignores leasehold's node"
+        );
         let error = mutex.try_lock().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
         guard.release().await.unwrap();

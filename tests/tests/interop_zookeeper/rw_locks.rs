@@ -1,4 +1,4 @@
-//! Both languages, one read/write lock.
+//! A read/write lock shared with Curator or kazoo.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ async fn readers_share_and_writers_do_not(layout: ClientLayout) {
     assert!(lock.try_read().await.unwrap().is_none());
     assert!(lock.try_write().await.unwrap().is_none());
     assert_eq!(peer.request(&format!("release write {path}")).await, "released");
-    lock.try_write().await.unwrap().expect("nobody is there").release().await.unwrap();
+    lock.try_write().await.unwrap().expect("the lock is free").release().await.unwrap();
     interop.add_acquisitions(7);
 }
 
@@ -66,7 +66,7 @@ async fn readers_stand_behind_a_writer_that_waits(layout: ClientLayout) {
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let lock = ours.at(layout, &path).rw_lock().unwrap();
 
-    // Theirs waits for our reader; ours does not pass it.
+    // The peer's writer waits for a reader. A later leasehold reader does not overtake the writer.
     let reader = lock.read().await.unwrap();
     writes.send(&format!("acquire write {path} 10000")).await;
     wait_for_children(&outside, &path, 2).await;
@@ -83,7 +83,7 @@ async fn readers_stand_behind_a_writer_that_waits(layout: ClientLayout) {
     assert_eq!(writes.request(&format!("release write {path}")).await, "released");
     let reader = soon(waiting).await.unwrap();
 
-    // Ours waits; theirs does not pass it.
+    // The reverse: the peer's reader does not overtake a waiting leasehold writer.
     let waiting = tokio::spawn({
         let lock = lock.clone();
         async move { lock.write().await.unwrap() }
@@ -109,13 +109,13 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     let [read_no_more, write_no_more] = ["read", "write"].map(|kind| format!("release {kind} {path}"));
     let mut last = None;
     for _ in 0..handover_rounds() / 2 {
-        let writer = lock.try_write().await.unwrap().expect("the other has released it");
+        let writer = lock.try_write().await.unwrap().expect("the peer has released the lock");
         assert!(last < Some(writer.fencing_token()));
         assert_eq!(peer.request(&read).await, "busy");
         writer.release().await.unwrap();
         assert_eq!(peer.request(&read).await, "got");
         assert!(lock.try_write().await.unwrap().is_none());
-        let reader = lock.try_read().await.unwrap().expect("readers share it");
+        let reader = lock.try_read().await.unwrap().expect("readers share the lock");
         last = Some(reader.fencing_token());
         assert_eq!(peer.request(&read_no_more).await, "released");
         reader.release().await.unwrap();
@@ -126,7 +126,7 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     }
 }
 
-/// Theirs write by the write lock; so do ours, and ours read, too.
+/// Both clients write under the write lock, and leasehold also reads.
 async fn no_reader_sees_a_partial_write(layout: ClientLayout) {
     const TIMES: usize = 60;
     let endpoint = server().await.endpoint();
@@ -146,7 +146,7 @@ async fn no_reader_sees_a_partial_write(layout: ClientLayout) {
                 if writes {
                     let guard = soon(lock.write()).await.unwrap();
                     let number: usize = read().parse().unwrap();
-                    // As a file that is written anew is for a moment.
+                    // Simulate a partial write.
                     std::fs::write(&file, "").unwrap();
                     tokio::task::yield_now().await;
                     std::fs::write(&file, (number + 1).to_string()).unwrap();
@@ -155,7 +155,7 @@ async fn no_reader_sees_a_partial_write(layout: ClientLayout) {
                     let guard = soon(lock.read()).await.unwrap();
                     let before = read();
                     sleep(Duration::from_millis(1)).await;
-                    assert!(!before.is_empty() && before == read(), "a writer was there");
+                    assert!(!before.is_empty() && before == read(), "the file changed under a read lock");
                     soon(guard.release()).await.unwrap();
                 }
             }
@@ -176,15 +176,15 @@ async fn downgrade_is_unsupported(layout: ClientLayout) {
     assert!(error.to_string().contains(&path), "{error}");
 }
 
-/// Newer Curators let who holds the write lock take the read lock, too, by a node in the writer's place, and then give up the first.
-/// Debian's is too old for that.
+/// Newer Curator versions downgrade: they create a read node at the writer's position, then delete
+/// the write node. Debian's version is too old, so the test simulates this.
 #[tokio::test]
 async fn a_writer_that_becomes_a_reader_is_waited_for() {
     const WRITER: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-__WRIT__0000000000";
     const READER: &str = "_c_7c9e6679-7425-40de-944b-e07fc1f90ae7-__READ__0000000000";
     let endpoint = server().await.endpoint();
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
-    // What was seen of the queue is believed for a moment, which this is shorter and longer than.
+    // A queue listing is cached briefly. Try pauses both shorter and longer than this time.
     for pause in [0, 5, 10, 20, 30, 40, 80] {
         let path = path();
         directory(&outside, &path).await;

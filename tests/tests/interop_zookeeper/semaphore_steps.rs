@@ -1,4 +1,4 @@
-//! A permit of Curator's semaphore is had in two steps: what is left when one of them does not come to its end.
+//! Interruptions of the two steps of Curator's semaphore: the gate lock and the permit.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn cancellation_between_the_steps_leaves_nothing() {
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
     assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
-    // One is first in line and the other behind it; both are dropped, in either order.
+    // Cancel the holder of the gate lock and its successor, in both orders.
     for first in [0, 1] {
         let mut both = [waiting(&semaphore), waiting(&semaphore)];
         wait_for_semaphore_nodes(&outside, &path, 2, 1).await;
@@ -41,14 +41,14 @@ async fn cancellation_between_the_steps_leaves_nothing() {
     assert!(semaphore.try_acquire_for(Duration::from_secs(2)).await.unwrap().is_none());
     wait_for_semaphore_nodes(&outside, &path, 0, 1).await;
     assert_eq!(peer.request(&format!("release semaphore-1 {path}")).await, "released");
-    semaphore.try_acquire().await.unwrap().expect("nobody is there").release().await.unwrap();
+    semaphore.try_acquire().await.unwrap().expect("the permit is free").release().await.unwrap();
     wait_for_semaphore_nodes(&outside, &path, 0, 0).await;
     assert_eq!(semaphore.stats().cancelled, 4);
     interop.add_acquisitions(2);
 }
 
 #[tokio::test]
-async fn dropped_at_whatever_moment_it_leaves_nothing() {
+async fn cancellation_at_any_moment_leaves_no_node() {
     let endpoint = server().await.endpoint();
     let (ours, outside, path) = (coordinator(&endpoint).await, raw_client(&endpoint).await, path());
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
@@ -76,15 +76,15 @@ async fn contender_with_unnoticed_entry_loss_does_not_block() {
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
     let held = semaphore.acquire().await.unwrap();
-    // Theirs is first in line, and waits with a node among the permits. Then it is put out of the line, as if it had been stopped for
-    // longer than its session lasts before it made that node.
+    // The peer holds the gate lock and waits with a permit node. Delete its gate lock node, as if
+    // its session had expired in a pause before the permit node was created.
     peer.send(&format!("acquire semaphore-1 {path} 20000")).await;
     wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
     let place = children(&outside, &format!("{path}/locks")).await.remove(0);
     outside.delete(&format!("{path}/locks/{place}"), None).await.unwrap();
     let behind = waiting(&semaphore);
     wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
-    // Had ours a node there too, theirs would now wait for it to go, and ours for theirs.
+    // If leasehold's waiter had a permit node too, the two waiters would deadlock.
     held.release().await.unwrap();
     assert_eq!(peer.line().await, "got");
     sleep(Duration::from_millis(200)).await;
@@ -108,14 +108,14 @@ async fn removed_waiter_enqueues_again() {
     peer.send(&format!("acquire semaphore-1 {path} 20000")).await;
     wait_for_semaphore_nodes(&outside, &path, 2, 1).await;
     outside.delete(&format!("{path}/locks/{place}"), None).await.unwrap();
-    // Behind theirs now, which is first and so has its node among the permits.
+    // The waiter re-enqueues behind the peer, which gets the gate lock and creates a permit node.
     wait_for_semaphore_nodes(&outside, &path, 2, 2).await;
     held.release().await.unwrap();
     assert_eq!(peer.line().await, "got");
     assert!(!first.is_finished());
     assert_eq!(peer.request(&format!("release semaphore-1 {path}")).await, "released");
     let permit = soon(first).await.unwrap();
-    // And a permit that is taken away is lost.
+    // A permit is lost when its node is deleted.
     let node = children(&outside, &format!("{path}/leases")).await.remove(0);
     outside.delete(&format!("{path}/leases/{node}"), None).await.unwrap();
     assert_eq!(soon(permit.lost()).await, LossReason::EntryRemoved);
@@ -139,13 +139,13 @@ async fn a_session_that_ends_in_either_step_is_never_a_grant() {
         let stat = outside.check_stat(&format!("{path}/{directory}/{}", nodes[0])).await.unwrap().unwrap();
         format!("{:#x}", stat.ephemeral_owner)
     };
-    // The one that waits for a permit goes to the line's end, in its next session; so the other is first, and loses its own.
+    // End the session of the gate lock's holder twice. Each waiter re-enqueues with a new session.
     for _ in 0..2 {
         end_zookeeper_session(&endpoint, &owner("locks").await).await.unwrap();
         wait_for_semaphore_nodes(&outside, &path, 2, 1).await;
         assert!(held.is_held() && !waits.is_finished() && !in_line.is_finished());
     }
-    // So does the holder, and is told.
+    // The permit's holder also loses its session, and is notified.
     end_zookeeper_session(&endpoint, &owner("leases").await).await.unwrap();
     assert_eq!(soon(held.lost()).await, LossReason::SessionEnded);
     let permit = soon(waits).await.unwrap();

@@ -1,4 +1,4 @@
-//! Both languages, one semaphore: Curator's `InterProcessSemaphoreV2`.
+//! A semaphore shared with Curator's `InterProcessSemaphoreV2`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,10 +27,10 @@ async fn permit_holder_excludes_the_other_client() {
     assert!(nodes.len() == 1 && matches_layout(CURATOR, &nodes[0], "-lease-"), "{nodes:?}");
     let stat = outside.check_stat(&format!("{path}/leases/{}", nodes[0])).await.unwrap().unwrap();
     assert_eq!(permit.fencing_token().order(), stat.czxid.cast_unsigned());
-    assert_eq!(children(&outside, &format!("{path}/locks")).await, [""; 0], "the entrance is free");
+    assert_eq!(children(&outside, &format!("{path}/locks")).await, [""; 0], "the gate lock is free");
     assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 0")).await, "busy");
     assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 300")).await, "busy");
-    // It waits, and is woken by the release.
+    // The peer waits until the release.
     peer.send(&format!("acquire semaphore-1 {path} 10000")).await;
     sleep(Duration::from_millis(300)).await;
     assert!(permit.is_held());
@@ -46,7 +46,7 @@ async fn permit_holder_excludes_the_other_client() {
     });
     sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
-    assert_eq!(children(&outside, &format!("{path}/leases")).await.len(), 1, "ours waits outside");
+    assert_eq!(children(&outside, &format!("{path}/leases")).await.len(), 1, "the waiter has no permit node");
     assert_eq!(peer.request(&format!("release semaphore-1 {path}")).await, "released");
     let permit = soon(waiting).await.unwrap();
     assert!(permit.fencing_token() > token);
@@ -69,7 +69,7 @@ async fn permit_alternates_between_clients() {
     let (acquire, release) = (format!("acquire semaphore-1 {path} 0"), format!("release semaphore-1 {path}"));
     let mut last = None;
     for _ in 0..handover_rounds() {
-        let permit = semaphore.try_acquire().await.unwrap().expect("the other has released it");
+        let permit = semaphore.try_acquire().await.unwrap().expect("the peer has released the permit");
         assert!(last < Some(permit.fencing_token()));
         last = Some(permit.fencing_token());
         assert_eq!(peer.request(&acquire).await, "busy");
@@ -93,7 +93,7 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
         peers.push(peer);
     }
     let mut interop = peers[0].record_interop(RECIPE);
-    // Each of the two keeps its first permit until it has seen three in use.
+    // Each peer keeps its first permit until it has seen three in use.
     let two = soon(async {
         loop {
             let held = files(dir.path());
@@ -117,7 +117,7 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
     third.release().await.unwrap();
     let mut tasks = JoinSet::new();
     for session in 0..2 {
-        // Of each session's two tasks one stands behind the other as it does behind strangers.
+        // Two tasks of the same session queue like separate clients.
         let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
         for task in 0..2 {
             let file = dir.path().join(format!("ours-{session}-{task}"));
@@ -130,7 +130,7 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
         let seen = line.strip_prefix("crowded ").unwrap_or_else(|| panic!("{line}"));
         most = most.max(seen.parse().unwrap());
     }
-    assert_eq!(most, 3, "of those who held at once");
+    assert_eq!(most, 3, "maximum of concurrent holders");
     interop.add_acquisitions(6 * TIMES as u64 + 1);
 }
 
@@ -138,7 +138,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().path()).collect()
 }
 
-/// Puts a file into a directory each time it holds, and answers how many it has seen there at most.
+/// Creates a file during each hold, and returns the highest number of files seen.
 async fn max_concurrent_holders(semaphore: Semaphore, dir: PathBuf, file: PathBuf, times: usize) -> usize {
     let mut most = 0;
     for _ in 0..times {
@@ -185,7 +185,7 @@ async fn first_come_first_served_across_clients() {
 }
 
 #[tokio::test]
-async fn permits_that_are_free_are_had_one_by_one() {
+async fn permits_are_acquired_only_singly() {
     let endpoint = server().await.endpoint();
     let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
     let mut interop = peer.record_interop(RECIPE);
@@ -204,7 +204,7 @@ async fn permits_that_are_free_are_had_one_by_one() {
     more.release().await.unwrap();
     interop.add_acquisitions(5);
 
-    // Theirs take them one by one and can stand there with half of them; ours do not.
+    // Curator acquires several permits singly, and can block while holding some. leasehold refuses.
     for error in [
         semaphore.acquire_many(2).await.map(drop).unwrap_err(),
         semaphore.try_acquire_many(3).await.map(drop).unwrap_err(),

@@ -1,5 +1,5 @@
-//! Directories whose sequence runs out. The server's counter sticks at the end of its 32 bits, and gives negative numbers to those that
-//! are in its pipeline at once; other clients compare them as text.
+//! Overflow of a directory's sequence counter. The counter stops at `i32::MAX`, and concurrently
+//! pipelined requests get negative numbers. Other clients compare the numbers as text.
 
 use std::time::Duration;
 
@@ -17,15 +17,15 @@ with_both!(
     only_peers_acquire_at_sequence_overflow
 );
 
-/// The last number that an entry of ours may have.
+/// The highest sequence number that leasehold accepts for its own entries.
 const LAST: i32 = i32::MAX - (1 << 24);
 
-/// A server in which the next number of a directory is that.
+/// Starts a server on which the next sequence number of `path` is `counter`.
 async fn server_at(path: &str, counter: i32) -> ZooKeeperServer {
     let plain = PLAIN_SNAPSHOTS.iter().fold(ServerOptions::default(), |options, arg| options.arg(arg));
     let server = ZooKeeperServer::start(plain).await;
     directory(&raw_client(&server.endpoint()).await, path).await;
-    server.restart().await; // it writes a snapshot as it starts
+    server.restart().await; // writes a snapshot at startup
     server.kill().await;
     set_counter(&server.dir().join("data"), path, counter);
     server.restart().await;
@@ -91,7 +91,7 @@ async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
         assert_refused(error, &path);
     }
     assert_eq!(children(&outside, &path).await, [""; 0]);
-    // Another directory is as good as any.
+    // Another directory still works.
     let next = ours.at(layout, format!("{path}-2")).mutex().unwrap();
     next.lock().await.unwrap().release().await.unwrap();
 }
@@ -106,19 +106,20 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
     let at = ours.at(layout, &path);
     let mutex = at.mutex().unwrap();
     let (acquire, release) = (format!("acquire mutex {path} 0"), format!("release mutex {path}"));
-    // The last number before the end, and the one at which the counter sticks.
+    // These nodes get `i32::MAX - 1` and `i32::MAX`, where the counter stops.
     assert_eq!(first.request(&acquire).await, "got");
     assert_eq!(second.request(&acquire).await, "busy");
     for holder in [1, 2] {
         assert!(mutex.try_lock().await.unwrap().is_none(), "{holder}");
         assert_refused(mutex.lock().await.map(drop).unwrap_err(), &path);
-        assert_eq!(children(&outside, &path).await.len(), 1, "nothing of ours");
+        assert_eq!(children(&outside, &path).await.len(), 1, "leasehold left a node");
         if holder == 1 {
             assert_eq!(first.request(&release).await, "released");
             assert_eq!(second.request(&acquire).await, "got");
         }
     }
-    // From here on every number is the same. Kazoo takes none for smaller, and both hold; Curator goes by the order of the listing.
+    // All further numbers are equal. Kazoo finds no predecessor, so both peers hold the lock.
+    // Curator uses the order of the listing.
     let both = first.request(&acquire).await == "got";
     assert!(both || layout == ClientLayout::Curator);
     assert_refused(mutex.lock().await.map(drop).unwrap_err(), &path);
@@ -130,7 +131,7 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
     if layout == ClientLayout::Kazoo {
         for peer in [&mut first, &mut second] {
             assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
-            assert_eq!(peer.request("lead 10000").await, "leading", "with another one that leads");
+            assert_eq!(peer.request("lead 10000").await, "leading", "both peers lead at once");
         }
         let election = at.election().unwrap();
         assert!(election.try_campaign("ours").await.unwrap().is_none());

@@ -15,7 +15,7 @@ async fn holder_receives_the_release_request(service: Service) {
     c.wait_for_queue("mutex", "users", &[a.holder_label(), b.waiter_label()]).await;
     c.request_expecting("x admin ask mutex users deployment", "asked 1").await;
     assert_eq!(a.receive("m").await, "asked deployment");
-    // It is a request and no more.
+    // A release request does not end the hold.
     c.wait_for_queue("mutex", "users", &[a.holder_label(), b.waiter_label()]).await;
     c.request_expecting("m mutex try users", "busy").await;
     a.request_expecting("m release", "released").await;
@@ -29,7 +29,7 @@ async fn holder_receives_the_release_request(service: Service) {
     assert_eq!(b.receive("r").await, "asked deployment");
 }
 
-/// A holder on a slow machine finds its entry removed before it has read why.
+/// Accepts both reasons: a slow holder may see its entry removed before reading the cause.
 fn is_forced_loss(lost: &str) -> bool {
     matches!(lost, "lost ForceReleased" | "lost EntryRemoved")
 }
@@ -48,7 +48,7 @@ async fn a_lock_is_taken_from_another_process(service: Service) {
     c.wait_for_queue("mutex", "users", &[b.holder_label()]).await;
     b.request_expecting("m release", "released").await;
     c.request_expecting("x admin force_release mutex users ops", "released WasFree").await;
-    // So is a leadership, whose session goes on.
+    // A leadership can also be released by force while its session stays alive.
     a.acquire("l election campaign one alice").await;
     c.request_expecting("x admin force_release election one ops", "released ByForce").await;
     assert!(is_forced_loss(&a.receive("l").await));
@@ -57,7 +57,7 @@ async fn a_lock_is_taken_from_another_process(service: Service) {
 }
 
 async fn a_lock_is_taken_from_a_process_that_is_stopped(service: Service) {
-    // It would hold the lock for longer than the test waits for anything.
+    // A long TTL, so that expiry does not free the lock during the test.
     let mut a = service.process(4 * LONG_TTL).await;
     let [mut b, mut c] = service.processes(SHORT_TTL).await;
     let first = a.acquire("m mutex lock users").await;

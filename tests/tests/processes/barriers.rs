@@ -15,7 +15,7 @@ async fn barrier_outlives_the_process_that_set_it(service: Service) {
     c.request_expecting("x barrier is_set migrated", "true").await;
     c.send("w barrier wait migrated").await;
     a.kill().await;
-    // For longer than the session of the one that set it lives.
+    // Wait until the killed process's session has expired.
     b.expect_silence("w", Duration::from_secs(2 * SHORT_TTL)).await;
     let mut d = service.process(SHORT_TTL).await;
     d.request_expecting("x barrier is_set migrated", "true").await;
@@ -37,7 +37,7 @@ async fn a_latch_opens_when_all_have_counted(service: Service) {
     }
     assert_eq!(left, BTreeSet::from(["left 1", "left 2", "left 3"].map(String::from)), "each once");
     stranger.request_expecting_error("c latch count_down loaded 5", "Mismatch").await;
-    // What was counted stays, whatever becomes of who counted.
+    // Count-downs outlive their processes.
     for process in processes {
         process.kill().await;
     }

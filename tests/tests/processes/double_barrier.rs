@@ -17,7 +17,7 @@ fn entered(outcome: &str) -> u64 {
     round.unwrap_or_else(|| panic!("not inside: {outcome}"))
 }
 
-/// All enter, and are in the same round.
+/// Makes all processes enter, and returns their common round.
 async fn enter(processes: &mut [Process]) -> u64 {
     for process in &mut *processes {
         process.send(ENTER).await;
@@ -27,7 +27,7 @@ async fn enter(processes: &mut [Process]) -> u64 {
         rounds.insert(entered(&process.receive("d").await));
     }
     assert_eq!(rounds.len(), 1, "{rounds:?}");
-    rounds.pop_first().expect("there is one")
+    rounds.pop_first().expect("a round was entered")
 }
 
 async fn leave(processes: &mut [Process]) {

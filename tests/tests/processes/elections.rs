@@ -40,7 +40,7 @@ async fn leader_paused_past_its_ttl_is_notified(service: Service) {
     assert!(is_expiry(&lost), "{lost}");
     assert!(late.starts_with("error Lost "), "{late}");
     b.request_expecting("now election leader one", &format!("leader bob {second}")).await;
-    // In its next session it can stand again.
+    // The former leader can campaign again with a new session.
     a.request_expecting_error("l release", "Lost").await;
     a.send("again election campaign one alice").await;
     b.wait_for_queue("election", "one", &[b.holder_label(), a.waiter_label()]).await;

@@ -25,7 +25,7 @@ async fn members_are_seen_to_come_and_go(service: Service) {
     a.kill().await;
     assert_eq!(c.receive("seen").await, "left alicia");
     b.request_expecting("x group members workers", "members bob").await;
-    // One that is stopped for longer than its TTL is none any more, and is told when it wakes.
+    // A member paused beyond its TTL leaves the group, and is notified on resuming.
     b.pause();
     assert_eq!(c.receive("seen").await, "left bob");
     c.request_expecting("x group members workers", "members").await;

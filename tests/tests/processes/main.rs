@@ -1,5 +1,5 @@
-//! Every recipe between processes of their own, on real servers: some of them are killed in the middle, or stopped for longer than
-//! their TTL. What the workers do is told them line by line: see the worker's own documentation for the commands.
+//! All recipes across separate processes, on real servers. Some processes are killed, or paused
+//! beyond their TTL. `src/bin/recipe_worker/main.rs` documents the workers' commands.
 
 #![cfg(target_os = "linux")]
 
@@ -48,15 +48,15 @@ async fn worker_reports_invalid_input(service: Service) {
         ("one two", "\"two\""),
         ("one mutex", "\"mutex\""),
         ("one mutex lock", "\"mutex lock\""),
-        ("one semaphore acquire pool many 1", "\"many\" is no u32"),
-        ("one admin ask lock name who", "\"lock\""),
+        ("one semaphore acquire pool many 1", "\"many\" is not a u32"),
+        ("one admin ask lock name ops", "\"lock\""),
     ] {
         let mut worker = worker(&[&url]);
-        // Kept open: its end would be the worker's.
-        let mut input = worker.stdin.take().expect("it is a pipe");
+        // Keep standard input open, or the worker would exit.
+        let mut input = worker.stdin.take().expect("stdin is piped");
         writeln!(input, "{line}").expect("it reads");
         assert_usage_error(worker.wait_with_output().expect("it ends"), what);
     }
-    let output = worker(&[&url]).wait_with_output().expect("it ends with its input");
+    let output = worker(&[&url]).wait_with_output().expect("the worker exits when stdin closes");
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
 }

@@ -19,11 +19,11 @@ async fn opposite_orders_do_not_block_each_other(service: Service) {
     }
 }
 
-/// The tokens of two members.
+/// Parses the tokens of two members.
 fn pair(outcome: &str) -> [FencingToken; 2] {
     let tokens = outcome.strip_prefix("granted ").unwrap_or_else(|| panic!("no grant: {outcome}"));
     let tokens: Vec<_> = tokens.split(' ').map(|token| token.parse().expect("a token")).collect();
-    tokens.try_into().expect("one a member")
+    tokens.try_into().expect("one token per member")
 }
 
 async fn members_of_a_killed_process_come_back(service: Service) {
@@ -35,7 +35,7 @@ async fn members_of_a_killed_process_come_back(service: Service) {
     a.kill().await;
     let second = pair(&b.receive("both").await);
     assert!(second[0] > first[0] && second[1] > first[1]);
-    // A member that is taken away ends the whole.
+    // Losing any member loses the multi-lock.
     c.request_expecting("x admin force_release mutex right ops", "released ByForce").await;
     assert!(b.receive("both").await.starts_with("lost right "));
     c.acquire("one mutex try right").await;

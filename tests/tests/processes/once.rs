@@ -12,14 +12,14 @@ on_every_service!(
 
 fn running(outcome: &str) -> FencingToken {
     let token = outcome.strip_prefix("running ").and_then(|token| token.parse().ok());
-    token.unwrap_or_else(|| panic!("it does not run: {outcome}"))
+    token.unwrap_or_else(|| panic!("not running: {outcome}"))
 }
 
 async fn completion_is_visible_to_all_processes(service: Service) {
     let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
     running(&a.request("o once run billing monday by-a").await);
     b.send("o once run billing monday by-b").await;
-    // Another occurrence does not wait for this one.
+    // Occurrences are independent.
     running(&c.request("o once run billing tuesday by-c").await);
     c.request_expecting("x once completion billing monday", "open").await;
     a.request_expecting("o finish", "done by-a here").await;
@@ -30,7 +30,7 @@ async fn completion_is_visible_to_all_processes(service: Service) {
         process.request_expecting("o once run billing tuesday again", "done by-c elsewhere").await;
         process.request_expecting("x once completion billing tuesday", "done by-c elsewhere").await;
     }
-    // Work that fails is left to the next.
+    // If the work fails, the next waiter runs.
     running(&a.request("o once run billing friday by-a").await);
     b.send("o once run billing friday by-b").await;
     a.request_expecting("o fail", "failed").await;
@@ -48,7 +48,7 @@ async fn waiter_runs_when_the_runner_is_killed(service: Service) {
     c.send("o once run billing monday by-c").await;
     b.request_expecting("o finish", "done by-b here").await;
     assert_eq!(c.receive("o").await, "done by-b elsewhere");
-    // What is recorded outlives who recorded it.
+    // A completion outlives its process.
     b.kill().await;
     c.request_expecting("o once run billing monday again", "done by-b elsewhere").await;
 }

@@ -11,21 +11,22 @@ use tokio::sync::Semaphore;
 
 const WORKERS: usize = 8;
 
-/// How often each of them takes the lock.
+/// Returns the number of acquisitions per worker.
 fn times() -> u64 {
     if is_nightly() { 500 } else { 100 }
 }
 
-/// Each case keeps the machine busy with its workers: of many at once, all would crawl.
+/// A limit on concurrent tests, since each test's workers keep the machine busy.
 static AT_ONCE: Semaphore = Semaphore::const_new(2);
 
-/// Where the register is: in memory, since a file that is replaced on a disk may wait for it, longer than for the lock.
+/// Returns the register's directory, in memory if possible. Replacing a file on disk can take
+/// longer than acquiring the lock.
 fn dir() -> TempDir {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap()
 }
 
-/// A worker that is connected and waits for the start.
+/// Starts a worker, which connects and waits for the start signal.
 async fn worker(url: &str, file: &str, index: usize, times: u64, stall_at: Option<u64>) -> Worker {
     let mut arguments =
         vec![url.to_owned(), "the register".into(), file.into(), index.to_string(), times.to_string()];
@@ -80,7 +81,7 @@ async fn increments_end_exact_with_one_killed_in_mid_hold(url: &str) {
         worker.send("go").await;
     }
     let mut victim = workers.remove(VICTIM);
-    // It holds the lock, has read the register and has not written.
+    // The victim holds the lock and is between its read and its write.
     victim.expect("stalled").await;
     let at_the_kill = register.inspect().unwrap();
     victim.kill().await;
@@ -88,11 +89,11 @@ async fn increments_end_exact_with_one_killed_in_mid_hold(url: &str) {
         finish(worker).await;
     }
     let record = register.inspect().unwrap();
-    assert_eq!(record.writes[VICTIM], times() / 2, "nothing of it came after its end");
+    assert_eq!(record.writes[VICTIM], times() / 2, "the victim wrote nothing after stalling");
     assert_eq!(record.value, record.writes.iter().sum::<u64>(), "no update was lost");
     assert!(record.fence.exclusive() > at_the_kill.fence.exclusive(), "the others went on");
     assert!(record.value > at_the_kill.value, "the others went on");
-    // A successor does what the victim has left.
+    // A successor runs the victim's remaining rounds.
     let mut successor = worker(url, file, VICTIM, times() - record.writes[VICTIM], None).await;
     successor.send("go").await;
     finish(successor).await;

@@ -29,7 +29,7 @@ impl Participant {
         assert!(fits, "{outcome}: {:?}", self.owns);
     }
 
-    /// Takes no part any more: it has given up everything when it says that it is over.
+    /// Stops participating. All items must be released before the worker reports `over`.
     async fn stops(&mut self) {
         self.process.send("p stop").await;
         loop {
@@ -42,7 +42,7 @@ impl Participant {
     }
 }
 
-/// Listens until every item has an owner and every process an item.
+/// Reads events until every item has an owner and every process has an item.
 async fn wait_until_assigned(sharing: &mut [Participant], items: usize) {
     let all = |sharing: &[Participant]| {
         let owned: BTreeSet<_> = sharing.iter().flat_map(|sharing| &sharing.owns).collect();
@@ -53,9 +53,9 @@ async fn wait_until_assigned(sharing: &mut [Participant], items: usize) {
     }
 }
 
-/// That no item has two owners is witnessed in the workers.
+/// The workers themselves check that no item has two owners.
 async fn every_item_has_one_owner(service: Service) {
-    // So many that a share without any is as good as impossible.
+    // Enough items to make an empty share practically impossible.
     const ITEMS: usize = 40;
     let dir = tempfile::tempdir().expect("a directory");
     let items: Vec<_> = (0..ITEMS).map(|item| format!("item-{item}")).collect();
@@ -67,12 +67,12 @@ async fn every_item_has_one_owner(service: Service) {
         sharing.push(Participant { process, owns: BTreeSet::new() });
         wait_until_assigned(&mut sharing, ITEMS).await;
     }
-    // The items of one that is killed go to the others.
+    // The items of a killed process are reassigned.
     let killed = sharing.remove(0);
     assert!(!killed.owns.is_empty());
     killed.process.kill().await;
     wait_until_assigned(&mut sharing, ITEMS).await;
-    // And those of one that stops.
+    // So are the items of a process that stops cleanly.
     sharing.remove(0).stops().await;
     wait_until_assigned(&mut sharing, ITEMS).await;
     sharing[0].stops().await;

@@ -1,4 +1,4 @@
-//! The services, and the processes over them, as the scripts of these tests use them.
+//! Handles for the services and worker processes of these tests.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use leasehold_testkit::process::Worker;
 use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 use tokio::time::{Instant, timeout};
 
-/// The TTL, in seconds, of processes that are killed or stopped.
+/// The TTL, in seconds, of processes that are killed or paused.
 pub(crate) const SHORT_TTL: u64 = 3;
 
-/// The TTL, in seconds, of those that have no need of a short one.
+/// The TTL, in seconds, of all remaining processes.
 pub(crate) const LONG_TTL: u64 = 15;
 
-/// How long something is watched that must not happen.
+/// The time to watch for an event that must not happen.
 pub(crate) const QUIET: Duration = Duration::from_millis(300);
 
-/// How long a queue may take to become what it is to become.
+/// The timeout for a queue to reach an expected state.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A service, for as long as this lives.
+/// A running service, stopped on drop.
 pub(crate) struct Service {
-    /// Without the TTL.
+    /// The URL without the TTL.
     url: String,
     _server: RunningServer,
 }
@@ -52,12 +52,12 @@ impl Service {
         Self { url, _server: RunningServer::Redis { _server: server } }
     }
 
-    /// The URL with a TTL of so many seconds.
+    /// Returns the URL with a TTL of `ttl` seconds.
     pub(crate) fn url(&self, ttl: u64) -> String {
         format!("{}ttl={ttl}s", self.url)
     }
 
-    /// A process that is connected, with a TTL of so many seconds.
+    /// Starts a worker with a TTL of `ttl` seconds and waits until it is connected.
     pub(crate) async fn process(&self, ttl: u64) -> Process {
         let worker = env!("CARGO_BIN_EXE_leasehold-test-recipe-worker");
         let mut worker = Worker::start(worker, [self.url(ttl)]);
@@ -66,7 +66,7 @@ impl Service {
         Process { worker, pid, unread: VecDeque::new() }
     }
 
-    /// Several of them.
+    /// Starts `N` workers.
     pub(crate) async fn processes<const N: usize>(&self, ttl: u64) -> [Process; N] {
         let mut processes = Vec::with_capacity(N);
         for _ in 0..N {
@@ -76,7 +76,7 @@ impl Service {
     }
 }
 
-/// A worker, and what it has said that nobody has listened to yet.
+/// A worker and its unread output.
 pub(crate) struct Process {
     worker: Worker,
     pid: u32,
@@ -89,7 +89,7 @@ impl Process {
         self.worker.send(line).await;
     }
 
-    /// The next outcome of an ID; those of others are kept.
+    /// Returns the next outcome of `id`, and buffers the outcomes of other IDs.
     pub(crate) async fn receive(&mut self, id: &str) -> String {
         let mut from = 0;
         loop {
@@ -102,93 +102,93 @@ impl Process {
             }
             from = self.unread.len();
             let line = self.worker.line().await;
-            let line = line.unwrap_or_else(|| panic!("it ended while {id} was listened to"));
+            let line = line.unwrap_or_else(|| panic!("the worker exited without an outcome for {id}"));
             self.unread.push_back(line);
         }
     }
 
-    /// Sends a line, and answers the next outcome of its ID.
+    /// Sends a line and returns the next outcome of its ID.
     pub(crate) async fn request(&mut self, line: &str) -> String {
         self.send(line).await;
         let id = line.split_whitespace().next().expect("a line has an ID");
         self.receive(id).await
     }
 
-    /// Sends a line whose outcome is this.
+    /// Sends a line and asserts its outcome.
     pub(crate) async fn request_expecting(&mut self, line: &str, outcome: &str) {
         assert_eq!(self.request(line).await, outcome, "{line}");
     }
 
-    /// Sends a line whose outcome is an error of that kind.
+    /// Sends a line and expects an error of the given kind.
     pub(crate) async fn request_expecting_error(&mut self, line: &str, kind: &str) {
         let outcome = self.request(line).await;
         assert!(outcome.starts_with(&format!("error {kind} ")), "{line}: {outcome}");
     }
 
-    /// Sends a line whose outcome is a grant.
+    /// Sends a line and expects a grant.
     pub(crate) async fn acquire(&mut self, line: &str) -> FencingToken {
         granted(&self.request(line).await)
     }
 
-    /// The next outcome of that ID is a grant.
+    /// Expects a grant as the next outcome of `id`.
     pub(crate) async fn expect_grant(&mut self, id: &str) -> FencingToken {
         granted(&self.receive(id).await)
     }
 
-    /// The next two outcomes of that ID: that the hold is lost, and what came of the last command. Either may come first.
+    /// Returns the loss event and the last command's outcome, which may arrive in either order.
     pub(crate) async fn expect_loss(&mut self, id: &str) -> (String, String) {
         let (one, other) = (self.receive(id).await, self.receive(id).await);
         if one.starts_with("lost ") { (one, other) } else { (other, one) }
     }
 
-    /// Nothing is said of that ID, neither until now nor for so long.
+    /// Asserts that `id` has no unread outcome and reports none within `time`.
     pub(crate) async fn expect_silence(&mut self, id: &str, time: Duration) {
         if let Ok(outcome) = timeout(time, self.receive(id)).await {
-            panic!("{id} was to be silent: {outcome}");
+            panic!("unexpected outcome for {id}: {outcome}");
         }
     }
 
-    /// Looks until the queue is this, as `holds:` and `waits:` with the processes.
+    /// Polls until the queue matches the given holder and waiter labels.
     pub(crate) async fn wait_for_queue(&mut self, recipe: &str, name: &str, queue: &[String]) {
         let expected = format!("contenders {}", queue.join(" "));
         let until = Instant::now() + WAIT_TIMEOUT;
         loop {
-            // Each look is a round trip of two processes and the service: that paces it.
+            // No sleep is needed: each poll is a round trip through the worker and the service.
             let seen = self.request(&format!("look admin contenders {recipe} {name}")).await;
             if seen == expected {
                 return;
             }
-            assert!(Instant::now() < until, "{expected:?} did not become of {seen:?}");
+            assert!(Instant::now() < until, "expected {expected:?}, found {seen:?}");
         }
     }
 
-    /// How it is shown in a queue where it holds.
+    /// Returns this process's queue label as a holder.
     pub(crate) fn holder_label(&self) -> String {
         format!("holds:{}", self.pid)
     }
 
-    /// How it is shown in a queue where it waits.
+    /// Returns this process's queue label as a waiter.
     pub(crate) fn waiter_label(&self) -> String {
         format!("waits:{}", self.pid)
     }
 
-    /// Kills it with SIGKILL.
+    /// Kills the process with SIGKILL.
     pub(crate) async fn kill(mut self) {
         self.worker.kill().await;
     }
 
-    /// Stops it with SIGSTOP.
+    /// Pauses the process with SIGSTOP.
     pub(crate) fn pause(&self) {
         self.worker.pause();
     }
 
-    /// Lets it run again.
+    /// Resumes the process.
     pub(crate) fn resume(&self) {
         self.worker.resume();
     }
 }
 
-/// The outcome, if the line is that ID's.
+/// Returns the outcome if the line belongs to `id`.
 fn outcome_for_id<'a>(line: &'a str, id: &str) -> Option<&'a str> {
     line.strip_prefix(id)?.strip_prefix(' ')
 }
@@ -198,12 +198,12 @@ fn granted(outcome: &str) -> FencingToken {
     token.unwrap_or_else(|| panic!("no grant: {outcome}"))
 }
 
-/// Whether that is the loss of a session that nobody renewed, by whichever it is noticed.
+/// Returns `true` for a session expiry, detected either locally or by the service.
 pub(crate) fn is_expiry(outcome: &str) -> bool {
     matches!(outcome, "lost DeadlinePassed" | "lost SessionEnded")
 }
 
-/// Makes a test of each case on each service; each test has a server of its own.
+/// Generates each test for every service. Each test has its own server.
 macro_rules! on_every_service {
     ($($case:ident),+ $(,)?) => {
         mod etcd {

@@ -1,4 +1,4 @@
-//! Registers and counters, and writes on condition of a lock.
+//! Registers, counters, and writes that require a held lock.
 
 use crate::process::{LONG_TTL, SHORT_TTL, Service, is_expiry, on_every_service};
 
@@ -49,7 +49,7 @@ async fn every_update_is_applied_once(service: Service) {
 
 async fn one_of_two_writes_on_a_version_wins(service: Service) {
     let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
-    let mut version = version(&a.request("r register write owner nobody").await);
+    let mut version = version(&a.request("r register write owner none").await);
     for _ in 0..20 {
         c.send(&format!("seen register changed owner {version}")).await;
         a.send(&format!("r register compare_and_set owner {version} alice")).await;
@@ -80,7 +80,7 @@ async fn a_holder_that_was_stopped_too_long_writes_nothing(service: Service) {
     let second = b.acquire("m mutex lock job").await;
     assert!(second > first);
     b.request_expecting("r register read position", &format!("value first {before}")).await;
-    // It is the first thing that it does when it wakes.
+    // The write is the worker's first action after resuming.
     a.send("m write position late").await;
     a.resume();
     let (lost, late) = a.expect_loss("m").await;

@@ -6,7 +6,7 @@ on_every_service!(
     readers_share_and_writers_are_alone,
     a_downgrade_lets_readers_of_other_processes_in,
     a_writer_that_is_killed_makes_way,
-    it_excludes_under_load,
+    writers_are_exclusive_under_load,
 );
 
 async fn readers_share_and_writers_are_alone(service: Service) {
@@ -55,7 +55,7 @@ async fn a_writer_that_is_killed_makes_way(service: Service) {
     assert!(b.expect_grant("r").await > writer);
     assert!(c.expect_grant("r").await > writer);
     b.wait_for_queue("rw_lock", "routes", &[b.holder_label(), c.holder_label()]).await;
-    // And readers that are killed make way for a writer.
+    // Killed readers also free the lock for a writer.
     let mut d = service.process(SHORT_TTL).await;
     d.send("w rw_lock write routes").await;
     d.wait_for_queue("rw_lock", "routes", &[b.holder_label(), c.holder_label(), d.waiter_label()]).await;
@@ -64,7 +64,7 @@ async fn a_writer_that_is_killed_makes_way(service: Service) {
     assert!(d.expect_grant("w").await > writer);
 }
 
-async fn it_excludes_under_load(service: Service) {
+async fn writers_are_exclusive_under_load(service: Service) {
     let dir = tempfile::tempdir().expect("a directory");
     let mut processes: [_; 4] = service.processes(LONG_TTL).await;
     let stress = format!("s rw_lock stress routes {} 60", dir.path().display());

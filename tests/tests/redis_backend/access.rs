@@ -1,4 +1,4 @@
-//! Who may do what, servers that are refused, and openings that fail.
+//! Permissions, unsupported servers, and failures to open a session.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::fixture::*;
 
-/// The rights that the documentation asks for.
+/// The documented ACL permissions.
 pub(crate) const RIGHTS: [&str; 10] = [
     "~{leasehold}:*",
     "&{leasehold}:*",
@@ -24,7 +24,7 @@ pub(crate) const RIGHTS: [&str; 10] = [
     "+info",
 ];
 
-/// A user with these rights.
+/// Creates a user with `rights` and returns its configuration.
 async fn user(server: &RedisServer, name: &str, rights: &[&str]) -> RedisConfig {
     server.command(&[&["ACL", "SETUSER", name, "reset", "on", ">secret"], rights].concat()).await;
     RedisConfig::new(server.endpoint()).user(name, "secret")
@@ -37,7 +37,7 @@ fn without(right: &str) -> Vec<&str> {
 #[tokio::test]
 async fn refused_connection_is_reported() {
     let opened = timeout(options(TTL).connect_timeout / 2, try_open(RedisConfig::new("127.0.0.1:1")));
-    let error = opened.await.expect("at once, not at the time-out").map(drop).unwrap_err();
+    let error = opened.await.expect("fails before the timeout").map(drop).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error:?}");
     assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
 }
@@ -62,14 +62,14 @@ async fn passwords() {
     for wrong in [config.clone().password("hunter2"), config.clone().user("me", "hunter2")] {
         let error = try_open(wrong).await.map(drop).unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Unauthenticated, "{error:?}");
-        assert!(error.to_string().contains("WRONGPASS"), "in the server's words: {error}");
+        assert!(error.to_string().contains("WRONGPASS"), "the server's message is kept: {error}");
         assert!(!format!("{error:?}").contains("hunter2"));
     }
     for right in [config.clone().password("pass word"), config.user("default", "pass word")] {
         let session = try_open(right).await.unwrap();
         let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
         let attempt = enqueue(&*queue, &ids).await;
-        assert_eq!(contenders(&*queue).await, [attempt], "the subscription's connection says who it is too");
+        assert_eq!(contenders(&*queue).await, [attempt], "the subscription's connection authenticates too");
         session.close().await;
     }
     let url = format!("redis://:pass%20word@{}", server.endpoint());
@@ -80,7 +80,8 @@ async fn passwords() {
 #[tokio::test]
 async fn unexpected_password_is_rejected() {
     let server = server().await;
-    // Redis takes any password of a default user that has none, but only beside a name.
+    // A default user without a password accepts any password, but only if the user name is sent
+    // too.
     let error = try_open(RedisConfig::new(server.endpoint()).password("x")).await.map(drop).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unauthenticated, "{error:?}");
 }
@@ -130,7 +131,7 @@ async fn missing_subscribe_permission_fails_the_wait() {
     assert_eq!(kind(soon(queue.changed(entry_interest(attempt))).await), BackendErrorKind::PermissionDenied);
     let wait = soon(session.register_changed(&register("r"), 0)).await;
     assert_eq!(kind(wait), BackendErrorKind::PermissionDenied);
-    // And once it may, it is served.
+    // Reading works once the permission is granted.
     let _same = user(&server, "app", &RIGHTS).await;
     assert_eq!(contenders(&*queue).await, [attempt]);
 }
@@ -140,7 +141,7 @@ async fn servers_that_are_refused() {
     let scriptless = server_with(&["--rename-command", "EVALSHA", ""]).await;
     assert_eq!(kind(try_open(RedisConfig::new(scriptless.endpoint())).await), BackendErrorKind::Unsupported);
 
-    // The port of its own kind, which by itself is 10,000 above the other, may be none.
+    // The default cluster bus port, the client port plus 10,000, may be out of range.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
     let node = server_with(&["--cluster-enabled", "yes", "--cluster-port", &free]).await;
     let error = try_open(RedisConfig::new(node.endpoint())).await.map(drop).unwrap_err();
@@ -150,7 +151,7 @@ async fn servers_that_are_refused() {
     let (host, port) = primary.split_once(':').unwrap();
     let replica = server_with(&["--replicaof", host, port]).await;
     let error = try_open(RedisConfig::new(replica.endpoint())).await.map(drop).unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Unavailable, "it may be promoted: {error:?}");
+    assert_eq!(error.kind(), BackendErrorKind::Unavailable, "a Redis replica may be promoted: {error:?}");
     assert!(error.to_string().contains("is a replica"), "{error}");
 }
 
@@ -182,7 +183,7 @@ async fn server_settings_are_reported() {
     let report = backend.inspect(Duration::from_secs(2)).await.unwrap().remove(0);
     assert_eq!(report.append_fsync.as_deref(), Some("everysec"));
     assert!(!report.is_durable());
-    // A user that may not ask for the configuration learns the rest.
+    // A user without access to `CONFIG` still gets the remaining settings.
     let config = user(&server, "app", &RIGHTS).await;
     let reports = RedisBackend::new(config).unwrap().inspect(Duration::from_secs(2)).await.unwrap();
     let [report] = reports.as_slice() else { panic!("{reports:?}") };
@@ -197,7 +198,7 @@ async fn ttls_that_cannot_work() {
         let opened = backend.open_session(options(ttl)).await;
         assert_eq!(kind(opened), BackendErrorKind::InvalidConfig, "{ttl:?}");
     }
-    // The shortest one. On a busy machine the session ends while it is opened.
+    // The minimum TTL. On a busy machine, the session expires while opening.
     match backend.open_session(options(Duration::from_millis(100))).await {
         Ok(session) => assert_eq!(session.ttl(), Duration::from_millis(100)),
         Err(error) => assert_eq!(error.kind(), BackendErrorKind::SessionLost, "{error}"),

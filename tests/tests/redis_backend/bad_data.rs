@@ -1,4 +1,4 @@
-//! Data that is not ours under our keys, a server that is full, and one that forgets.
+//! Foreign data under leasehold's keys, a full server, and data loss.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use leasehold_testkit::servers::RedisServer;
 
 use crate::fixture::*;
 
-/// Puts a key of another type in place of one of ours.
+/// Replaces a key with a list.
 async fn replace_with_wrong_type(server: &RedisServer, key: &str) {
     server.command(&["DEL", key]).await;
     server.command(&["LPUSH", key, "a stranger's"]).await;
@@ -24,7 +24,7 @@ async fn a_key_of_another_type_is_named_when_the_session_is_opened() {
         assert_eq!(error.kind(), BackendErrorKind::Corrupt, "{error:?}");
         assert!(error.to_string().contains(&key), "{error}");
         server.command(&["DEL", &key]).await;
-        assert_eq!(server.keys("*").await, [""; 0], "nothing is left of the opening");
+        assert_eq!(server.keys("*").await, [""; 0], "the failed session left keys");
     }
 }
 
@@ -57,7 +57,7 @@ async fn a_key_of_another_type_is_named_later_too_and_nothing_is_half_done() {
 }
 
 #[tokio::test]
-async fn a_counter_that_is_no_number() {
+async fn non_numeric_counter_is_reported_as_corrupt() {
     let server = server().await;
     let (session, ids) = (open(&server.endpoint(), LONG_TTL).await, AttemptIds::new().unwrap());
     let queue = session.queue(&lock("a"));
@@ -70,7 +70,7 @@ async fn a_counter_that_is_no_number() {
 }
 
 #[tokio::test]
-async fn a_register_that_is_not_ours() {
+async fn foreign_register_data_is_reported_as_corrupt() {
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
     session.write(&register("r"), write("v")).await.unwrap();
@@ -112,7 +112,7 @@ async fn full_server_refuses_new_data_and_allows_withdrawals() {
     try_enqueue(&*queue, ids.next()).await.unwrap();
 }
 
-/// The numbers follow the server's clock, so that a counter that was lost does not begin anew.
+/// Tokens and versions follow the server's clock, so a lost counter does not restart at zero.
 #[tokio::test]
 async fn a_server_that_forgets_everything_ends_the_sessions_and_tokens_still_rise() {
     let server = server().await;

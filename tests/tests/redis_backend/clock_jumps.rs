@@ -1,4 +1,4 @@
-//! A server whose wall clock is set while locks are held: what the crate's documentation says of it, no more and no less.
+//! The documented effects of a jump in the server's wall clock while locks are held.
 
 use std::time::Duration;
 
@@ -10,36 +10,36 @@ use tokio::time::{Instant, timeout};
 
 use crate::fixture::*;
 
-/// Of a holder that hears nothing for a while.
+/// The TTL of a holder that is disconnected for a while.
 const SHORT_TTL: Duration = Duration::from_secs(6);
 
-/// Whose renewals, each third of it, take no part in what happens within some seconds.
+/// A TTL long enough that no renewal (every TTL / 3) happens during a test.
 const SLOW_TTL: Duration = Duration::from_secs(60);
 
 const JUMP: Duration = Duration::from_secs(120);
 
-/// A server by a clock of its own, which is right.
+/// Starts a server with an adjustable clock, initially correct.
 async fn server_by_a_clock() -> (WallClock, RedisServer) {
     let clock = WallClock::start();
     let server = RedisServer::start(ServerOptions::default().wall_clock(&clock)).await;
-    // The check checked: the server goes by this clock.
+    // Verify that the server uses this clock.
     let before = time_of(&server).await;
     clock.set(ClockOffset::Forward(Duration::from_secs(1_000)));
-    // Valkey reads its clock once in a millisecond.
+    // Valkey reads its clock once per millisecond.
     soon(async { while time_of(&server).await < before + Duration::from_secs(1_000) {} }).await;
     clock.set(ClockOffset::Zero);
     (clock, server)
 }
 
-/// What time a server takes it to be.
+/// Returns the server's time.
 async fn time_of(server: &RedisServer) -> Duration {
     let time = server.command(&["TIME"]).await.texts();
     let [seconds, micros] = time.as_slice() else { panic!("{time:?}") };
     Duration::from_secs(seconds.parse().unwrap()) + Duration::from_micros(micros.parse().unwrap())
 }
 
-/// The worst case: two believe in the lock, for no longer than the local deadline of the one that has lost it. What saves
-/// the data is the fence alone.
+/// The worst case: two holders overlap until the first holder's local deadline. Only the fence
+/// protects the data.
 #[tokio::test]
 async fn clock_set_forward_overlaps_holders_and_fence_rejects_first() {
     let (clock, server) = server_by_a_clock().await;
@@ -48,18 +48,18 @@ async fn clock_set_forward_overlaps_holders_and_fence_rejects_first() {
     let first = coordinator(&proxy.endpoint(), SHORT_TTL).await.mutex("a").lock().await.unwrap();
     fence.check_exclusive(first.fencing_token()).unwrap();
     let second_node = coordinator(&server.endpoint(), SHORT_TTL).await;
-    // Else it would be told by the end of its entry or at its next renewal.
+    // Otherwise the entry's removal or the next renewal would notify the first holder.
     proxy.black_hole();
     clock.set(ClockOffset::Forward(JUMP));
     let second = soon(second_node.mutex("a").lock()).await.unwrap();
-    assert!(first.held().is_held() && second.held().is_held(), "nobody can have told the first one");
+    assert!(first.held().is_held() && second.held().is_held(), "the first holder cannot know yet");
     assert!(second.fencing_token() > first.fencing_token());
     fence.check_exclusive(second.fencing_token()).unwrap();
-    assert!(fence.check_exclusive(first.fencing_token()).is_err(), "the stale one is rejected");
+    assert!(fence.check_exclusive(first.fencing_token()).is_err(), "the stale token is rejected");
     fence.check_exclusive(second.fencing_token()).unwrap();
     assert_eq!(soon(first.lost()).await, LossReason::DeadlinePassed);
     assert!(!first.held().is_held() && second.held().is_held());
-    // The numbers do not follow the clock back.
+    // Tokens keep increasing when the clock is set back.
     clock.set(ClockOffset::Zero);
     let token = second.fencing_token();
     second.release().await.unwrap();
@@ -68,7 +68,7 @@ async fn clock_set_forward_overlaps_holders_and_fence_rejects_first() {
     fence.check_exclusive(third.fencing_token()).unwrap();
 }
 
-/// A holder that can be reached is told as soon as anybody takes its place.
+/// A connected holder is notified as soon as another client takes the lock.
 #[tokio::test]
 async fn clock_set_forward_notifies_holder_on_takeover() {
     let (clock, server) = server_by_a_clock().await;
@@ -77,14 +77,14 @@ async fn clock_set_forward_notifies_holder_on_takeover() {
     clock.set(ClockOffset::Forward(JUMP));
     let second = coordinator(&server.endpoint(), SLOW_TTL).await.mutex("a").lock().await.unwrap();
     let lost = soon(first.lost()).await;
-    // Its entry is gone, and the service says why.
+    // The service reports why the entry was removed.
     assert_eq!(lost, LossReason::SessionEnded);
     assert!(began.elapsed() < SLOW_TTL / 3, "before any renewal");
     assert!(second.held().is_held() && second.fencing_token() > first.fencing_token());
 }
 
-/// All sessions are over at once, those of the waiters too: the holder is told by its next renewal, and who waits goes on
-/// in a session of its own that follows.
+/// All sessions expire at once. The holder notices by its next renewal, and the waiter continues
+/// with a new session.
 #[tokio::test]
 async fn clock_set_forward_ends_hold_and_waiter_continues() {
     let (clock, server) = server_by_a_clock().await;
@@ -109,14 +109,14 @@ async fn clock_set_forward_ends_hold_and_waiter_continues() {
     let lost = soon(first.lost()).await;
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     let next = soon(waiting).await.unwrap().unwrap();
-    assert!(began.elapsed() < SHORT_TTL, "by the server's word, not at a deadline");
+    assert!(began.elapsed() < SHORT_TTL, "the server reports the loss before the deadline");
     assert!(next.fencing_token() > first.fencing_token());
     assert_ne!(waiting_node.status().borrow().session, session);
     next.release().await.unwrap();
 }
 
-/// Nobody gets in early, and a live session is as before from its next renewal on; but a dead one's lock is free later, by
-/// as much as the clock was set back.
+/// No lock is granted early, and a live session is back to normal after its next renewal. A dead
+/// holder's lock expires later by the size of the jump.
 #[tokio::test]
 async fn clock_set_back_delays_expiry_of_dead_holder() {
     // Well beyond the TTL, after which the lock would be free otherwise.
@@ -137,7 +137,7 @@ async fn clock_set_back_delays_expiry_of_dead_holder() {
     let next = soon(waiting_for_the_dead).await.unwrap().unwrap();
     assert!(died_at.elapsed() > BACK, "{:?}", died_at.elapsed());
     assert!(next.fencing_token() > dead.fencing_token());
-    // Renewed over and over meanwhile, by a clock that is behind.
+    // The live holder kept renewing after the jump.
     assert!(alive.held().is_held());
     assert!(timeout(Duration::from_millis(100), &mut waiting_for_the_living).await.is_err());
     let token = alive.fencing_token();

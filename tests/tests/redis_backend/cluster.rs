@@ -1,4 +1,4 @@
-//! A cluster: slots that move, primaries that fail, and nodes that do not have our keys.
+//! Redis Cluster: slot migration, failover and redirection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::fixture::*;
 /// The hash tag of the keys.
 const NAMESPACE: &str = "leasehold";
 
-/// Longer than a failover or the move of a slot takes here.
+/// A TTL longer than a failover or slot migration in these tests.
 const OUTLIVES_FAILOVERS: Duration = Duration::from_secs(15);
 
 fn config(cluster: &RedisCluster) -> RedisConfig {
@@ -51,7 +51,7 @@ async fn any_node_leads_to_the_slot_owner() {
     all.sort();
     assert_eq!(told, all);
     assert!(reports.iter().all(|report| report.cluster && report.primary));
-    // By itself, that node is not what a single server is.
+    // A cluster node cannot be used as a standalone server.
     let error = try_open(RedisConfig::new(owner)).await.map(drop).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unsupported);
     assert!(error.to_string().contains("redis+cluster://"), "{error}");
@@ -86,8 +86,9 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
     let mut tries = 0;
     cluster
         .move_slot(NAMESPACE, to, async || {
-            // Keys are here and there: nothing is done, and nothing is taken for gone. A request is sent again until its time is up, and
-            // only where that is while it is on its way can it not be told what came of it.
+            // While the keys are split between nodes, no request is applied and no entry appears
+            // removed. A request is retried until its timeout. Its outcome is indeterminate only if
+            // the timeout hits while the request is in flight.
             soon(async {
                 loop {
                     let error = try_enqueue(&*queue, ids.next()).await.unwrap_err();
@@ -102,9 +103,9 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
             tries += 1;
         })
         .await;
-    assert!(tries >= 2, "with half of the keys there, and with all");
+    assert!(tries >= 2, "checked with half of the keys moved, and with all");
     assert_eq!(cluster.primary_of(NAMESPACE).await.endpoint(), to.endpoint());
-    // The session finds the new place by itself, and so does its subscription.
+    // The session and its subscription move to the new node automatically.
     let own = soon(enqueue(&*queue, &ids)).await;
     assert_eq!(contenders(&*queue).await, [before.clone(), vec![own]].concat());
     assert!(guard.held().is_held());
@@ -145,7 +146,7 @@ async fn failover_keeps_the_queue_order() {
     .await;
     assert!(guard.held().is_held(), "a failover within the TTL is survived");
     let last = line.release_and_assert_order(guard).await;
-    // The old one comes back as a replica; whoever goes there is sent on.
+    // The old primary returns as a Redis replica and redirects clients.
     primary.restart().await;
     let late = coordinator_over(RedisConfig::cluster([primary.endpoint()]), OUTLIVES_FAILOVERS).await;
     assert!(soon(late.mutex("a").lock()).await.unwrap().fencing_token() > last);
@@ -158,7 +159,7 @@ async fn a_cluster_that_is_down_is_unavailable() {
     let session = session(&cluster).await;
     let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
     let owner = cluster.primary_of(NAMESPACE).await;
-    // Two of the three are gone: the third one serves nobody, once it has noticed.
+    // The last node stops serving once it notices that two of three are down.
     for node in cluster.nodes().iter().filter(|node| node.endpoint() != owner.endpoint()) {
         node.kill().await;
     }

@@ -1,4 +1,4 @@
-//! What the backend costs the service, by the service's own counters.
+//! The load that the backend puts on Redis, measured by the server's counters.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use tokio::time::sleep;
 
 use crate::fixture::*;
 
-/// Time stands still as long as the result is kept. A hold that lasts for some 50 ms is watched, which costs a script
-/// and a connection, and on a busy machine any may.
+/// Freezes time until the result is dropped. On a busy machine, a hold could otherwise last 50 ms
+/// and start a watch, which costs a script and a connection.
 fn freeze_time() -> mpsc::Sender<()> {
     let (standing, over) = mpsc::channel();
-    // Tokio's time does not go on by itself as long as something blocks.
+    // Tokio does not auto-advance paused time while a blocking task runs.
     tokio::task::spawn_blocking(move || over.recv());
     tokio::time::pause();
     standing
@@ -33,7 +33,7 @@ async fn an_uncontended_lock_is_two_scripts() {
     let coordinator = builder.connect().await.unwrap();
     let _still = freeze_time();
     let cycle = async || coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
-    // The scripts are not known to a fresh server.
+    // Load the scripts into the server's cache.
     cycle().await;
     let before = server.command_calls("evalsha").await;
     for _ in 0..ROUNDS {
@@ -43,7 +43,7 @@ async fn an_uncontended_lock_is_two_scripts() {
     for none in ["eval", "subscribe", "multi", "watch"] {
         assert_eq!(server.command_calls(none).await, 0, "{none}");
     }
-    assert_eq!(proxy.connections(), 1, "nobody waits, so nobody listens");
+    assert_eq!(proxy.connections(), 1, "no subscription without waiters");
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
         queue.withdraw(pair[0], EnqueueStatus::Confirmed).await.unwrap();
         assert_eq!(soon(grants.recv()).await, Some(pair[1]));
     }
-    assert!(grants.try_recv().is_err(), "nobody was woken twice");
+    assert!(grants.try_recv().is_err(), "a waiter was woken twice");
     // The listing, the releases, and the sweeps.
     let scripts = server.command_calls("evalsha").await - before;
     assert!((1_000..1_010).contains(&scripts), "{scripts} scripts");
@@ -105,12 +105,14 @@ async fn handoffs_between_sessions_list_nothing() {
     soon(tasks.join_all()).await;
     let scripts = server.command_calls("evalsha").await - scripts;
     let messages = server.command_calls("publish").await - messages;
-    // An entry and its end: to who follows the whole queue, which is nobody here, to its owner, and to the owner of the next.
+    // An entry's creation and removal are published to the queue's channel (no subscribers here),
+    // to the entry's owner, and to the successor's owner.
     let acquisitions = SESSIONS * ROUNDS;
     assert!((4 * acquisitions..=5 * acquisitions).contains(&(messages as usize)), "{messages} messages");
-    // Beside two scripts an acquisition: each session lists the queue once, and sweeps a few times.
+    // Besides two scripts per acquisition, each session lists the queue once and sweeps a few
+    // times.
     let beside = scripts as usize - 2 * SESSIONS * ROUNDS;
-    assert!(beside <= SESSIONS * 6, "{beside} scripts beside");
+    assert!(beside <= SESSIONS * 6, "{beside} extra scripts");
 }
 
 #[tokio::test]
@@ -123,18 +125,19 @@ async fn unused_subscription_is_cancelled() {
     let channels = async || server.command(&["PUBSUB", "CHANNELS"]).await.texts().len();
     assert_eq!(channels().await, 1);
     sleep(Duration::from_secs(3)).await;
-    assert_eq!(channels().await, 1, "it lingers");
+    assert_eq!(channels().await, 1, "an idle subscription stays for a while");
     sleep(Duration::from_secs(9)).await;
     assert_eq!(channels().await, 0);
-    // The session's, and the one that asks. The server may take a moment to close the one that asked before.
+    // Expect the session's connection and this query's. The previous query's connection may take a
+    // moment to close.
     soon(async { while server.command(&["CLIENT", "LIST"]).await.text().lines().count() != 2 {} }).await;
-    // The next look opens it again, and misses nothing.
+    // The next read subscribes again and misses nothing.
     enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await.len(), 2);
     assert_eq!(channels().await, 1);
 }
 
-/// More than fits into one page, and into the part of a queue that is looked at in one step.
+/// The queue exceeds both a listing page and the number of entries scanned in one step.
 #[tokio::test]
 async fn a_long_queue_is_listed_whole() {
     const ENTRIES: usize = 3_000;

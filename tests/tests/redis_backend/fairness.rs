@@ -12,9 +12,11 @@ use crate::fixture::*;
 /// Rounds in which each contender gets the lock once.
 const ROUNDS: usize = 5;
 
-/// How often each of `contenders`, which are divided among the nodes, is among the first `ROUNDS * contenders` holders.
+/// Returns each contender's share of the first `ROUNDS * contenders` grants. The contenders are
+/// spread over `nodes` coordinators.
 ///
-/// Each holder goes on when all others are in the queue. So the shares do not depend on how fast a contender comes back to the queue.
+/// A holder releases only when all others are queued, so the shares do not depend on how fast a
+/// contender re-enqueues.
 async fn shares(endpoint: &str, nodes: usize, contenders: usize) -> Vec<usize> {
     let mut coordinators = Vec::new();
     for _ in 0..nodes {

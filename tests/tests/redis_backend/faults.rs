@@ -1,4 +1,4 @@
-//! Servers that die, turn into replicas and forget scripts; connections that break and fall silent; processes that are killed.
+//! Killed or demoted servers, flushed scripts, broken or silent connections, and killed processes.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ async fn a_holder_that_is_killed_frees_its_lock() {
         async move { mutex.lock().await }
     });
     sleep(TTL).await;
-    assert!(!waiting.is_finished(), "it is renewed");
+    assert!(!waiting.is_finished(), "the holder renews its session");
     worker.kill().await;
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();
 }
@@ -78,7 +78,10 @@ async fn demoted_primary_is_not_used_until_promoted() {
         line.unwrap().trim().parse::<u64>().unwrap()
     };
     let after = server.command(&["INFO", "stats"]).await.text();
-    assert!(connections(&after) >= connections(&before) + 4, "each try is a new connection, and ours twice");
+    assert!(
+        connections(&after) >= connections(&before) + 4,
+        "each retry opens a new connection, besides the test's two"
+    );
     until_suspect(&*session).await;
     server.command(&["REPLICAOF", "NO", "ONE"]).await;
     until_live(&*session).await;
@@ -121,7 +124,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     proxy.drop_replies();
     until_suspect(&*session).await;
     until_live(&*session).await;
-    // The subscription moved too, or moves as soon as its ping is not answered.
+    // The subscription reconnects too, at the latest when its ping gets no reply.
     rival.queue(&lock("a")).withdraw(ahead, EnqueueStatus::Confirmed).await.unwrap();
     rival.write(&register("r"), write("second")).await.unwrap();
     soon(queue.changed(entry_interest(ahead))).await.unwrap();
@@ -141,7 +144,7 @@ async fn a_subscription_that_breaks_misses_nothing() {
         let attempt = enqueue(&*theirs, &ids).await;
         assert!(
             soon(async {
-                // A look may end early while the connection is broken.
+                // A read may return early while the connection is broken.
                 while !contenders(&*queue).await.contains(&attempt) {
                     sleep(Duration::from_millis(2)).await;
                 }
@@ -202,9 +205,9 @@ async fn unanswered_write_is_indeterminate_and_forces_reconnect() {
     proxy.drop_replies();
     assert_eq!(kind(try_enqueue(&*queue, unsure).await), BackendErrorKind::Indeterminate);
     let order = try_enqueue(&*queue, unsure).await.unwrap();
-    assert_eq!(queue.entries().await.unwrap().len(), 2, "it had arrived");
+    assert_eq!(queue.entries().await.unwrap().len(), 2, "the first enqueue was applied");
     assert_eq!(queue.entry(unsure).await.unwrap().unwrap().order, order);
-    // Nobody is there at all.
+    // The server is unreachable.
     proxy.cut();
     sleep(Duration::from_millis(50)).await;
     let outcome = try_enqueue(&*queue, ids.next()).await.unwrap_err();
@@ -214,7 +217,7 @@ async fn unanswered_write_is_indeterminate_and_forces_reconnect() {
     assert!(timeout(TTL, try_enqueue(&*queue, ids.next())).await.unwrap().is_ok());
 }
 
-/// Whichever of the two arrives first.
+/// The enqueue and the withdrawal may arrive in either order.
 #[tokio::test]
 async fn an_enqueue_that_is_still_on_its_way_is_withdrawn_for_good() {
     let server = server().await;
@@ -245,14 +248,14 @@ async fn a_connection_that_the_server_closed_for_being_idle_is_replaced() {
     let queue = session.queue(&lock("a"));
     for _ in 0..3 {
         soon(async {
-            // Nobody but who asks.
+            // Wait until only this query's connection remains.
             while server.command(&["CLIENT", "LIST"]).await.text().lines().count() > 1 {
                 sleep(Duration::from_millis(50)).await;
             }
         })
         .await;
         let attempt = ids.next();
-        // Whether the news came before the request was written is a matter of luck.
+        // The client may or may not notice the closed connection before sending.
         if let Err(error) = try_enqueue(&*queue, attempt).await {
             assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
             try_enqueue(&*queue, attempt).await.unwrap();
@@ -261,7 +264,7 @@ async fn a_connection_that_the_server_closed_for_being_idle_is_replaced() {
     assert_eq!(contenders(&*queue).await.len(), 3);
 }
 
-/// As a server that takes over in a failover, or restarts without having synced, may not know of a release.
+/// Simulates a release that is lost in a failover, or in a restart before an fsync.
 #[tokio::test]
 async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
     let server = server().await;
@@ -281,7 +284,7 @@ async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
         let restore = [b"RESTORE", key.as_bytes(), ttl.as_bytes(), &dump, b"REPLACE"];
         server.command(&restore).await;
     }
-    assert_eq!(contenders(&*rival.queue(&lock("a"))).await, [attempt, waits], "it is back");
+    assert_eq!(contenders(&*rival.queue(&lock("a"))).await, [attempt, waits], "the entry was restored");
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
     soon(rival.queue(&lock("a")).changed(entry_interest(attempt))).await.unwrap();
     assert!(session.liveness().is_alive());

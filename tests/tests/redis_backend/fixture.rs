@@ -1,4 +1,4 @@
-//! Sessions against a server, and short ways to use them.
+//! Helpers for the Redis backend tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 pub(crate) const TTL: Duration = Duration::from_secs(5);
 
-/// Long enough for no renewal to fall into a count.
+/// A TTL long enough to keep renewals out of request counts.
 pub(crate) const LONG_TTL: Duration = Duration::from_secs(600);
 
 pub(crate) async fn server() -> RedisServer {
@@ -75,7 +75,7 @@ pub(crate) fn entry(attempt: AttemptId) -> NewEntry {
 pub(crate) async fn try_enqueue(queue: &dyn Queue, attempt: AttemptId) -> Result<u64, BackendError> {
     match queue.enqueue(entry(attempt)).await? {
         EnqueueOutcome::Placed { order, .. } => Ok(order),
-        EnqueueOutcome::Busy { .. } => panic!("busy without being asked"),
+        EnqueueOutcome::Busy { .. } => panic!("busy without `only_if_free`"),
     }
 }
 
@@ -95,14 +95,14 @@ pub(crate) async fn contenders(queue: &dyn Queue) -> Vec<AttemptId> {
     seen
 }
 
-/// Coordinators that wait for the mutex `a`, one behind the other. Each releases it as soon as it is granted.
+/// Coordinators queued for the mutex `a`. Each releases as soon as it is granted.
 pub(crate) struct QueuedWaiters {
     length: usize,
     grants: UnboundedReceiver<(usize, FencingToken)>,
 }
 
 impl QueuedWaiters {
-    /// Starts the waiters one after the other, behind the holder of the mutex.
+    /// Enqueues the waiters in order behind the holder.
     pub(crate) async fn behind_a_holder(
         length: usize,
         session: &dyn Session,
@@ -127,7 +127,8 @@ impl QueuedWaiters {
         Self { length, grants }
     }
 
-    /// Releases the holder's guard. Panics unless the waiters are granted in order, with rising tokens. Returns the last token.
+    /// Releases the holder's guard and returns the last token. Panics unless the waiters are
+    /// granted in order, with increasing tokens.
     pub(crate) async fn release_and_assert_order(mut self, guard: MutexGuard) -> FencingToken {
         let mut last = guard.fencing_token();
         soon(guard.release()).await.unwrap();
@@ -150,14 +151,14 @@ pub(crate) async fn until_suspect(session: &dyn Session) {
     soon(states.wait_for(|state| matches!(state, Liveness::Suspect { .. }))).await.unwrap();
 }
 
-/// The keys of the default namespace that do not belong to it for ever.
+/// Returns all keys except the permanent token counter.
 pub(crate) async fn transient_keys(server: &RedisServer) -> Vec<String> {
     let mut keys = server.keys("*").await;
     keys.retain(|key| !key.ends_with(":seq"));
     keys
 }
 
-/// A key of the default namespace.
+/// Returns the key `name` in the default namespace.
 pub(crate) fn key(name: &str) -> String {
     format!("{{leasehold}}:{name}")
 }

@@ -1,4 +1,4 @@
-//! What stays on the server when sessions end, one way or another.
+//! Cleanup of keys after sessions close or expire.
 
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ async fn a_closed_session_leaves_a_counter_and_nothing_else() {
     }
     session.close().await;
     assert_eq!(transient_keys(&server).await, [""; 0]);
-    assert_eq!(server.keys("*").await, ["{leasehold}:seq"], "whatever locks there were");
+    assert_eq!(server.keys("*").await, ["{leasehold}:seq"], "no per-lock key remains");
 }
 
-/// Nobody comes after it and cleans up.
+/// No later session cleans up.
 #[tokio::test]
 async fn keys_of_the_last_dead_session_expire() {
     let server = server().await;
@@ -50,7 +50,7 @@ async fn live_session_cleans_up_after_a_dead_session() {
     session.queue(&lock("b")).withdraw(attempts[1], EnqueueStatus::Unknown).await.unwrap();
     let id = session.id();
     drop(session);
-    // The survivor uses neither of the locks; it renews itself.
+    // The survivor uses neither lock. Its renewals do the cleanup.
     soon(async {
         loop {
             let mut traces = Vec::new();
@@ -77,13 +77,13 @@ async fn live_session_cleans_up_after_a_dead_session() {
 async fn session_expiry_wakes_the_next_waiter() {
     let server = server().await;
     let ids = AttemptIds::new().unwrap();
-    // The waiter's own renewals, which would find it too, are rare.
+    // A long TTL, because the waiter's own renewals would also detect the expiry.
     let (waiter, session) = (open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), TTL).await);
     let attempt = enqueue(&*session.queue(&lock("a")), &ids).await;
     let queue = waiter.queue(&lock("a"));
     enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await.len(), 2);
-    // It is renewed a few times, so that what the waiter knows of its end is out of date.
+    // Let the holder renew, so that the expiry time known to the waiter is outdated.
     sleep(TTL * 2).await;
     assert!(session.liveness().is_alive());
     drop(session);

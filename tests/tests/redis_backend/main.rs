@@ -1,4 +1,4 @@
-//! The Redis backend against real servers: what the conformance suites, which know no service, cannot see.
+//! Redis-specific behaviour that the conformance suites cannot test, on real servers.
 
 #![cfg(target_os = "linux")]
 

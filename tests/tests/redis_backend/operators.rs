@@ -1,4 +1,4 @@
-//! What operators of Redis do to a server, and what happens to its network, while sessions go on.
+//! Server administration and network problems while sessions are open.
 
 use std::time::Duration;
 
@@ -15,25 +15,25 @@ async fn connect(server: &RedisServer, user: &str, ttl: &str) -> Coordinator {
     leasehold::connect(&format!("redis://{user}{}/prod?ttl={ttl}", server.endpoint())).await.unwrap()
 }
 
-/// What `ACL SETUSER` gives by default since Redis 7 is no channel.
+/// Since Redis 7, `ACL SETUSER` grants no channels by default.
 #[tokio::test]
-async fn an_acquisition_that_is_refused_for_want_of_a_channel_leaves_no_entry() {
+async fn missing_channel_permission_leaves_no_entry() {
     let server = RedisServer::start(ServerOptions::default()).await;
     server.command(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "resetchannels", "+@all"]).await;
     let (app, other) = (connect(&server, "app:pw@", "60s").await, connect(&server, "", "60s").await);
     let refused = app.mutex("x").lock().await.map(drop).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::PermissionDenied, "{refused}");
-    assert!(other.mutex("x").try_lock().await.unwrap().is_some(), "nobody has it, and nobody gets it");
+    assert!(other.mutex("x").try_lock().await.unwrap().is_some(), "the refused acquisition left an entry");
 }
 
-/// The deadline of a session counts from the request that opened it, and so does its first renewal.
+/// The deadline and the first renewal are both timed from the request that opened the session.
 #[tokio::test]
 async fn a_session_that_was_opened_slowly_is_renewed_in_time() {
     let server = RedisServer::start(ServerOptions::default()).await;
     server.command(&["CLIENT", "PAUSE", "21000", "WRITE"]).await;
     let url = format!("redis://{}/prod?ttl=30s&request_timeout=60s&connect_timeout=60s", server.endpoint());
     let guard = leasehold::connect(&url).await.unwrap().mutex("x").lock().await.unwrap();
-    assert!(timeout(Duration::from_secs(12), guard.lost()).await.is_err(), "lost, though the server is well");
+    assert!(timeout(Duration::from_secs(12), guard.lost()).await.is_err(), "lock lost on a healthy server");
 }
 
 #[tokio::test]
@@ -52,13 +52,13 @@ async fn a_full_server_lets_locks_go() {
     guard.release().await.unwrap();
     soon(waiting).await.unwrap().unwrap();
     let refused = first.mutex("y").try_lock().await.map(drop).unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::TooLarge, "it is full: {refused}");
+    assert_eq!(refused.kind(), ErrorKind::TooLarge, "the server is full: {refused}");
     assert_eq!(first.admin().contenders(Recipe::Mutex, "y").await.unwrap(), []);
 }
 
-/// As by a firewall that forgets connections without traffic.
+/// Simulates a firewall that drops idle connections.
 #[tokio::test]
-async fn a_key_is_taken_over_a_connection_that_was_dropped_while_it_was_idle() {
+async fn single_key_lock_survives_a_dropped_idle_connection() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let builder =
@@ -68,7 +68,7 @@ async fn a_key_is_taken_over_a_connection_that_was_dropped_while_it_was_idle() {
     proxy.hold_requests();
     let guard = lock.try_lock().await.unwrap().expect("the key is free");
     guard.release().await.unwrap();
-    // The request that was held back arrives after all, and takes the key for nobody.
+    // The delayed request arrives and sets the key, although no caller is waiting.
     proxy.release();
     soon(lock.lock()).await.unwrap().release().await.unwrap();
 }

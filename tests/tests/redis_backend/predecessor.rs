@@ -1,4 +1,4 @@
-//! What a session hears that minds only whoever is next ahead of its own entries.
+//! Sessions that track only the predecessors of their own entries.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ async fn predecessor_is_correct_after_any_withdrawal() {
     let e = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [b, c, d, e], "told");
     assert_eq!(predecessor_view(&*theirs).await, [a, b, c, d]);
-    // One that leaves from the middle, of another session and of this one.
+    // Both sessions withdraw entries from the middle of the queue.
     theirs.withdraw(b, EnqueueStatus::Confirmed).await.unwrap();
     soon(ours.predecessor_changed(entry_interest(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, c, d, e]);
@@ -35,11 +35,11 @@ async fn predecessor_is_correct_after_any_withdrawal() {
     theirs.withdraw(d, EnqueueStatus::Confirmed).await.unwrap();
     soon(ours.predecessor_changed(entry_interest(d))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, e]);
-    // Whoever is told that nobody is ahead is first.
+    // An entry without a predecessor is first.
     theirs.withdraw(a, EnqueueStatus::Confirmed).await.unwrap();
     soon(ours.predecessor_changed(entry_interest(a))).await.unwrap();
     assert_eq!((predecessor_view(&*ours).await, contenders(&*ours).await), (vec![e], vec![e]));
-    // What somebody else does to an own entry.
+    // Another session updates and then withdraws this session's entry.
     let change = UpdateEntry { attempt: e, mode: Mode::Exclusive, value: "asked".into(), if_version: None };
     let version = ours.entry(e).await.unwrap().unwrap().version;
     theirs.update_entry(change).await.unwrap();
@@ -51,7 +51,7 @@ async fn predecessor_is_correct_after_any_withdrawal() {
     assert!(predecessor_view(&*ours).await.is_empty());
 }
 
-/// What stays of an entry that left while somebody was ahead of it does not stand in the way of the next one.
+/// The cached predecessor of a withdrawn entry does not block the session's next entry.
 #[tokio::test]
 async fn stale_entry_is_never_a_predecessor() {
     let (server, ids) = (server().await, AttemptIds::new().unwrap());
@@ -61,7 +61,7 @@ async fn stale_entry_is_never_a_predecessor() {
     let b = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [a, b]);
     ours.withdraw(b, EnqueueStatus::Confirmed).await.unwrap();
-    // Nobody of this session is behind, so it is not told.
+    // `own` has no entry behind `a`, so it is not notified.
     theirs.withdraw(a, EnqueueStatus::Confirmed).await.unwrap();
     let c = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [c]);
@@ -82,7 +82,7 @@ async fn deleted_or_dead_predecessor_is_skipped() {
     let entries = key("entries");
     server.command(&["HDEL", &entries, &c.to_string()]).await;
     soon(ours.predecessor_changed(entry_interest(c))).await.unwrap();
-    assert_eq!(predecessor_view(&*ours).await, [b, d], "not first for want of a predecessor");
+    assert_eq!(predecessor_view(&*ours).await, [b, d], "losing its predecessor does not make an entry first");
     drop(mortal);
     soon(ours.predecessor_changed(entry_interest(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, d]);
@@ -91,7 +91,8 @@ async fn deleted_or_dead_predecessor_is_skipped() {
     assert_eq!(predecessor_view(&*ours).await, [d]);
 }
 
-/// What is shown agrees with the whole queue at every step, whoever comes and goes; and nobody is shown as first who is not.
+/// Under concurrent enqueues and withdrawals, the predecessor view agrees with the full queue. No
+/// entry wrongly appears first.
 #[tokio::test]
 async fn predecessor_matches_the_full_queue_under_churn() {
     const SESSIONS: usize = 4;
@@ -113,7 +114,7 @@ async fn predecessor_matches_the_full_queue_under_churn() {
                 let near = predecessor_view(&*queue).await;
                 assert!(own.iter().all(|attempt| near.contains(attempt)));
                 if let Some(first) = near.first().filter(|first| own.contains(first)) {
-                    // Who is first stays so, and the server knows it.
+                    // The first entry stays first, so the server must agree.
                     assert_eq!(queue.entries().await.unwrap()[0].attempt, *first);
                 }
             }
@@ -126,7 +127,7 @@ async fn predecessor_matches_the_full_queue_under_churn() {
         for attempt in own.iter() {
             let at = whole.iter().position(|other| other == attempt).unwrap();
             let ahead = at.checked_sub(1).map(|at| whole[at]);
-            // What others did last may still be on its way here.
+            // Notifications of the last changes may still be in flight.
             soon(async {
                 loop {
                     let near = predecessor_view(&**queue).await;
@@ -136,7 +137,7 @@ async fn predecessor_matches_the_full_queue_under_churn() {
                         return;
                     }
                     queue
-                        .predecessor_changed(entry_interest(seen.expect("somebody is ahead")))
+                        .predecessor_changed(entry_interest(seen.expect("a predecessor exists")))
                         .await
                         .unwrap();
                 }
@@ -146,7 +147,7 @@ async fn predecessor_matches_the_full_queue_under_churn() {
     }
 }
 
-/// However long they wait and hold, mutexes follow no whole queue, and each channel has one listener.
+/// A mutex never subscribes to the whole queue, and each channel has a single subscriber.
 #[tokio::test]
 async fn mutex_waiter_receives_only_its_own_notifications() {
     const WAITERS: usize = 12;
@@ -160,7 +161,7 @@ async fn mutex_waiter_receives_only_its_own_notifications() {
     }
     let channels = async || server.command(&["PUBSUB", "CHANNELS"]).await.texts();
     soon(async {
-        // The holder watches its own entry by then, and the waiters theirs.
+        // Wait until the holder and all waiters watch their entries.
         while channels().await.len() < WAITERS + 1 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

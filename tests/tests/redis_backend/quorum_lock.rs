@@ -1,15 +1,12 @@
-//! The quorum lock over three and five independent Redis servers that are killed, stopped, slow, cut off and empty: behaviour 30.
+//! The quorum lock over three or five independent Redis servers (behaviour 30).
 //!
-//! | test | what it shows |
-//! |---|---|
-//! | `dead_minority_is_tolerated` | members killed by `kill -9` before and while it is held; they are taken again when they are back |
-//! | `a_hung_minority_is_given_up_on`, `slow_members_count_as_unavailable` | a time-out a member, and no more |
-//! | `without_a_majority_nothing_is_left` | failed acquisitions release what they took, at the hung members as soon as those run again |
-//! | `cut_off_holder_is_notified_before_the_next_grant` | the loss of the majority is told in time |
-//! | `a_dead_majority_is_a_loss` | the same for servers that are killed |
-//! | `a_holder_outlives_a_rolling_restart` | servers restarted, or emptied, one after the other |
-//! | `a_member_that_forgets_votes_twice` | what the documentation says that it cannot do |
-//! | `contenders_while_members_die` | one at a time, and everybody in the end |
+//! - Killed minority: the lock works, and restarted members are re-acquired.
+//! - Hung or slow members: each costs at most the member timeout.
+//! - No majority: a failed acquisition releases all members, hung members once they resume.
+//! - Majority cut off or killed: the holder is notified before the next grant.
+//! - Rolling restart or flush: the holder keeps the lock.
+//! - Data loss within a bare majority: two holders are possible, as documented.
+//! - Contention during failures: holds never overlap, and no contender starves.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,7 +20,7 @@ use leasehold_testkit::soon;
 use tokio::time::{Instant, sleep, timeout};
 
 const TTL: Duration = Duration::from_secs(9);
-/// What a busy machine may add to a time.
+/// The extra delay allowed for a busy machine.
 const SLACK: Duration = Duration::from_secs(3);
 /// The default of the library.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -55,11 +52,11 @@ async fn until_held(guard: &QuorumHeld, members: &[bool]) {
         }
     };
     if timeout(Duration::from_secs(30), all).await.is_err() {
-        panic!("{:?}, and not {members:?}", guard.members());
+        panic!("found {:?}, expected {members:?}", guard.members());
     }
 }
 
-/// How many entries the lock has at a server.
+/// Returns the number of the lock's entries on a server.
 async fn entries(server: &RedisServer) -> usize {
     let mut count = 0;
     for key in server.keys("*:index").await {
@@ -96,7 +93,7 @@ async fn dead_minority_is_tolerated() {
         assert!(held(&guard).iter().filter(|held| **held).count() == alive.len());
         assert!(other.try_lock().await.unwrap().is_none());
         guard.release().await.unwrap();
-        // They are known to be down, and nobody waits for them.
+        // The acquisition does not wait for members known to be down.
         let start = Instant::now();
         let guard = other.lock().await.unwrap();
         assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{:?}", start.elapsed());
@@ -141,7 +138,7 @@ async fn slow_members_count_as_unavailable() {
     }))
     .await;
     let one = contender_at(proxies.iter().map(Proxy::endpoint)).await;
-    // A round trip is longer than a member may take, and shorter than a request may.
+    // The round trip is above the member timeout and below the request timeout.
     let delay = Duration::from_millis(400);
     proxies[0].delay(delay);
     let guard = one.lock().await.unwrap();
@@ -154,9 +151,9 @@ async fn slow_members_count_as_unavailable() {
     for label in ["1", "2"] {
         assert!(error.to_string().contains(&format!("member {label:?} did not answer in time")), "{error}");
     }
-    assert_eq!(entries(&servers[2]).await, 0, "given back before it returned");
+    assert_eq!(entries(&servers[2]).await, 0, "released before the call returned");
     assert_no_leftovers(&servers).await;
-    // Whoever says that they may take longer has them.
+    // With a longer member timeout, the slow members count.
     let patient = one.clone().member_timeout(delay * 4);
     soon(patient.lock()).await.unwrap().release().await.unwrap();
     assert_no_leftovers(&servers).await;
@@ -175,14 +172,14 @@ async fn without_a_majority_nothing_is_left() {
         assert_eq!((error.kind(), error.name()), (ErrorKind::Unavailable, Some("x")), "{error}");
         assert!(start.elapsed() <= MEMBER_TIMEOUT * 2 + SLACK, "{:?}", start.elapsed());
         for server in alive {
-            assert_eq!(entries(server).await, 0, "given back before it returned");
+            assert_eq!(entries(server).await, 0, "released before the call returned");
         }
         let (max_wait, start) = (Duration::from_millis(1500), Instant::now());
         let error = one.try_lock_for(max_wait).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-        assert!(start.elapsed() <= max_wait + SLACK, "one budget: {:?}", start.elapsed());
+        assert!(start.elapsed() <= max_wait + SLACK, "the timeout covers all members: {:?}", start.elapsed());
         assert_no_leftovers(alive).await;
-        // One that waits, and is given up; and one that waits until they are back.
+        // The first waiter is cancelled. The second waits until the members resume.
         assert!(timeout(Duration::from_millis(700), one.lock()).await.is_err());
         assert_no_leftovers(alive).await;
         let waiting = tokio::spawn(async move { one.lock().await });
@@ -190,7 +187,7 @@ async fn without_a_majority_nothing_is_left() {
         let guard = soon(waiting).await.unwrap().unwrap();
         until_held(&guard, &vec![true; count]).await;
         for server in &servers {
-            assert_eq!(entries(server).await, 1, "and nothing of those before");
+            assert_eq!(entries(server).await, 1, "earlier attempts left entries");
         }
         guard.release().await.unwrap();
         assert_no_leftovers(&servers).await;
@@ -216,7 +213,7 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
         (watched.is_held(), Instant::now(), next)
     });
     sleep(MEMBER_TIMEOUT).await;
-    // Of three, it reaches one.
+    // Cut the holder off from two of three members.
     proxies[0].black_hole();
     proxies[2].black_hole();
     let remaining = guard.remaining();
@@ -226,7 +223,7 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
     assert_eq!(lost.members.iter().map(|member| member.is_held).collect::<Vec<_>>(), [false, true, false]);
     drop(guard);
     let (did_both_hold, granted, next) = soon(waiting).await.unwrap();
-    assert!(!did_both_hold && granted > told, "granted {:?} before it was told", told - granted);
+    assert!(!did_both_hold && granted > told, "granted {:?} before the holder was notified", told - granted);
     next.release().await.unwrap();
     proxies.iter().for_each(Proxy::heal);
     assert_no_leftovers(&servers).await;
@@ -241,7 +238,7 @@ async fn a_dead_majority_is_a_loss() {
     for server in &servers[..3] {
         server.kill().await;
     }
-    assert!(guard.is_held(), "their word is good for a while");
+    assert!(guard.is_held(), "grants stay valid until the deadline");
     let lost = soon(guard.lost()).await;
     assert!(lost.members.iter().filter(|member| member.is_held).count() == 2, "{lost}");
     let error = other.try_lock().await.unwrap_err();
@@ -264,7 +261,7 @@ async fn a_holder_outlives_a_rolling_restart() {
     for server in &servers {
         server.restart().await;
         assert!(guard.is_held());
-        // It must be heard of before the next one goes.
+        // The holder must have this member back before the next restart.
         let all = async {
             while entries(server).await != 1 || held(&guard) != [true; 3] {
                 sleep(Duration::from_millis(20)).await;
@@ -273,7 +270,7 @@ async fn a_holder_outlives_a_rolling_restart() {
         soon(all).await;
         assert!(other.try_lock().await.unwrap().is_none());
     }
-    // And those that come back with nothing at all.
+    // The same with complete data loss on each server.
     for server in &servers {
         server.command(&["FLUSHALL"]).await;
         let again = async {
@@ -289,7 +286,7 @@ async fn a_holder_outlives_a_rolling_restart() {
     assert_no_leftovers(&servers).await;
 }
 
-/// A holder of a bare majority, one member of which is emptied: until it hears of that, another one can have the lock too.
+/// A member of a bare majority is flushed. Until the holder notices, there can be a second holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_forgets_votes_twice() {
     let servers = servers(3).await;
@@ -301,7 +298,7 @@ async fn a_member_that_forgets_votes_twice() {
     let guard = one.lock().await.unwrap();
     assert_eq!(held(&guard), [true, true, false]);
     servers[1].command(&["FLUSHALL"]).await;
-    // Its session there is gone as well, and opened anew, for which there is time.
+    // `other` also lost its session on this member. Retry until it has a new session.
     let second = soon(async {
         loop {
             if let Some(second) = other.try_lock().await.unwrap() {
@@ -312,7 +309,7 @@ async fn a_member_that_forgets_votes_twice() {
     .await;
     assert!(second.is_held());
     let lost = soon(guard.lost()).await;
-    assert!(!lost.members[1].is_held && second.is_held(), "the first one hears of it afterwards: {lost}");
+    assert!(!lost.members[1].is_held && second.is_held(), "the first holder notices later: {lost}");
     drop(guard);
     second.release().await.unwrap();
     proxy.heal();
@@ -332,7 +329,7 @@ async fn contenders_while_members_die() {
             for _ in 0..ROUNDS {
                 let guard = lock.lock().await.unwrap();
                 let before = last.lock().unwrap().replace(guard.held());
-                assert!(before.is_none_or(|before| !before.is_held()), "two hold at once");
+                assert!(before.is_none_or(|before| !before.is_held()), "two holders at once");
                 let worked = guard.while_held(sleep(Duration::from_millis(20))).await;
                 kept += usize::from(worked.is_ok() && guard.release().await.is_ok());
             }
@@ -351,7 +348,7 @@ async fn contenders_while_members_die() {
     };
     let (kept, ()) = tokio::join!(join_all(tasks), trouble);
     for kept in kept {
-        assert_eq!(kept.unwrap(), ROUNDS, "a minority was down at any time");
+        assert_eq!(kept.unwrap(), ROUNDS, "at most a minority was down at any time");
     }
     assert_no_leftovers(&servers).await;
 }

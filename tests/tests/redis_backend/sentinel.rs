@@ -1,4 +1,4 @@
-//! A primary that sentinels watch: failovers that lose nothing, failovers that lose everything, and sentinels that lead astray.
+//! Redis Sentinel: failovers with and without data loss, and sentinels with wrong information.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
 
-/// Longer than a failover takes here.
+/// A TTL longer than a failover in these tests.
 const OUTLIVES_FAILOVERS: Duration = Duration::from_secs(15);
 
 fn config(sentinels: &RedisSentinels) -> RedisConfig {
@@ -25,7 +25,7 @@ async fn node(sentinels: &RedisSentinels) -> Coordinator {
     coordinator_over(config(sentinels), OUTLIVES_FAILOVERS).await
 }
 
-/// Returns when the replicas know all that the primary knows.
+/// Waits until the Redis replicas have caught up with the primary.
 async fn replicated(primary: &RedisServer) {
     let mut client = RedisClient::connect(&primary.endpoint()).await.unwrap();
     client.command(&["SET", "replicated", "?"]).await.unwrap();
@@ -33,7 +33,7 @@ async fn replicated(primary: &RedisServer) {
     assert_eq!(replicas, "2", "both replicas follow");
 }
 
-/// Has the replicas forget all that they were told: they lag behind as far as can be.
+/// Flushes the Redis replicas to simulate the worst replication lag.
 async fn replicas_forget(sentinels: &RedisSentinels, primary: &RedisServer) {
     for replica in sentinels.servers().iter().filter(|server| server.endpoint() != primary.endpoint()) {
         replica.command(&["CONFIG", "SET", "replica-read-only", "no"]).await;
@@ -41,7 +41,7 @@ async fn replicas_forget(sentinels: &RedisSentinels, primary: &RedisServer) {
     }
 }
 
-/// Kills the primary; returns when there is another.
+/// Kills the primary and waits for its successor.
 async fn fail_over<'a>(sentinels: &'a RedisSentinels, primary: &RedisServer) -> &'a RedisServer {
     let before = primary.endpoint();
     primary.kill().await;
@@ -66,7 +66,7 @@ async fn a_failover_that_loses_nothing_keeps_the_holder_the_order_and_the_tokens
     fail_over(&sentinels, primary).await;
     assert!(guard.held().is_held(), "a failover within the TTL is survived");
     line.release_and_assert_order(guard).await;
-    // The old one comes back, takes itself for the primary for a while, and nobody goes there.
+    // The old primary restarts and briefly considers itself primary. No client uses it.
     primary.restart().await;
     soon(writer.register("r").write("v")).await.unwrap();
     let now = sentinels.primary().await;
@@ -74,7 +74,7 @@ async fn a_failover_that_loses_nothing_keeps_the_holder_the_order_and_the_tokens
     assert_eq!(primary.keys("*:register:registers/r").await.len(), 0);
 }
 
-/// A planned one: the old primary lives on as a replica, and says so.
+/// A planned failover: the old primary keeps running and reports itself as a Redis replica.
 #[tokio::test]
 async fn a_primary_that_is_demoted_is_left_for_its_successor() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
@@ -95,7 +95,7 @@ async fn a_primary_that_is_demoted_is_left_for_its_successor() {
     assert!(soon(waiting).await.unwrap().unwrap().fencing_token() > token);
 }
 
-/// A release while there is no primary says that it is not known what came of it, and is made later.
+/// Releases the guard. Without a primary, the outcome is `Unknown` and the release completes later.
 async fn release(guard: MutexGuard) {
     if let Err(error) = guard.release().await {
         assert!(matches!(error, leasehold_core::ReleaseError::Unknown { .. }), "{error:?}");
@@ -114,28 +114,28 @@ async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on()
     replicas_forget(&sentinels, primary).await;
     let failed_at = Instant::now();
     fail_over(&sentinels, primary).await;
-    // The new primary knows neither the session nor its entry. Which of the two is told depends on who reconnects first:
-    // this one, whose renewal tells of the session, or the other, whose entry in a new session shows that ours is gone.
+    // The new primary knows neither the session nor its entry. If the holder reconnects first, its
+    // renewal reports the ended session. If the waiter does, its new entry reveals the removal.
     let lost = soon(guard.lost()).await;
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     let next = soon(waiting).await.unwrap().unwrap();
-    assert!(failed_at.elapsed() < OUTLIVES_FAILOVERS, "by the server's word, not at the deadline");
-    assert!(next.fencing_token() > guard.fencing_token(), "the clock keeps them rising");
-    assert!(!guard.held().is_held(), "lost for good");
+    assert!(failed_at.elapsed() < OUTLIVES_FAILOVERS, "the server reports the loss before the deadline");
+    assert!(next.fencing_token() > guard.fencing_token(), "the clock keeps tokens increasing");
+    assert!(!guard.held().is_held(), "the loss is permanent");
     assert!(matches!(guard.release().await, Err(leasehold_core::ReleaseError::Lost { .. })));
     soon(next.release()).await.unwrap();
     soon(first.mutex("a").lock()).await.unwrap().release().await.unwrap();
     assert_ne!(first.status().borrow().session, session, "the session did not come back");
 }
 
-/// The one case that the crate's documentation names, and the way out.
+/// The only documented case of decreasing tokens, and its remedy.
 #[tokio::test]
 async fn tokens_can_fall_back_in_a_failover_and_the_operator_s_epoch_raises_them() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
     let before = node(&sentinels).await;
     before.mutex("a").lock().await.unwrap().release().await.unwrap();
     let primary = sentinels.primary().await;
-    // As if its clock had been an hour ahead.
+    // Simulate a primary with a clock an hour ahead.
     for counter in primary.keys("*:seq").await {
         let number: u64 = primary.command(&["GET", &counter]).await.text().parse().unwrap();
         primary.command(&["SET", &counter, &format!("{:016}", number + 3_600_000_000)]).await;
@@ -147,7 +147,7 @@ async fn tokens_can_fall_back_in_a_failover_and_the_operator_s_epoch_raises_them
     soon(guard.lost()).await;
     let after = node(&sentinels).await;
     let fallen = soon(after.mutex("a").lock()).await.unwrap();
-    assert!(fallen.fencing_token() < guard.fencing_token(), "what is not promised");
+    assert!(fallen.fencing_token() < guard.fencing_token(), "the token decreases, as documented");
     fallen.release().await.unwrap();
     let url =
         format!("redis+sentinel://{}/{}?epoch=1", sentinels.endpoints().join(","), RedisSentinels::NAME);
@@ -155,7 +155,7 @@ async fn tokens_can_fall_back_in_a_failover_and_the_operator_s_epoch_raises_them
     assert!(raised.fencing_token() > guard.fencing_token());
 }
 
-/// What a register's reader was told, a failover can take back; a waiter hears of the next write.
+/// A failover can undo a confirmed write. A waiter is still notified of the next write.
 #[tokio::test]
 async fn a_register_can_fall_back_in_a_failover() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
@@ -189,7 +189,7 @@ async fn a_register_can_fall_back_in_a_failover() {
         }
     })
     .await;
-    assert_eq!(read.value, "old", "what is not promised");
+    assert_eq!(read.value, "old", "the failover undid the write");
     assert!(read.version < seen);
     let waiting = tokio::spawn({
         let session = session.clone();
@@ -228,7 +228,7 @@ async fn refusal(config: RedisConfig) -> (BackendErrorKind, String) {
     (error.kind(), error.to_string())
 }
 
-/// Answers whatever it is asked by that address.
+/// Starts a sentinel that replies to every request with the address `points_to`.
 async fn fake_sentinel(points_to: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
@@ -252,7 +252,7 @@ async fn a_replica_that_a_sentinel_points_to_is_refused() {
     let replica = server_with(&["--replicaof", host, port]).await;
     let (kind, message) =
         refusal(RedisConfig::sentinel("m", [fake_sentinel(&replica.endpoint()).await])).await;
-    assert_eq!(kind, BackendErrorKind::Unavailable, "it may be promoted: {message}");
+    assert_eq!(kind, BackendErrorKind::Unavailable, "a Redis replica may be promoted: {message}");
     assert!(message.contains("a replica") && message.contains(&replica.endpoint()), "{message}");
     let right = RedisConfig::sentinel("m", [fake_sentinel(&endpoint).await]);
     try_open(right).await.unwrap().close().await;
@@ -315,7 +315,7 @@ async fn a_session_is_suspect_while_there_is_no_primary_and_lost_if_none_comes()
     assert_eq!(soon(session.liveness().lost()).await, LossReason::DeadlinePassed);
 }
 
-/// As behind an address translation.
+/// The announced address is unreachable, as behind NAT.
 #[tokio::test]
 async fn a_primary_that_is_not_reached_is_named_and_its_sentinel_is_not_blamed() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();

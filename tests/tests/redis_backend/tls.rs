@@ -1,4 +1,4 @@
-//! TLS: the right certificate, and each of the wrong ones.
+//! TLS with valid and invalid certificates.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +15,7 @@ fn trusts(authority: &Authority) -> Tls {
     Tls::new().authorities(&*authority.pem)
 }
 
-/// A server with a port for TLS beside the one that the test looks through.
+/// A server with a TLS port, and a plain port for the test's own queries.
 struct TlsServer {
     server: RedisServer,
     port: u16,
@@ -23,7 +23,7 @@ struct TlsServer {
 }
 
 impl TlsServer {
-    /// `clients` says whether clients must show a certificate by `authority`.
+    /// Starts the server. If `clients` is `yes`, clients need a certificate from `authority`.
     async fn start(identity: &Identity, authority: &Authority, clients: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let file = |name: &str, pem: &str| {
@@ -60,12 +60,12 @@ impl TlsServer {
         path
     }
 
-    /// The error of a client with this configuration and a password, of which the server learns nothing.
+    /// Returns the error of connecting with `tls`, and asserts that the password was not sent.
     async fn refuses(&self, tls: Tls) -> (BackendErrorKind, String) {
         let error = try_open(self.config(tls).password("hunter2")).await.map(drop).unwrap_err();
         assert!(error.to_string().contains(&format!("127.0.0.1:{}", self.port)), "{error}");
         assert!(!format!("{error:?}").contains("hunter2"));
-        assert_eq!(self.server.command_calls("auth").await, 0, "the password was not told");
+        assert_eq!(self.server.command_calls("auth").await, 0, "the password must not be sent");
         assert_eq!(self.server.keys("*").await, [""; 0]);
         (error.kind(), error.to_string())
     }
@@ -85,7 +85,7 @@ async fn a_server_with_the_right_certificate_is_used_for_everything() {
     assert_eq!(contenders(&*theirs).await, [first, second], "subscriptions are secured too");
     queue.withdraw(first, EnqueueStatus::Confirmed).await.unwrap();
     soon(theirs.changed(entry_interest(first))).await.unwrap();
-    // Everybody but who asks came by TLS.
+    // All connections except this query's use TLS.
     let clients = secured.server.command(&["CLIENT", "LIST"]).await.text();
     let by_tls = clients.lines().filter(|line| line.contains(&format!("laddr=127.0.0.1:{}", secured.port)));
     assert_eq!((by_tls.count(), clients.lines().count()), (4 - 1, 4), "{clients}");
@@ -149,7 +149,7 @@ async fn server_requires_a_client_certificate() {
 async fn one_side_only_speaks_tls() {
     let authority = Authority::new("ours");
     let secured = TlsServer::start(&authority.sign_for(&LOCAL_HOSTS), &authority, "no").await;
-    // It waits for the rest of what it takes for a command.
+    // The plain port treats the handshake as an incomplete command and waits for the rest.
     let plain = RedisConfig::new(secured.server.endpoint()).tls(trusts(&authority));
     let options = SessionOptions { connect_timeout: Duration::from_secs(1), ..options(TTL) };
     let opened = soon(RedisBackend::new(plain).unwrap().open_session(options)).await;
@@ -171,5 +171,5 @@ async fn invalid_tls_option_is_named_in_the_error() {
         assert!(error.to_string().contains(named), "{error}");
     }
     let error = leasehold::builder("redis://a:1?tls_ca=/x").map(drop).unwrap_err();
-    assert!(error.to_string().contains("tls_ca"), "it does nothing without TLS: {error}");
+    assert!(error.to_string().contains("tls_ca"), "the option requires TLS: {error}");
 }

@@ -1,4 +1,4 @@
-//! The lock from code without async: the same key, by threads, and a program in Python beside them.
+//! The blocking API, with threads and a Python process sharing a key.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn lock(endpoint: &str) -> SingleKeyLock {
     SingleKeyClient::connect(builder).unwrap().lock(KEY).ttl(TTL)
 }
 
-/// On a thread that may wait.
+/// Runs `work` on a thread that may block.
 async fn on_a_thread<T: Send + 'static>(
     server: &RedisServer,
     work: impl FnOnce(SingleKeyLock) -> T + Send + 'static,
@@ -60,7 +60,7 @@ async fn work_is_notified_of_loss_and_panic_releases_the_key() {
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
     let panicking = on_a_thread(&server, |lock| {
         let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            lock.with(|_| panic!("while it is held")).unwrap();
+            lock.with(|_| panic!("panic under the lock")).unwrap();
         }));
         panicked.is_err()
     });

@@ -26,7 +26,7 @@ async fn lock_passes_from_killed_leasehold_to_python() {
     let ttl = TTL.as_millis().to_string();
     let mut ours = Worker::start(program, [server.endpoint().as_str(), KEY, &ttl]);
     ours.expect("held").await;
-    // It renews.
+    // The holder renews the key beyond its TTL.
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 {}", TTL.as_secs() + 1)).await, "busy");
     ours.kill().await;
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 30")).await, "got");

@@ -1,4 +1,5 @@
-//! Replies that are lost, callers that leave, servers that fall silent: no key is left behind, and nobody believes too long.
+//! Lost replies, cancellations and silent servers. No key may leak, and no hold may outlive its
+//! key's TTL.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
 
-/// Long enough for nothing to go by expiry.
+/// A TTL long enough that no key expires during a test.
 const LONG_TTL: Duration = Duration::from_secs(60);
 
 #[tokio::test]
@@ -18,7 +19,7 @@ async fn acquire_with_lost_reply_succeeds_on_retry() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let lock = lock(&proxy.endpoint()).await.ttl(LONG_TTL);
-    // The server knows the scripts.
+    // Load the scripts into the server's cache.
     lock.lock().await.unwrap().release().await.unwrap();
     proxy.drop_replies();
     let claims = server.command_calls("set").await;
@@ -34,13 +35,13 @@ async fn acquire_with_lost_reply_succeeds_on_retry() {
     .await;
     assert_ne!(token(&server).await, "", "the claim has arrived");
     proxy.heal();
-    let guard = soon(claiming).await.unwrap().unwrap().expect("nobody else has the key");
+    let guard = soon(claiming).await.unwrap().unwrap().expect("the key has no other holder");
     guard.release().await.unwrap();
     until_free(&server).await;
-    lock.try_lock().await.unwrap().expect("nothing is in the way").release().await.unwrap();
+    lock.try_lock().await.unwrap().expect("the key is free").release().await.unwrap();
 }
 
-/// The last attempt may be on its way when the timeout expires.
+/// The last attempt may be in flight when the timeout expires.
 #[tokio::test]
 async fn timeout_after_a_busy_reply_reports_busy() {
     let server = server().await;
@@ -49,7 +50,7 @@ async fn timeout_after_a_busy_reply_reports_busy() {
     let held = holder.lock().await.unwrap();
     let asked = server.command_calls("evalsha").await;
     let waiting = tokio::spawn(async move { waiter.try_lock_for(Duration::from_secs(1)).await });
-    // Whoever asks again was answered.
+    // A second attempt proves that the first got a reply.
     soon(async {
         while server.command_calls("evalsha").await < asked + 2 {
             sleep(Duration::from_millis(5)).await;
@@ -70,7 +71,7 @@ async fn acquire_arriving_after_its_cleanup_is_still_undone() {
     proxy.hold_requests();
     let error = lock.try_lock_for(Duration::from_millis(200)).await.map(drop).unwrap_err();
     assert_eq!((error.kind(), error.name()), (ErrorKind::Indeterminate, Some(KEY)), "{error}");
-    // A new connection passes, over which the removal finds nothing, again and again.
+    // The cleanup uses a new, undelayed connection, and repeatedly finds no key.
     let removals = server.command_calls("evalsha").await;
     soon(async {
         while server.command_calls("evalsha").await < removals + 2 {
@@ -100,7 +101,7 @@ async fn a_dropped_acquisition_leaves_no_key() {
             .await
             .unwrap();
     assert!(guard.is_held());
-    // One that waits leaves the holder its key, and no attempt that takes it later.
+    // A cancelled waiter neither deletes the holder's key nor sets the key later.
     for _ in 0..5 {
         assert!(timeout(Duration::from_millis(30), lock.lock()).await.is_err());
     }
@@ -120,11 +121,11 @@ async fn a_silent_server_loses_the_hold_before_the_key_expires() {
     proxy.black_hole();
     python.send(&format!("acquire {KEY} 10 10")).await;
     assert_eq!(soon(guard.lost()).await, LossReason::DeadlinePassed);
-    // What is asked of the server from here on comes after the loss.
-    assert!(remaining_ms(&server).await > 0, "it was told while the key was still there");
+    // All queries from here on happen after the loss.
+    assert!(remaining_ms(&server).await > 0, "the loss is reported before the key expires");
     assert!(!guard.is_held());
     assert_eq!(python.line().await.as_deref(), Some("got"));
-    // The renewals and the removal that arrive now touch nothing of Python's.
+    // The delayed renewals and the release must not affect Python's key.
     proxy.heal();
     assert!(guard.release().await.unwrap_err().is_lost());
     sleep(Duration::from_millis(700)).await;
@@ -133,7 +134,7 @@ async fn a_silent_server_loses_the_hold_before_the_key_expires() {
 }
 
 #[tokio::test]
-async fn a_release_whose_answer_was_lost_is_confirmed_by_the_next() {
+async fn release_with_lost_reply_is_confirmed_by_retry() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let lock = lock(&proxy.endpoint()).await.ttl(LONG_TTL);
@@ -155,7 +156,7 @@ async fn unconfirmed_release_is_reported() {
     proxy.black_hole();
     let error = soon(guard.release()).await.unwrap_err();
     assert!(!error.is_lost() && error.error().kind() == ErrorKind::Unavailable, "{error:?}");
-    // It goes on in the background.
+    // The release continues in the background.
     proxy.heal();
     until_free(&server).await;
 }
@@ -175,9 +176,9 @@ async fn a_hundred_waiters_of_one_process_poll_as_one() {
     let before = server.command_calls("evalsha").await;
     sleep(Duration::from_secs(1)).await;
     let polls = server.command_calls("evalsha").await - before;
-    // Each 50 to 100 ms, by one of them.
+    // A single waiter polls, every 50 to 100 ms.
     assert!((3..=25).contains(&polls), "{polls}");
     holder.release().await.unwrap();
-    // From one to the next they are told: polling, it would take 5 s at the least.
-    timeout(Duration::from_secs(4), waiters.join_all()).await.expect("they hear of each other");
+    // Each release notifies the next waiter. Polling would take at least 5 s.
+    timeout(Duration::from_secs(4), waiters.join_all()).await.expect("local waiters are notified");
 }

@@ -1,4 +1,4 @@
-//! A server, and programs of both languages that use it.
+//! A server with leasehold and redis-py clients.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -27,22 +27,22 @@ pub(crate) async fn lock(endpoint: &str) -> SingleKeyLock {
     single_key_client(endpoint).await.lock(KEY).ttl(TTL)
 }
 
-/// Of a form that a key of ours never has.
+/// A key outside leasehold's own naming scheme.
 pub(crate) const KEY: &str = "reports:nightly";
 
-/// At the head of a test that shares the key's lock with redis-py.
+/// Records that this test shares a lock with redis-py. Call at the start of the test.
 pub(crate) fn record_interop() -> InteropRecorder {
     let requirements = include_str!("../../../ci/python-requirements.txt");
     let version = requirements.lines().find_map(|line| line.strip_prefix("redis=="));
-    interop::record_interop("redis-py", version.expect("the requirements name it"), "lock on one key")
+    interop::record_interop("redis-py", version.expect("redis is pinned"), "lock on one key")
 }
 
-/// A program in Python, that is connected.
+/// Starts the Python peer and waits until it is ready.
 pub(crate) async fn python(server: &RedisServer, database: u32) -> Worker {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let made = Command::new(here.join("../ci/python-venv.sh")).stderr(Stdio::inherit()).output();
     let made = made.await.expect("ci/python-venv.sh is there");
-    assert!(made.status.success(), "ci/python-venv.sh says why");
+    assert!(made.status.success(), "ci/python-venv.sh failed; see its output");
     let interpreter = String::from_utf8(made.stdout).unwrap();
     let endpoint = server.endpoint();
     let (_, port) = endpoint.rsplit_once(':').unwrap();
@@ -53,23 +53,23 @@ pub(crate) async fn python(server: &RedisServer, database: u32) -> Worker {
     worker
 }
 
-/// What the program in Python answers.
+/// Sends a command to the Python peer and returns the reply.
 pub(crate) async fn request(python: &mut Worker, line: &str) -> String {
     python.send(line).await;
-    python.line().await.expect("it has ended")
+    python.line().await.expect("the peer is running")
 }
 
-/// What the key holds; nothing if it is not there.
+/// Returns the key's value, or an empty string if the key is absent.
 pub(crate) async fn token(server: &RedisServer) -> String {
     server.command(&["GET", KEY]).await.text()
 }
 
-/// In how many milliseconds the key expires.
+/// Returns the milliseconds until the key expires.
 pub(crate) async fn remaining_ms(server: &RedisServer) -> i64 {
     server.command(&["PTTL", KEY]).await.text().parse().unwrap()
 }
 
-/// Waits until the key is not there, as somebody who has removed it in the background brings about.
+/// Waits until a background release has deleted the key.
 pub(crate) async fn until_free(server: &RedisServer) {
     soon(async {
         while !token(server).await.is_empty() {

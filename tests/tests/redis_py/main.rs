@@ -1,4 +1,4 @@
-//! Keys of Redis as locks, shared with programs in Python that use redis-py, and what they do when things break.
+//! Single-key Redis locks: sharing with redis-py, and behaviour under faults.
 
 #![cfg(target_os = "linux")]
 

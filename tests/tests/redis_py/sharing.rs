@@ -1,4 +1,4 @@
-//! Both languages, one key.
+//! A key shared with redis-py.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ async fn clients_exclude_each_other() {
     let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
     let guard = lock.lock().await.unwrap();
     assert!(guard.is_held());
-    // Of redis-py's own form.
+    // The token has redis-py's format.
     let token = token(&server).await;
     assert!(token.len() == 32 && token.bytes().all(|byte| byte.is_ascii_hexdigit()), "{token}");
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
@@ -45,7 +45,7 @@ async fn lock_alternates_between_clients() {
     let server = server().await;
     let (lock, mut python) = (lock(&server.endpoint()).await, python(&server, 0).await);
     for _ in 0..handover_rounds() {
-        let guard = lock.try_lock().await.unwrap().expect("Python has released it");
+        let guard = lock.try_lock().await.unwrap().expect("Python has released the lock");
         assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
         guard.release().await.unwrap();
         assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
@@ -56,7 +56,7 @@ async fn lock_alternates_between_clients() {
 }
 
 #[tokio::test]
-async fn no_increment_is_lost_between_many_of_both() {
+async fn no_increment_is_lost_across_many_clients() {
     let mut met = record_interop();
     const TIMES: usize = 100;
     let server = server().await;
@@ -71,7 +71,7 @@ async fn no_increment_is_lost_between_many_of_both() {
     }
     let mut tasks = JoinSet::new();
     for _ in 0..2 {
-        // Of each process's two tasks one waits behind the other; the processes poll.
+        // The two tasks of a client queue locally. The clients poll.
         let lock = lock(&server.endpoint()).await.poll_interval(Duration::from_millis(5));
         for _ in 0..2 {
             let (lock, path) = (lock.clone(), path.clone());
@@ -108,11 +108,11 @@ async fn waiter_respects_python_extend_and_reacquire() {
         async move { lock.lock().await.unwrap() }
     });
     sleep(Duration::from_millis(500)).await;
-    assert!(!waiting.is_finished(), "longer than it was first acquired for");
+    assert!(!waiting.is_finished(), "the extension outlasts the original TTL");
     assert_eq!(request(&mut python, "reacquire").await, "True");
     let guard = soon(waiting).await.unwrap();
     assert!(start.elapsed() > Duration::from_millis(850), "{:?}", start.elapsed());
-    // It is ours, and Python is told.
+    // Python sees that it no longer owns the key.
     assert_eq!(request(&mut python, "owned").await, "False");
     for command in ["extend 5", "reacquire", "release"] {
         assert_eq!(request(&mut python, command).await, "not owned", "{command}");
@@ -161,7 +161,7 @@ async fn a_key_that_python_took_by_force_is_lost_and_stays_pythons() {
 }
 
 #[tokio::test]
-async fn databases_are_apart_and_one_that_is_not_there_is_refused() {
+async fn databases_are_separate_and_unknown_database_is_refused() {
     let server = server().await;
     let mut python = python(&server, 3).await;
     let in_database = async |number| {
@@ -184,9 +184,9 @@ async fn a_key_of_another_type_is_named() {
         assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some(KEY)), "{error:?}");
         assert!(error.to_string().contains("list"), "{error}");
     }
-    // To redis-py it is taken.
+    // redis-py treats the key as locked.
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
-    // One that takes the place of ours is none of ours to touch.
+    // A release must not delete a list that has replaced the lock's key.
     server.command(&["DEL", KEY]).await;
     let guard = lock.lock().await.unwrap();
     server.command(&["DEL", KEY]).await;

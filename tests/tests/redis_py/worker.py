@@ -1,4 +1,4 @@
-"""A program that uses redis-py's Lock, and does what the lines of its standard input say: a line in, a line out.
+"""A peer that uses redis-py's Lock. Reads one command per line and prints one reply per line.
 
     worker.py PORT DATABASE
 """
@@ -23,7 +23,7 @@ def acquire(key, timeout, patience):
 
 
 def increment(key, path, times):
-    """Adds 1 to the number in a file, each time under the lock, by a read and a write apart."""
+    """Increments the number in a file under the lock, with a separate read and write."""
     shared = client.lock(key, timeout=10, sleep=0.001)
     for _ in range(int(times)):
         with shared:

@@ -1,4 +1,4 @@
-//! etcd: TLS, certificates of clients, users and roles, and tokens that expire.
+//! etcd: TLS, client certificates, users, roles and expiring auth tokens.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ async fn tls_server(tls: ServerTls) -> EtcdServer {
     EtcdServer::start(ServerOptions::default().tls(tls)).await
 }
 
-/// An administrator, by the port without TLS.
+/// Returns a client on the port without TLS.
 async fn admin(server: &EtcdServer) -> Client {
     Client::connect([server.endpoint()], None).await.unwrap()
 }
 
-/// Has the server demand a user: `root`, and those that have `namespace/` each.
+/// Enables authentication, gives each user access to its namespace, and returns a `root` client.
 async fn with_users(server: &EtcdServer, users: &[(&str, &str)]) -> Client {
     let mut open = admin(server).await;
     open.user_add("root", "root-hunter2", None).await.unwrap();
@@ -43,7 +43,7 @@ async fn user(server: &EtcdServer, name: &str) -> Client {
     Client::connect([server.endpoint()], Some(options)).await.unwrap()
 }
 
-/// No key and no lease is there.
+/// Asserts that the server has no keys or leases.
 async fn assert_untouched(admin: &mut Client) {
     let all = GetOptions::new().with_all_keys().with_count_only();
     assert_eq!(admin.get("", Some(all)).await.unwrap().count(), 0);
@@ -171,7 +171,7 @@ async fn the_common_name_of_a_certificate_is_a_user() {
 async fn auth_errors_are_distinguished_and_leave_nothing() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let at = server.endpoint();
-    // Programs are given their user before authentication is enabled.
+    // Clients get their credentials before authentication is enabled.
     connect(&format!("etcd://app:app-hunter2@{at}/prod"))
         .await
         .shutdown(Duration::from_secs(5))
@@ -195,14 +195,14 @@ async fn auth_errors_are_distinguished_and_leave_nothing() {
 async fn tokens_that_expire_all_the_time_are_replaced() {
     let server = EtcdServer::start(ServerOptions::default().arg("--auth-token-ttl=1")).await;
     let root = with_users(&server, &[("app", "prod")]).await;
-    // Renewals come every five seconds, and a token lives for one.
+    // The session renews every 5 s, and an auth token expires after 1 s.
     let url = format!("etcd://app:app-hunter2@{}/prod", server.endpoint());
     run_lock_lifecycle([&url, &url], async |session| end_session(root.clone(), session).await).await;
 
     let (ours, theirs) = (connect(&url).await, connect(&url).await);
     let mutexes = ["b", "c"].map(|name| ours.mutex(name));
     let held = futures::future::try_join_all(mutexes.iter().map(leasehold::Mutex::lock)).await.unwrap();
-    // A wait that begins with a token that is over, on a stream that was opened with it.
+    // A wait starts on a watch stream that was opened with a now expired token.
     let first = tokio::spawn({
         let mutex = theirs.mutex("b");
         async move { mutex.lock().await }
@@ -223,7 +223,7 @@ async fn tokens_that_expire_all_the_time_are_replaced() {
     }
 }
 
-/// The server stands still again and again, for longer than a token lives: many a new token is over before it is used.
+/// The server repeatedly pauses beyond the token's TTL, so many tokens expire before first use.
 #[tokio::test]
 async fn early_auth_token_expiry_loses_no_lock() {
     let server = EtcdServer::start(ServerOptions::default().arg("--auth-token-ttl=1")).await;
@@ -248,7 +248,7 @@ async fn early_auth_token_expiry_loses_no_lock() {
     }
 }
 
-/// Roles are changed under a live session, which etcd answers with refusals of tokens that are older.
+/// After a change to users or roles, etcd rejects older auth tokens.
 #[tokio::test]
 async fn users_and_roles_are_changed_under_a_live_session() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -260,7 +260,7 @@ async fn users_and_roles_are_changed_under_a_live_session() {
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert!(guard.is_held());
     soon(coordinator.mutex("b").lock()).await.unwrap().release().await.unwrap();
-    // Taken away from it, the namespace is lost, and the reason is said.
+    // Revoking access to the namespace loses the lock, and the status reports the reason.
     root.role_revoke_permission(
         "role-of-app",
         "prod/",
@@ -285,7 +285,7 @@ async fn another_user_neither_reads_nor_releases_nor_forges() {
     let all = || GetOptions::new().with_prefix();
     let keys: Vec<_> =
         root.get("prod/", Some(all())).await.unwrap().kvs().iter().map(|kv| kv.key().to_vec()).collect();
-    assert_eq!(keys.len(), 2, "the entry and the session's");
+    assert_eq!(keys.len(), 2, "the entry and the session's key");
     let denied = |what: &str, outcome: Result<(), etcd_client::Error>| {
         let error = outcome.map_err(|error| error.to_string()).expect_err(what);
         assert!(error.contains("permission denied"), "{what}: {error}");

@@ -1,4 +1,4 @@
-//! What a lock goes through, whatever secures the service; and how it is refused.
+//! A lock lifecycle shared by all security setups, and helpers for refused connections.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use tempfile::TempDir;
 
 use crate::logs;
 
-/// The time after which something that must happen is taken for hung.
+/// The time after which an operation counts as hung.
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Connects, however long a busy machine takes for the first logins and handshakes of a server.
+/// Connects with long timeouts: a server's first logins and handshakes are slow on a busy machine.
 pub(crate) async fn connect(url: &str) -> Coordinator {
     connect_result(url).await.unwrap_or_else(|error| panic!("{url}: {error:?}"))
 }
 
-/// The outcome of connecting, once the server has answered.
+/// Connects, retrying until the server replies.
 async fn connect_result(url: &str) -> Result<Coordinator, Error> {
     logs::start_capture();
     soon(async {
@@ -34,12 +34,12 @@ async fn connect_result(url: &str) -> Result<Coordinator, Error> {
     .await
 }
 
-/// The error with which the server refuses a client. It contains no secret.
+/// Returns the server's refusal, and asserts that it contains no secret.
 pub(crate) async fn refused(url: &str) -> Error {
     without_secrets(connect_result(url).await.map(drop).expect_err(url))
 }
 
-/// The error of one attempt, to which the server may be unable to answer. It contains no secret.
+/// Like `refused`, but tries only once, because the server may be unable to reply.
 pub(crate) async fn unanswered(url: &str) -> Error {
     logs::start_capture();
     without_secrets(soon(leasehold::connect(url)).await.map(drop).expect_err(url))
@@ -50,42 +50,42 @@ fn without_secrets(error: Error) -> Error {
     error
 }
 
-/// All passwords of these tests contain this.
+/// A substring of every password in these tests.
 pub(crate) const SECRET: &str = "hunter2";
 
-/// Neither in this nor in what this process has logged so far, at any level.
+/// Asserts that no secret appears in `text` or in this process's logs, at any level.
 pub(crate) fn assert_no_secret_in(text: &str) {
     assert!(!text.contains(SECRET), "{text}");
     assert_eq!(logs::leaked(), None);
 }
 
-/// A lock and what else a coordinator does, by two of them that the URLs name: taken, waited for, handed over, renewed for longer
-/// than its TTL, watched, lost by the end of its session, which `end` brings about, and taken again.
+/// Runs two coordinators through acquisition, renewal beyond the TTL, handoff, a register watch,
+/// loss and re-acquisition. `end` must end the given session at the service.
 pub(crate) async fn run_lock_lifecycle(urls: [&str; 2], end: impl AsyncFnOnce(&str)) {
     let (ours, theirs) = (connect(urls[0]).await, connect(urls[1]).await);
     assert_no_secret_in(&format!("{ours:?} {:?}", ours.status().borrow()));
     let (mutex, their_mutex) = (ours.mutex("a"), theirs.mutex("a"));
     let guard = soon(mutex.lock()).await.unwrap();
     let first = guard.fencing_token();
-    assert!(soon(their_mutex.try_lock()).await.unwrap().is_none(), "they exclude each other");
+    assert!(soon(their_mutex.try_lock()).await.unwrap().is_none(), "the lock is exclusive");
     let waiting = tokio::spawn({
         let their_mutex = their_mutex.clone();
         async move { their_mutex.lock().await }
     });
     let ttl = ours.status().borrow().ttl.unwrap();
     tokio::time::sleep(ttl + ttl / 8).await;
-    assert!(guard.is_held(), "it is renewed");
+    assert!(guard.is_held(), "the session is renewed");
     assert!(!waiting.is_finished());
     guard.release().await.unwrap();
     let guard = soon(waiting).await.unwrap().unwrap();
     assert!(guard.fencing_token() > first);
-    // A register, and a watch over it.
+    // Write and watch a register.
     let (register, seen) = (ours.register("r"), theirs.register("r"));
     let version = soon(write_until_confirmed(&register, "v")).await;
     let (changed, _) =
         soon(async { tokio::join!(seen.changed(version), write_until_confirmed(&register, "w")) }).await;
     assert_eq!(changed.unwrap().unwrap().value, "w");
-    // The session ends at the service, and the holder is told.
+    // The service ends the session, and the holder is notified.
     let session = theirs.status().borrow().session.clone().unwrap();
     end(&session).await;
     let reason = soon(guard.lost()).await;
@@ -98,7 +98,7 @@ pub(crate) async fn run_lock_lifecycle(urls: [&str; 2], end: impl AsyncFnOnce(&s
     }
 }
 
-/// Writes until the service confirms it: a busy machine may lose a reply.
+/// Retries a write until confirmed, since a busy machine may lose a reply.
 async fn write_until_confirmed(register: &Register, value: &'static str) -> u64 {
     loop {
         match register.write(value).await {
@@ -109,7 +109,7 @@ async fn write_until_confirmed(register: &Register, value: &'static str) -> u64 
     }
 }
 
-/// Certificates in files, as URLs name them.
+/// Certificate files for use in URLs.
 pub(crate) struct CertificateFiles {
     dir: TempDir,
     pub(crate) authority: Authority,
@@ -125,7 +125,7 @@ impl CertificateFiles {
         Self { dir, authority, other_authority: stranger }
     }
 
-    /// A server that can be believed.
+    /// Returns the TLS settings of a trusted server.
     pub(crate) fn server(&self) -> ServerTls {
         self.of(&self.authority.sign_for(&LOCAL_HOSTS))
     }
@@ -134,7 +134,7 @@ impl CertificateFiles {
         ServerTls::new(&*identity.certificate, &*identity.key, &*self.authority.pem)
     }
 
-    /// The option of a URL that trusts our authority.
+    /// Returns the URL option for trusting `authority`.
     pub(crate) fn ca_option(&self) -> String {
         format!("tls_ca={}", self.dir.path().join("ca.pem").display())
     }
@@ -143,13 +143,13 @@ impl CertificateFiles {
         format!("tls_ca={}", self.dir.path().join("stranger.pem").display())
     }
 
-    /// The options that show this certificate, and trust our authority.
+    /// Returns the URL options for presenting `identity` and trusting `authority`.
     pub(crate) fn client_cert_options(&self, name: &str, identity: &Identity) -> String {
         let (certificate, key) = identity.write(self.dir.path(), name);
         format!("{}&tls_cert={}&tls_key={}", self.ca_option(), certificate.display(), key.display())
     }
 
-    /// A file that holds a password.
+    /// Writes a password file and returns its path.
     pub(crate) fn password(&self, text: &str) -> String {
         let path = self.dir.path().join("password");
         std::fs::write(&path, format!("{text}\n")).unwrap();

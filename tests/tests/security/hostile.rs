@@ -1,5 +1,5 @@
-//! What a stranger who may write into a lock's directory puts there: a million bytes of names, large values, bytes that are no text, and
-//! what looks like ours and is not.
+//! Hostile data in a lock's directory: a megabyte of names, large values, invalid UTF-8, and
+//! imitations of leasehold's entries.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use zookeeper_client::{Acls, CreateMode};
 
 use crate::fixture::*;
 
-/// Names of one part; two parts are more than a million bytes.
+/// The number of names per part. Two parts exceed a megabyte.
 const NAMES: usize = 5_000;
 
-/// Names of 110 bytes, in the form of ours but for something.
+/// Returns 110-byte names that resemble entry names but are invalid.
 fn names(part: usize) -> impl Iterator<Item = String> {
     let attempt = "0123456789abcdef0123456789abcdef";
     (0..NAMES).map(move |n| {
@@ -27,8 +27,8 @@ fn names(part: usize) -> impl Iterator<Item = String> {
     })
 }
 
-/// A lock with all that in its directory, put there by `plant` before it is used, and while another client waits. A lock that cost a look at
-/// everything for each name would take hours, and [`soon`] would fail.
+/// Asserts that a lock works when `plant` adds hostile data before first use and during a wait. A
+/// cost quadratic in the number of names would take hours, and [`soon`] would fail.
 async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize)) {
     plant(0).await;
     let (ours, theirs) = (connect(url).await, connect(url).await);
@@ -40,7 +40,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
     });
     wait_until_queued(&ours).await;
     plant(1).await;
-    assert!(guard.is_held() && !waiting.is_finished(), "nobody is taken in");
+    assert!(guard.is_held() && !waiting.is_finished(), "hostile data affected the holder or waiter");
     assert!(soon(mutex.try_lock()).await.unwrap().is_none());
     let mut token = guard.fencing_token();
     let began = Instant::now();
@@ -57,7 +57,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
         assert!(guard.fencing_token() > token);
         guard.release().await.unwrap();
         alone.push(began.elapsed());
-        let guard = soon(their_mutex.try_lock()).await.unwrap().expect("it is free");
+        let guard = soon(their_mutex.try_lock()).await.unwrap().expect("the lock is free");
         let waiting = tokio::spawn({
             let mutex = mutex.clone();
             async move { mutex.lock().await }
@@ -83,14 +83,14 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
     assert_eq!(
         ours.admin().names(Recipe::Mutex, "").await.unwrap(),
         [""; 0],
-        "no lock is seen where there is none"
+        "hostile data is not listed as a lock"
     );
     for coordinator in [ours, theirs] {
         coordinator.shutdown(Duration::from_secs(10)).await.unwrap();
     }
 }
 
-/// Two are in the queue.
+/// Waits until the queue has two contenders.
 async fn wait_until_queued(coordinator: &Coordinator) {
     soon(async {
         while coordinator.admin().contenders(Recipe::Mutex, "a").await.unwrap().len() != 2 {

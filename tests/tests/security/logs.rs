@@ -1,4 +1,4 @@
-//! Hears everything that anybody in this process logs, and looks for secrets in it.
+//! A subscriber that scans all logs of this process for secrets.
 
 use std::fmt::{Debug, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,17 +13,17 @@ use crate::fixture::SECRET;
 static LEAKED: Mutex<Option<String>> = Mutex::new(None);
 static HEARD: AtomicUsize = AtomicUsize::new(0);
 
-/// What was logged with a secret in it, if anything was.
+/// Returns the last log record containing a secret, if any.
 pub(crate) fn leaked() -> Option<String> {
     LEAKED.lock().unwrap().clone()
 }
 
-/// How much was logged.
+/// Returns the number of scanned log records.
 pub(crate) fn logged_count() -> usize {
     HEARD.load(Ordering::Relaxed)
 }
 
-/// From now on.
+/// Installs the scanner, unless already installed.
 pub(crate) fn start_capture() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| tracing::subscriber::set_global_default(SecretScanner).unwrap());

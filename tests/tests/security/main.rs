@@ -1,4 +1,4 @@
-//! Services that have to be convinced: who may do what, and who is who, over real servers that demand it.
+//! TLS, authentication and authorisation on real servers.
 
 #![cfg(target_os = "linux")]
 

@@ -1,11 +1,12 @@
-//! Redis: TLS with users of its access control lists, who cannot get at each other's locks.
+//! Redis: TLS, and isolation between ACL users.
 
 use leasehold::ErrorKind;
 use leasehold_testkit::servers::{RedisClient, RedisReply, RedisServer, ServerOptions};
 
 use crate::fixture::*;
 
-/// A server that demands a certificate and a user: `app` and `eve`, each with a namespace of that name.
+/// Starts a server that requires client certificates. The users `app` and `eve` each have a
+/// namespace of the same name.
 async fn with_users(files: &CertificateFiles) -> RedisServer {
     let server =
         RedisServer::start(ServerOptions::default().tls(files.server().require_client_certificate())).await;
@@ -63,7 +64,7 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
         }
         let script = ["EVAL", "return redis.call('DEL', KEYS[1])", "1", key];
         denied(&script, eve.command(&script).await.unwrap());
-        // A key that is not named beforehand is no way around.
+        // A script cannot bypass the ACL with an undeclared key.
         let inside = format!("return redis.call('DEL', '{key}')");
         denied(&["EVAL"], eve.command(&["EVAL", &inside, "0"]).await.unwrap());
     }
@@ -77,14 +78,14 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
     ] {
         denied(words, eve.command(words).await.unwrap());
     }
-    assert_eq!(server.keys("*").await.len(), keys.len(), "they are all there");
+    assert_eq!(server.keys("*").await.len(), keys.len(), "no key was deleted");
     assert!(guard.is_held());
     guard.release().await.unwrap();
 }
 
 fn denied(words: &[&str], answer: RedisReply) {
     let RedisReply::Error(error) = &answer else { panic!("{words:?}: {answer:?}") };
-    // Of a call within a script Redis 7.0 says the second, and later servers the third.
+    // For a call within a script, Redis 7.0 returns the second text and later versions the third.
     let says = ["NOPERM", "The user executing the script can't access", "ACL failure in script"];
     assert!(says.iter().any(|text| error.contains(text)), "{words:?}: {error}");
 }

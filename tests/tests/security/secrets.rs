@@ -1,4 +1,4 @@
-//! Passwords that stand elsewhere than in the URL, and that nothing shows.
+//! Passwords from files and environment variables, and their redaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ async fn server() -> RedisServer {
     server
 }
 
-/// One that every process has, since a test cannot set any.
+/// An environment variable that always exists, since a test cannot set any.
 const VARIABLE: &str = "PATH";
 
 #[tokio::test]
@@ -45,7 +45,7 @@ async fn a_password_comes_from_a_file_or_the_environment() {
     }
 }
 
-/// Everything that can be formatted, of each backend with all that it can be told.
+/// Formats each backend's configurations, handles and errors, with every kind of secret set.
 #[tokio::test]
 async fn nothing_shows_a_secret() {
     crate::logs::start_capture();

@@ -1,4 +1,4 @@
-//! ZooKeeper: TLS, certificates of clients, users of the digest scheme and of SASL, and whose the nodes are.
+//! ZooKeeper: TLS, client certificates, digest and SASL users, and node ACLs.
 
 use std::time::Duration;
 
@@ -28,18 +28,18 @@ async fn start(options: ServerOptions, tls: Option<ServerTls>) -> ZooKeeperServe
     server
 }
 
-/// The first handshake of a Java process takes longer on a busy machine than a client gives it whose sessions are short.
+/// Makes the JVM's first handshake, which on a busy machine is too slow for short sessions.
 async fn warm_up_tls(server: &ZooKeeperServer) {
     let nobody = Tls::new().authorities(Authority::new("nobody").pem);
     let endpoint: std::net::SocketAddr = server.tls_endpoint().parse().unwrap();
     let host = endpoint.ip().to_string();
     let socket = tokio::net::TcpStream::connect(endpoint).await.unwrap();
     let refused = soon(TlsClient::new(&nobody, &[]).unwrap().connect("ZooKeeper", &host, socket)).await;
-    let refused = refused.map(drop).expect_err("nobody has signed its certificate");
+    let refused = refused.map(drop).expect_err("the server's issuer is not trusted");
     assert_eq!(refused.kind(), BackendErrorKind::Untrusted);
 }
 
-/// A server that knows the users `app` and `eve` by SASL, and refuses everybody else.
+/// Starts a server that accepts only the SASL users `app` and `eve`.
 async fn with_sasl(tls: Option<ServerTls>) -> (ZooKeeperServer, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let jaas = dir.path().join("jaas.conf");
@@ -49,24 +49,24 @@ async fn with_sasl(tls: Option<ServerTls>) -> (ZooKeeperServer, TempDir) {
     let options = options()
         .arg(format!("-Djava.security.auth.login.config={}", jaas.display()))
         .arg("-Dzookeeper.authProvider.sasl=org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
-        // Since 3.9 the server refuses DIGEST-MD5 in this mode, which is its default.
+        // Since 3.9, FIPS mode is the default and refuses DIGEST-MD5.
         .arg("-Dzookeeper.fips-mode=false")
         .arg("-Dzookeeper.enforce.auth.enabled=true")
         .arg("-Dzookeeper.enforce.auth.schemes=sasl");
     (start(options, tls).await, dir)
 }
 
-/// The TTL of a client that looks on: [`end_sessions`] leaves it alone.
+/// The TTL of observing clients, long enough to survive [`end_sessions`].
 const OBSERVER_TTL: Duration = Duration::from_secs(60);
 
-/// Whoever this is, for what is done behind a coordinator's back.
+/// Returns a client that logs in as `user` and bypasses the backend.
 async fn digest_user(server: &ZooKeeperServer, user: &str) -> Client {
     let connector =
         Client::connector().with_session_timeout(OBSERVER_TTL).with_auth("digest", user.as_bytes());
     connector.connect(&server.endpoint()).await.unwrap()
 }
 
-/// Ends all sessions with the default TTL: the server is silent for longer, and ends them as soon as it is back.
+/// Expires all sessions with the default TTL by pausing the server for longer than the TTL.
 async fn end_sessions(server: &ZooKeeperServer) {
     server.pause();
     tokio::time::sleep(leasehold::DEFAULT_TTL + Duration::from_secs(2)).await;
@@ -79,7 +79,7 @@ async fn children(client: &Client, path: &str) -> Vec<String> {
     children
 }
 
-/// Every node below a path is this user's alone.
+/// Asserts that only this user has access to the tree at `path`. Returns the number of nodes.
 async fn assert_owned_by(client: &Client, path: &str, scheme: &str, id: &str) -> usize {
     let mut unread = vec![path.to_owned()];
     let mut seen = 0;
@@ -107,14 +107,14 @@ async fn a_digest_user_has_its_nodes_to_itself() {
     coordinator.register("r").write("v").await.unwrap();
     let app = digest_user(&server, "app:app-hunter2").await;
     assert!(assert_owned_by(&app, "/team/prod", "digest", "app:").await >= 7);
-    // Above the namespace everybody may come beside us, and nobody may meddle.
+    // Other users may create siblings of the namespace, but may not modify its parent.
     let eve = digest_user(&server, "eve:eve-hunter2").await;
     let theirs = connect(&url("eve:eve-hunter2@", "team/test")).await;
     theirs.mutex("a").lock().await.unwrap().release().await.unwrap();
     assert_eq!(children(&eve, "/team").await, ["prod", "test"]);
     assert_eq!(eve.set_data("/team", b"x", None).await.unwrap_err(), Error::NoAuth);
     assert_eq!(eve.set_acl("/team", &Acls::anyone_all(), None).await.unwrap_err(), Error::NoAuth);
-    // Another password is another user; so is nobody.
+    // A different password, or no login, counts as a different user.
     for stranger in ["app:wrong-hunter2@", "eve:eve-hunter2@", ""] {
         assert_error(
             &refused(&url(stranger, "team/prod")).await,
@@ -219,7 +219,8 @@ async fn sasl_users() {
     let held = coordinator.mutex("a").lock().await.unwrap();
     assert!(assert_owned_by(&app, "/prod", "sasl", "app").await >= 5);
     assert_error(&refused(&url("eve:eve-hunter2@")).await, ErrorKind::PermissionDenied, "does not permit");
-    // ZooKeeper 3.8 accepts an unknown name with the password of the last user that logged in. It is another user then. 3.9 refuses the name.
+    // ZooKeeper 3.8 accepts an unknown name with the password of the last login, as a different
+    // user. 3.9 refuses the name.
     let more = format!("zookeeper://app:app-hunter2@{}/more?tick=500ms&auth=sasl", server.endpoint());
     drop(connect(&more).await);
     let unknown = refused(&url("nobody:app-hunter2@")).await.kind();
@@ -309,7 +310,7 @@ async fn each_client_certificate_is_a_separate_user() {
     let eve = url(&files.client_cert_options("eve", &files.authority.sign_client("eve")));
     assert_error(&refused(&eve).await, ErrorKind::PermissionDenied, "does not permit");
     assert!(held.is_held());
-    // Programs with certificates of their own share what they name.
+    // Clients with different certificates share nodes by naming each other in `share`.
     let both = |name: &str, other: &str| {
         format!(
             "zookeepers://{}/both?tick=500ms&share=x509:CN%3D{other}&{}",

@@ -1,4 +1,4 @@
-//! What an application sees of real services, through the facade alone: refusals, and what its locks cost.
+//! Errors and lock costs on real services, as an application sees them through the facade.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ async fn refused_connection_is_reported_immediately() {
     }
 }
 
-/// A host that takes connections and never says a word.
+/// The host accepts connections but never replies.
 #[tokio::test]
 async fn a_silent_host_is_given_up_within_the_connect_time_out() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -31,7 +31,7 @@ async fn a_silent_host_is_given_up_within_the_connect_time_out() {
         let start = Instant::now();
         let error = fails(&format!("{scheme}://{endpoint}?connect_timeout=1s")).await;
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-        // Well below the time that it would take by default, and well above what a busy machine adds.
+        // Well below the default timeout, with a margin for a busy machine.
         assert!(start.elapsed() < Duration::from_secs(4), "{:?}", start.elapsed());
     }
 }
@@ -57,7 +57,7 @@ async fn etcd_refuses_unauthorized_clients() {
 
     let ours = leasehold::connect(&format!("etcd://app:right@{endpoint}/prod")).await.unwrap();
     let held = ours.mutex("one").lock().await.unwrap();
-    // Told as soon as they come, since a session has a key of its own.
+    // Connecting already fails, since opening a session writes a key.
     for stranger in
         [format!("etcd://other:o@{endpoint}/prod"), format!("etcd://app:right@{endpoint}/elsewhere")]
     {
@@ -65,7 +65,7 @@ async fn etcd_refuses_unauthorized_clients() {
         assert_eq!((error.kind(), error.backend()), (ErrorKind::PermissionDenied, Some("etcd")), "{error}");
     }
     held.release().await.unwrap();
-    assert!(ours.mutex("one").try_lock().await.unwrap().is_some(), "nothing of the refused is in the way");
+    assert!(ours.mutex("one").try_lock().await.unwrap().is_some(), "refused clients left no entry");
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn zookeeper_refuses_unauthorized_clients() {
         );
     }
     held.release().await.unwrap();
-    assert!(ours.mutex("one").try_lock().await.unwrap().is_some(), "nothing of the refused is in the way");
+    assert!(ours.mutex("one").try_lock().await.unwrap().is_some(), "refused clients left no entry");
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn the_granted_ttl_is_reported() {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let zookeeper =
         ZooKeeperServer::start(ServerOptions::default().config_line("minSessionTimeout=5000")).await;
-    // ZooKeeper's client gives up a connection that takes as long as the TTL that it asks for.
+    // The ZooKeeper client gives up connecting after the requested TTL.
     for (url, least) in [
         (format!("etcd://{}?ttl=1s", etcd.endpoint()), Duration::from_secs(2)),
         (format!("zookeeper://{}?ttl=3s", zookeeper.endpoint()), Duration::from_secs(5)),
@@ -124,20 +124,21 @@ async fn a_busy_try_writes_nothing_on_etcd() {
     held.release().await.unwrap();
 }
 
-/// A server that was away for longer than the TTL counts the TTL anew when it is back. The dead session of a process must not keep its next one waiting.
+/// A restarted server restarts all TTLs, even after a long outage. A process's dead session must
+/// not block its new session.
 async fn a_lock_is_free_after_an_outage(url: &str, kill: impl AsyncFnOnce(), restart: impl AsyncFnOnce()) {
     let coordinator = leasehold::connect(url).await.unwrap();
     let mutex = coordinator.mutex("a");
     let guard = mutex.lock().await.unwrap();
     kill().await;
     assert_eq!(guard.lost().await, LossReason::DeadlinePassed);
-    // The process has tried to end its session at the service, in vain.
+    // Let the process try, and fail, to close its session at the service.
     tokio::time::sleep(Duration::from_secs(12)).await;
     restart().await;
     loop {
         match mutex.try_lock().await {
             Ok(Some(guard)) => return guard.release().await.unwrap(),
-            Ok(None) => panic!("{url}: it waits behind its own dead session"),
+            Ok(None) => panic!("{url}: blocked by its own dead session"),
             Err(error) => assert_eq!(error.kind(), ErrorKind::Unavailable, "{error:?}"),
         }
     }
@@ -157,13 +158,13 @@ async fn a_lock_is_free_after_an_outage_of_zookeeper() {
     a_lock_is_free_after_an_outage(&url, async || server.kill().await, async || server.restart().await).await;
 }
 
-/// Each answer comes later than the request time-out, as from a server with a slow disk. The service still renews.
+/// Every reply takes longer than the request timeout, as with a slow disk. Renewals still count.
 async fn a_slow_service_ends_no_session(scheme: &str, server: String) {
     let proxy = Proxy::start(&server).await;
     let url = format!("{scheme}://{}?ttl=9s&request_timeout=1s", proxy.endpoint());
     let coordinator = leasehold::connect(&url).await.unwrap();
     let guard = coordinator.mutex("one").lock().await.unwrap();
-    // Each way.
+    // The delay applies in each direction.
     proxy.delay(Duration::from_millis(600));
     let lost = timeout(Duration::from_secs(15), guard.lost()).await;
     assert!(lost.is_err(), "{scheme}: {lost:?}");

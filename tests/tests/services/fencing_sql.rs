@@ -1,4 +1,4 @@
-//! The SQL of the documentation of `leasehold::fencing`, run by SQLite word for word and compared with [`Fence`].
+//! The SQL from the `leasehold::fencing` docs, run verbatim in SQLite and compared with [`Fence`].
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -45,7 +45,7 @@ impl Statements {
     }
 }
 
-/// How a token is stored.
+/// The storage format of a token.
 #[derive(Clone, Copy)]
 enum Encoding {
     Text,
@@ -72,7 +72,7 @@ impl Encoding {
         }
     }
 
-    /// An expression that answers the column's token as text.
+    /// Returns an SQL expression for the column's token as text.
     fn column(self, name: &str) -> String {
         match self {
             Encoding::Text => name.to_owned(),
@@ -88,12 +88,12 @@ enum Access {
     ReadShared,
 }
 
-/// Tokens whose order is not that of numbers written in decimal, nor that of their parts.
+/// Returns tokens that sort wrongly if compared as decimal text or by a single component.
 fn tokens() -> [FencingToken; 3] {
     [FencingToken::new(0, 9, 7), FencingToken::new(0, 10, 0), FencingToken::new(1, 3, 0)]
 }
 
-/// Every history of `length` accesses.
+/// Returns every history of `length` accesses.
 fn histories(accesses: &[Access], length: usize) -> Vec<Vec<(Access, FencingToken)>> {
     let mut all = vec![Vec::new()];
     for _ in 0..length {
@@ -108,7 +108,7 @@ fn histories(accesses: &[Access], length: usize) -> Vec<Vec<(Access, FencingToke
     all
 }
 
-/// What SQLite answers to a script, line by line.
+/// Runs a script in SQLite and returns the output lines.
 fn sqlite(script: &str) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("script.sql");
@@ -123,7 +123,7 @@ fn sqlite(script: &str) -> Vec<String> {
     String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
 }
 
-/// Script and expected answer, side by side.
+/// A script and its expected output.
 #[derive(Default)]
 struct Transcript {
     script: String,

@@ -1,4 +1,4 @@
-//! What applications do with several services, through the facade.
+//! Application scenarios over several services, through the facade.
 
 #![cfg(target_os = "linux")]
 

@@ -11,7 +11,7 @@ use leasehold_testkit::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use leasehold_testkit::soon;
 use tokio::time::timeout;
 
-/// Several tasks over connections of their own lock both, in both orders of asking.
+/// Runs tasks with separate connections that lock both members, listed in either order.
 async fn exclude_each_other(urls: [String; 2]) {
     const ROUNDS: u64 = 25;
     let number = Arc::new(AtomicU64::new(0));
@@ -63,7 +63,8 @@ async fn memory_and_etcd() {
     exclude_each_other(["memory://two-services".into(), format!("etcd://{}", etcd.endpoint())]).await;
 }
 
-/// What an attempt has taken at the one service is given back when the other one is down; when that one is back, so is the lock.
+/// While the second service is down, an attempt releases the first member. The lock works again
+/// when the service returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_second_service_is_down() {
     let (etcd, zookeeper) = tokio::join!(
@@ -96,17 +97,21 @@ async fn the_second_service_is_down() {
     let error = both.try_lock().await.unwrap_err();
     assert_eq!((error.kind(), error.backend()), (ErrorKind::Unavailable, Some("etcd")), "{error}");
     assert!(error.to_string().contains("member \"2 new\""), "{error}");
-    assert!(start.elapsed() < Duration::from_secs(6), "the one request time-out: {:?}", start.elapsed());
-    let free = other.mutex("x").try_lock().await.unwrap().expect("given back before it returned");
+    assert!(
+        start.elapsed() < Duration::from_secs(6),
+        "expected a single request timeout: {:?}",
+        start.elapsed()
+    );
+    let free = other.mutex("x").try_lock().await.unwrap().expect("released before the call returned");
     free.release().await.unwrap();
 
     let (max_wait, start) = (Duration::from_secs(3), Instant::now());
     let error = both.try_lock_for(max_wait).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(start.elapsed() < max_wait * 2, "one budget: {:?}", start.elapsed());
+    assert!(start.elapsed() < max_wait * 2, "the timeout covers all members: {:?}", start.elapsed());
     soon(other.mutex("x").lock()).await.unwrap().release().await.unwrap();
 
-    // Who waits is served when the service is back, and whoever drops the wait leaves nothing at the other one.
+    // A cancelled wait leaves no entry on ZooKeeper. A waiter is granted when etcd returns.
     assert!(timeout(Duration::from_millis(300), both.lock()).await.is_err());
     soon(other.mutex("x").lock()).await.unwrap().release().await.unwrap();
     let waiting = tokio::spawn(async move { both.lock().await });
@@ -119,19 +124,19 @@ async fn the_second_service_is_down() {
 /// The steps of a migration as `MultiLock` documents them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
-    /// Locks old.
+    /// Locks on the old service.
     Old,
-    /// Locks both, and sends old's token.
+    /// Locks on both, and sends the old service's token.
     BothByOld,
-    /// Locks both, and sends the token that the fence asks for.
+    /// Locks on both, and sends the token that the fence expects.
     BothByFence,
-    /// Locks new.
+    /// Locks on the new service.
     New,
 }
 
 const STEPS: [Step; 4] = [Step::Old, Step::BothByOld, Step::BothByFence, Step::New];
 
-/// The tokens of one tenure, as its worker sends them.
+/// The fencing tokens of a hold, and the worker's migration step.
 #[derive(Debug)]
 struct HoldTokens {
     step: Step,
@@ -156,15 +161,15 @@ impl HoldTokens {
         };
         match access(token?) {
             Ok(done) => Some(done),
-            // The hand-over may have come between the look and the access.
+            // The hand-over may have happened between reading the fence and the access.
             Err(_) if self.step == Step::BothByFence => access(by_fence()?).ok(),
             Err(_) => None,
         }
     }
 }
 
-/// Several workers add to one number over the whole migration, each going on to its next step at a time of its own; some lose their locks
-/// in the middle of their work and write all the same. What was accepted is what is there in the end.
+/// Workers increment a number throughout the migration, and advance at different times. Some lose
+/// their locks during the work and still write. The final value must equal the accepted writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
     const WORKERS: usize = 4;
@@ -172,10 +177,10 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
     let store = Arc::new(FencedRegister::new(0));
     let (accepted, rejected) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let open = |service: usize| {
-        // The new service's tokens beat the old one's by their epoch, from the beginning.
+        // A higher epoch makes all of the new service's tokens greater than the old service's.
         Coordinator::builder(services[service].backend()).epoch(service as u32).connect()
     };
-    // The step that nobody may be beyond, and where each one is.
+    // The highest allowed step, and each worker's current step.
     let most = tokio::sync::watch::channel(0);
     let at: Arc<[AtomicU64; WORKERS]> = Arc::default();
     let stop = Arc::new(AtomicBool::new(false));
@@ -191,7 +196,7 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                     late.join_all().await;
                     return;
                 }
-                // Each hears of the next step in its own time.
+                // Workers advance at different times.
                 let step = at[worker].load(Ordering::SeqCst);
                 if step < *most.borrow() && round % (worker + 2) == 0 {
                     at[worker].fetch_add(1, Ordering::SeqCst);
@@ -220,7 +225,8 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                     guard.release().await.unwrap();
                     continue;
                 }
-                // It loses its locks, and writes when the others have gone on, perhaps by some steps.
+                // The worker loses its locks and writes late, possibly several migration steps
+                // later.
                 for (service, node) in services.iter().zip([&old, &new]) {
                     let session = node.status().borrow().session.clone();
                     session.map(|session| service.expire_session(&session));
@@ -246,7 +252,7 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
     for step in 1..STEPS.len() as u64 {
         soon(progress(60)).await;
         if STEPS[step as usize] == Step::New {
-            // Nobody is before the step that asks the fence: now it is handed over, under both.
+            // All workers have reached `BothByFence`. Hand over the fence while holding both locks.
             let both = MultiLock::new()
                 .member("old", old.mutex("the number"))
                 .member("new", new.mutex("the number"));
@@ -272,5 +278,5 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
     assert_eq!(store.fence().exclusive().epoch(), 1, "fenced by the new service");
     let last = store.fence().exclusive();
     assert_eq!(store.read(last).unwrap(), accepted.load(Ordering::SeqCst), "every accepted update is there");
-    assert!(rejected.load(Ordering::SeqCst) > 0, "some had lost their locks");
+    assert!(rejected.load(Ordering::SeqCst) > 0, "no stale write was rejected");
 }

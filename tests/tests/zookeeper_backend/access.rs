@@ -1,4 +1,4 @@
-//! Who may do what, and openings that fail.
+//! Permissions, and failures to open a session.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ async fn refused_connection_is_reported() {
     let error = backend.open_session(options.clone()).await.map(|_| ()).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable);
     assert!(["127.0.0.1:1:", "127.0.0.1:2:"].iter().all(|at| error.to_string().contains(at)), "{error}");
-    assert!(began.elapsed() < options.connect_timeout, "at once, not at the time-out");
+    assert!(began.elapsed() < options.connect_timeout, "fails before the timeout");
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn nodes_of_a_digest_user_are_closed_to_others() {
     let path = lock(&ns, "a");
     let (queue, x) = (owner.queue(&path), ids.next());
     enqueue_exclusive(&*queue, x).await;
-    // A session has nodes of its own in the namespace.
+    // Opening a session already creates nodes in the namespace.
     let stranger = ZooKeeperBackend::new(ZooKeeperConfig::new([&endpoint]).tick(TICK)).unwrap();
     assert_eq!(kind(stranger.open_session(options(&ns)).await.map(drop)), BackendErrorKind::PermissionDenied);
     let owning =

@@ -1,4 +1,5 @@
-//! A server whose wall clock is set while locks are held. ZooKeeper counts sessions on a clock that nobody sets: nothing may come of it.
+//! Jumps in the server's wall clock while locks are held. They must have no effect, because
+//! ZooKeeper times sessions with a monotonic clock.
 
 use std::time::{Duration, SystemTime};
 
@@ -18,7 +19,7 @@ async fn coordinator(endpoint: &str) -> Coordinator {
     Coordinator::builder(backend).ttl(SHORT_TTL).connect().await.unwrap()
 }
 
-/// What time the server takes it to be: it writes it into what is created.
+/// Returns the server's time, taken from a new node's `ctime`.
 async fn time_of(server: &ZooKeeperServer) -> i64 {
     let client = observer(&server.endpoint()).await;
     let options = CreateMode::EphemeralSequential.with_acls(Acls::anyone_all());
@@ -41,11 +42,11 @@ async fn clock_jumps_do_not_affect_expiry() {
         assert!(stays_pending(&mut next).await);
         let right = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
         clock.set(set);
-        // The check checked: the server goes by this clock.
+        // Verify that the server uses this clock.
         let told = time_of(&server).await - right - by;
         assert!((0..60_000).contains(&told), "{told} ms off");
         let waited = tokio::time::timeout(SHORT_TTL * 2, &mut next).await;
-        assert!(waited.is_err() && first.held().is_held(), "lost by a clock");
+        assert!(waited.is_err() && first.held().is_held(), "the clock jump ended the hold");
         proxy.black_hole();
         let (lost, granted) = tokio::join!(
             async {
@@ -53,7 +54,7 @@ async fn clock_jumps_do_not_affect_expiry() {
                 Instant::now()
             },
             async {
-                // Not an hour later.
+                // The jump must not delay the expiry by an hour.
                 let next = soon(next).await.unwrap();
                 assert!(next.fencing_token() > first.fencing_token());
                 (next, Instant::now())

@@ -1,4 +1,4 @@
-//! What the backend costs the service, by the service's own counter of packets.
+//! The load that the backend puts on ZooKeeper, measured by the server's packet counter.
 
 use leasehold_core::{AttemptIds, EnqueueOutcome, Mode};
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
@@ -8,24 +8,24 @@ use crate::fixture::*;
 
 const ROUNDS: u64 = 200;
 
-/// Beside what is counted: renewals and pings of the session, and listings where more than 50 ms passed since the last one.
+/// The allowance for renewals, pings, and refreshes of listings older than 50 ms.
 const OTHERS: u64 = ROUNDS;
 
-/// Packets that the server has received.
+/// Returns the number of packets that the server has received.
 async fn received(server: &ZooKeeperServer) -> u64 {
     let told = server.four_letter("srvr").await;
     let received = told.lines().find_map(|line| line.strip_prefix("Received:"));
     received.and_then(|number| number.trim().parse().ok()).expect("srvr counts packets")
 }
 
-/// Creations tell who else is there: nobody.
+/// The reply to the creation already shows that the entry is alone.
 #[tokio::test]
 async fn an_entry_that_is_alone_takes_two_requests() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
     let session = open(&server.endpoint(), &ns).await;
     let queue = session.queue(&lock(&ns, "a"));
-    // Makes the directory.
+    // Creates the directory.
     let first = ids.next();
     enqueue_exclusive(&*queue, first).await;
     withdraw(&*queue, first).await;
@@ -43,9 +43,10 @@ async fn an_entry_that_is_alone_takes_two_requests() {
     assert!((2 * ROUNDS..2 * ROUNDS + OTHERS).contains(&requests), "{requests} for {ROUNDS}");
 }
 
-/// Then the directory cannot be counted by setting its data, and is listed.
+/// Without write permission, the backend cannot get the child count by setting the directory's
+/// data. It lists the directory instead.
 #[tokio::test]
-async fn a_directory_that_others_keep_is_listed() {
+async fn directory_without_write_permission_is_listed() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
     let session = open(&server.endpoint(), &ns).await;

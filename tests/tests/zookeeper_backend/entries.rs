@@ -1,4 +1,4 @@
-//! Entries: places, orders, changes, and nothing left.
+//! Entries: positions, orders, changes and cleanup.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn places_orders_and_withdrawals() {
     let EnqueueOutcome::Placed { order: second, contenders: Some(seen) } =
         qb.enqueue(entry(y, Mode::Exclusive)).await.unwrap()
     else {
-        panic!("the contenders come with the answer");
+        panic!("the reply includes the contenders");
     };
     assert_eq!(seen.iter().map(|c| c.attempt).collect::<Vec<_>>(), [x, y]);
     let third = enqueue_exclusive(&*qa, z).await;
@@ -42,7 +42,7 @@ async fn places_orders_and_withdrawals() {
     assert_eq!(
         qb.withdraw(x, EnqueueStatus::Confirmed).await.unwrap(),
         WithdrawOutcome::Removed,
-        "another session's"
+        "another session's entry"
     );
     assert_eq!(qa.withdraw(x, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::NotFound);
     assert_eq!(kind(qa.enqueue(entry(x, Mode::Exclusive)).await), BackendErrorKind::Withdrawn);
@@ -90,7 +90,8 @@ async fn only_if_free() {
     assert_eq!((entries.len(), revision), (2, before), "a busy queue was not written to");
 }
 
-/// Many at once on a free queue: the listing beforehand does not decide, the one after the creation does.
+/// Concurrent tries on a free queue. The listing after the creation decides, not the listing
+/// before.
 #[tokio::test]
 async fn only_one_of_many_tries_is_placed() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
@@ -138,7 +139,7 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
         if_version: None,
     };
     let UpdateEntryOutcome::Done { version: newer } = qa.update_entry(change).await.unwrap() else {
-        panic!("no condition")
+        panic!("an unconditional update failed")
     };
     soon(value).await.unwrap();
     soon(qb.changed(interest(Some(version)))).await.unwrap();
@@ -146,13 +147,13 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     let mut value = Box::pin(qb.changed(interest(Some(newer))));
     assert!(
         stays_pending(&mut value).await && stays_pending(&mut gone).await,
-        "a value is nothing to who did not ask"
+        "a value change does not wake a watch without a version"
     );
     drop((value, again));
     withdraw(&*qa, x).await;
     soon(gone).await.unwrap();
     soon(qb.changed(interest(None))).await.unwrap();
-    // A wait that is dropped takes its watch along.
+    // Dropping a wait removes its watch.
     let y = ids.next();
     enqueue_exclusive(&*qa, y).await;
     attempts(&*qb).await;
@@ -248,7 +249,7 @@ async fn a_change_of_mode_keeps_place_and_order() {
         [(x, first, permits, "v".into()), (y, second, Mode::Exclusive, "value".into())]
     );
     assert!(first < version && version < newer && newer < entries[0].version);
-    assert_eq!(enqueue_exclusive(&*qa, x).await, first, "an enqueue finds it under its new name");
+    assert_eq!(enqueue_exclusive(&*qa, x).await, first, "an enqueue finds the renamed entry");
     assert_eq!(qb.withdraw(x, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::Removed);
     assert_eq!(kind(qa.update_entry(change(Mode::Shared, "w", None)).await), BackendErrorKind::NoEntry);
     assert_eq!(kind(qa.update_entry(change(permits, "w", Some(newer))).await), BackendErrorKind::NoEntry);

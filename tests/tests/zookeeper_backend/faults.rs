@@ -14,34 +14,35 @@ use tokio::time::timeout;
 
 use crate::fixture::*;
 
-/// Resolves once the reply to a write is lost, which holds a stat; the reply to a renewal is far shorter.
+/// Waits until a write's reply is dropped. It contains a stat, so it is far longer than a renewal's
+/// reply.
 async fn wait_for_lost_reply(proxy: &Proxy) {
     wait_for_lost_reply_since(0, proxy).await;
 }
 
-/// The same, where so many bytes were lost before.
+/// Like `wait_for_lost_reply`, when `before` bytes were already dropped.
 async fn wait_for_lost_reply_since(before: usize, proxy: &Proxy) {
     soon(proxy.wait_until(|counts| counts.swallowed_bytes > before + 80)).await;
 }
 
-/// The creation is applied and its reply is lost: the attempt is found again, not made twice.
+/// The retry finds the existing node and creates no duplicate.
 #[tokio::test]
-async fn a_creation_whose_reply_is_lost_is_adopted() {
+async fn node_is_adopted_after_a_lost_creation_reply() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
     let b = open(&server.endpoint(), &ns).await;
     for path in lock_in_each_layout(&ns, "a") {
         let proxy = Proxy::start(&server.endpoint()).await;
         let a = open(&proxy.endpoint(), &ns).await;
         let (qa, qb) = (a.queue(&path), b.queue(&path));
-        // So that the directory exists.
+        // Create the directory.
         let warm = ids.next();
         enqueue_exclusive(&*qa, warm).await;
         withdraw(&*qa, warm).await;
         let mut tries = 0;
         let x = loop {
             let x = ids.next();
-            // So that it is known who is there, and the next creation is one request. That counts for 50 ms: on a machine that takes
-            // longer it is looked again, and that reply is lost, before anything is created.
+            // Cache a listing, so that the enqueue is a single request. The cache lasts 50 ms. A
+            // slower machine lists again and loses the listing's reply instead, hence the loop.
             read_queue(&*qa).await;
             let before = proxy.counts().swallowed_bytes;
             proxy.drop_replies();
@@ -55,7 +56,7 @@ async fn a_creation_whose_reply_is_lost_is_adopted() {
                 Ok(_) => withdraw(&*qa, x).await,
             }
             tries += 1;
-            assert!(tries < 20, "the creation's own reply is never the one that is lost");
+            assert!(tries < 20, "the test never dropped the creation's reply");
         };
         let y = ids.next();
         let behind = enqueue_exclusive(&*qb, y).await;
@@ -68,7 +69,7 @@ async fn a_creation_whose_reply_is_lost_is_adopted() {
     }
 }
 
-/// The creation is still on its way when the attempt is withdrawn: it can never land.
+/// A creation still in flight when its attempt is withdrawn must not leave a node.
 #[tokio::test]
 async fn a_withdrawn_creation_cannot_land_late() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
@@ -89,7 +90,8 @@ async fn a_withdrawn_creation_cannot_land_late() {
         if give_up {
             drop(enqueue);
         } else {
-            // The client is cut off and the server is not: it may hear the creation after the client reconnects.
+            // Close only the client's side. The server may receive the creation after the client
+            // reconnects.
             proxy.close_clients();
             assert_eq!(kind(soon(enqueue).await), BackendErrorKind::Indeterminate);
         }
@@ -110,7 +112,7 @@ async fn a_withdrawn_creation_cannot_land_late() {
     }
 }
 
-/// Without a connection nothing is handed to the client, so giving up is certain.
+/// While disconnected, no request reaches the client library, so a failed request was not applied.
 #[tokio::test]
 async fn without_a_connection_nothing_is_in_doubt() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
@@ -133,9 +135,9 @@ async fn without_a_connection_nothing_is_in_doubt() {
     assert_eq!(a.read(&lock(&ns, "r")).await.unwrap(), None);
 }
 
-/// A write whose reply is lost is in doubt, and is not repeated.
+/// The write's outcome is reported as indeterminate.
 #[tokio::test]
-async fn a_write_whose_reply_is_lost_is_not_repeated() {
+async fn register_write_with_lost_reply_is_not_repeated() {
     let (server, ns) = (server().await, namespace());
     let proxy = Proxy::start(&server.endpoint()).await;
     let a = open(&proxy.endpoint(), &ns).await;
@@ -153,7 +155,7 @@ async fn a_write_whose_reply_is_lost_is_not_repeated() {
     assert_eq!(a.read(&register).await.unwrap(), Some(VersionedValue { value: "2".into(), version: 2 }));
 }
 
-/// Dropped at any point, an enqueue leaves at most what its withdrawal removes.
+/// A withdrawal cleans up after an enqueue that was dropped at any point.
 #[tokio::test]
 async fn dropped_at_every_poll() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
@@ -183,7 +185,7 @@ async fn a_thousand_waiters() {
     const WAITERS: usize = 1_000;
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
-    // All enter at once, and each request counts its time from then on.
+    // All waiters enqueue at once, so each request's timeout includes the backlog.
     let max_wait = Duration::from_secs(300);
     let options = SessionOptions { request_timeout: max_wait, ..options(&ns) };
     let session = backend(&server.endpoint()).open_session(options).await.unwrap();
@@ -206,8 +208,8 @@ async fn a_thousand_waiters() {
     });
     let contenders: Vec<_> = contenders.collect();
     drop(granted);
-    // The first that fails ends it, since those behind it would wait for ever.
-    timeout(max_wait, try_join_all(contenders)).await.expect("a waiter waits in vain").unwrap();
+    // Stop at the first failure, since later waiters would hang.
+    timeout(max_wait, try_join_all(contenders)).await.expect("no waiter hangs").unwrap();
     let mut orders = Vec::new();
     while let Some(order) = grants.recv().await {
         orders.push(order);
@@ -220,9 +222,9 @@ async fn a_thousand_waiters() {
     assert_eq!(connections, 1);
 }
 
-/// Try again of `Busy`: a try that meets a holder leaves nothing even when its reply is lost.
+/// A try behind a holder returns `Busy` and leaves no entry, even after a lost reply.
 #[tokio::test]
-async fn a_try_whose_reply_is_lost_is_decided_when_it_is_repeated() {
+async fn try_with_lost_reply_is_decided_by_the_retry() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
     let proxy = Proxy::start(&server.endpoint()).await;
     let a = open(&proxy.endpoint(), &ns).await;
@@ -232,7 +234,7 @@ async fn a_try_whose_reply_is_lost_is_decided_when_it_is_repeated() {
     enqueue_exclusive(&*qa, warm).await;
     withdraw(&*qa, warm).await;
     let x = ids.next();
-    // The creation goes out unanswered as an ordinary one, so that it stands behind a holder when it is repeated as a try.
+    // Lose the reply to an ordinary enqueue, so that the try finds its node behind a holder.
     enqueue_exclusive(&*qb, ids.next()).await;
     let revision = read_queue(&*qb).await.1;
     proxy.drop_replies();

@@ -1,4 +1,4 @@
-//! Sessions against a server, and short ways to use them.
+//! Helpers for the ZooKeeper backend tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::sync::OnceCell;
 use zookeeper_client::Client;
 
-/// The TTL of sessions that are to last, also on a busy machine.
+/// The TTL of sessions that must survive, even on a busy machine.
 pub(crate) const TTL: Duration = Duration::from_secs(30);
-/// The TTL of sessions that are to expire.
+/// The TTL of sessions that are meant to expire.
 pub(crate) const SHORT_TTL: Duration = Duration::from_secs(6);
 pub(crate) const TICK: Duration = Duration::from_millis(500);
 
-/// A server for tests that do it no harm.
+/// Returns the shared server. Tests must not disrupt it.
 pub(crate) async fn server() -> &'static ZooKeeperServer {
     static SERVER: OnceCell<ZooKeeperServer> = OnceCell::const_new();
     SERVER.get_or_init(|| ZooKeeperServer::start(ServerOptions::default())).await
@@ -41,7 +41,7 @@ pub(crate) fn options(namespace: &Namespace) -> SessionOptions {
     }
 }
 
-/// Opens a session as soon as the server serves: one that has just joined its cluster may refuse clients for a moment.
+/// Opens a session, with retries: a server may briefly refuse clients after joining its cluster.
 pub(crate) async fn open(endpoint: &str, namespace: &Namespace) -> Arc<dyn Session> {
     open_with(endpoint, options(namespace)).await
 }
@@ -58,7 +58,7 @@ pub(crate) async fn open_with(endpoint: &str, options: SessionOptions) -> Arc<dy
     soon(opened).await
 }
 
-/// A namespace that no other test uses.
+/// Returns a unique namespace.
 pub(crate) fn namespace() -> Namespace {
     Namespace::parse(&format!("test-{}", AttemptIds::new().unwrap().next())).unwrap()
 }
@@ -67,7 +67,7 @@ pub(crate) fn lock(namespace: &Namespace, name: &str) -> KeyPath {
     KeyPath::new(namespace, Kind::Lock, name).unwrap()
 }
 
-/// The paths of one mutex in each layout that a directory can have.
+/// Returns the path of a mutex in each layout.
 pub(crate) fn lock_in_each_layout(namespace: &Namespace, name: &str) -> [KeyPath; 3] {
     let verbatim = |profile| {
         let path = format!("/app-{}/{profile}/{name}", namespace.as_str());
@@ -76,7 +76,7 @@ pub(crate) fn lock_in_each_layout(namespace: &Namespace, name: &str) -> [KeyPath
     [lock(namespace, name), verbatim(ClientLayout::Curator), verbatim(ClientLayout::Kazoo)]
 }
 
-/// A client that looks at the server from outside.
+/// Returns a client that bypasses the backend.
 pub(crate) async fn observer(endpoint: &str) -> Client {
     Client::connect(endpoint).await.unwrap()
 }
@@ -89,11 +89,11 @@ pub(crate) fn try_entry(attempt: AttemptId, mode: Mode) -> NewEntry {
     NewEntry { only_if_free: true, ..entry(attempt, mode) }
 }
 
-/// Enters the queue; the order.
+/// Enqueues an exclusive entry and returns its order.
 pub(crate) async fn enqueue_exclusive(queue: &dyn Queue, attempt: AttemptId) -> u64 {
     match queue.enqueue(entry(attempt, Mode::Exclusive)).await.unwrap() {
         EnqueueOutcome::Placed { order, .. } => order,
-        EnqueueOutcome::Busy { .. } => panic!("busy without being asked"),
+        EnqueueOutcome::Busy { .. } => panic!("busy without `only_if_free`"),
     }
 }
 
@@ -101,13 +101,14 @@ pub(crate) async fn withdraw(queue: &dyn Queue, attempt: AttemptId) {
     queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
 }
 
-/// The contenders in order and their revision, as the server has them now.
+/// Returns the server's current contenders, in order, and the queue's revision.
 pub(crate) async fn read_queue(queue: &dyn Queue) -> (Vec<Contender>, u64) {
     try_read_queue(queue).await.unwrap()
 }
 
 pub(crate) async fn try_read_queue(queue: &dyn Queue) -> Result<(Vec<Contender>, u64), BackendError> {
-    // No queue has this revision, so it has changed; what is shown after that may not be older.
+    // Force a fresh read: no queue has this revision, so a change is reported, and later reads
+    // cannot be older.
     queue.changed(leasehold_core::WatchTarget::Queue { revision: u64::MAX }).await?;
     let mut seen = None;
     queue
@@ -124,7 +125,7 @@ pub(crate) fn kind<T: std::fmt::Debug>(outcome: Result<T, BackendError>) -> Back
     outcome.unwrap_err().kind()
 }
 
-/// Whether a future stays pending for a while in which its news would have come.
+/// Returns `true` if the future stays pending long enough for a notification to have arrived.
 pub(crate) async fn stays_pending(future: &mut (impl Future + Unpin)) -> bool {
     tokio::time::timeout(Duration::from_millis(300), future).await.is_err()
 }

@@ -1,4 +1,4 @@
-//! What is believed of a session, and when it ends.
+//! Session deadlines, renewal and loss.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ async fn a_session_outlives_its_ttl_many_times() {
     assert_eq!(session.ttl(), ttl);
     let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
     enqueue_exclusive(&*queue, x).await;
-    // At first the opening itself counts, which the leader has committed.
+    // Skip the initial deadline, which counts from the leader's commit of the session.
     tokio::time::sleep(TICK * 2).await;
     let (began, mut most) = (Instant::now(), Duration::ZERO);
     while began.elapsed() < 3 * ttl {
@@ -33,10 +33,11 @@ async fn a_session_outlives_its_ttl_many_times() {
             panic!("{:?}", session.liveness().current())
         };
         let left = until.saturating_since(session.liveness().clock().now());
-        assert!(left < ttl - TICK, "nothing newer than a tick is proven: {left:?}");
+        assert!(left < ttl - TICK, "the deadline must lag by a tick: {left:?}");
         most = most.max(left);
     }
-    // A renewal proves all of the TTL but a tick, a round trip and the margin. A busy machine is late with most of them, not with all.
+    // A renewal guarantees the TTL minus a tick, a round trip and the margin. Check the best
+    // renewal, since a busy machine delays most.
     assert!(most > ttl - TICK - ttl / 5, "{most:?}");
     assert_eq!(attempts(&*queue).await, [x]);
 }
@@ -56,7 +57,7 @@ async fn closing_a_session_deletes_its_entries() {
     assert_eq!(kind(soon(waiting).await), BackendErrorKind::SessionLost);
     assert_eq!(a.liveness().current(), Liveness::Lost(LossReason::ShutDown));
     assert_eq!(kind(qa.enqueue(entry(ids.next(), Mode::Exclusive)).await), BackendErrorKind::SessionLost);
-    // Dropped is the same, without waiting for it.
+    // Dropping a session does the same in the background.
     let c = open(&server.endpoint(), &ns).await;
     let y = ids.next();
     enqueue_exclusive(&*c.queue(&lock(&ns, "a")), y).await;
@@ -83,7 +84,6 @@ async fn session_ended_by_the_service_is_lost() {
     assert_eq!(kind(backend.open_session(options(&ns)).await.map(|_| ())), BackendErrorKind::SessionLost);
 }
 
-/// Cut off from the service, the session is lost here before the service gives its locks away.
 #[tokio::test]
 async fn cut_off_session_is_lost_before_the_service_expires_it() {
     let _cited = record_behaviours("zookeeper", &[67]);
@@ -113,19 +113,21 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
             proxy.cut()
         }
         let suspect = soon(states.wait_for(|state| matches!(state, Liveness::Suspect { .. })));
-        let Liveness::Suspect { until } = *suspect.await.unwrap() else { unreachable!("it is waited for") };
+        let Liveness::Suspect { until } = *suspect.await.unwrap() else {
+            unreachable!("`wait_for` matched this state")
+        };
         assert_eq!(soon(a.liveness().lost()).await, LossReason::DeadlinePassed);
-        assert!(a.liveness().clock().now() >= until, "it believed for as long as it could");
+        assert!(a.liveness().clock().now() >= until, "the session was lost before its deadline");
         assert!(until < soon(given_away).await.unwrap());
         proxy.heal();
         let outcome =
             soon(qa.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None })).await;
-        assert_eq!(kind(outcome), BackendErrorKind::SessionLost, "for good");
+        assert_eq!(kind(outcome), BackendErrorKind::SessionLost, "the loss is permanent");
     }
 }
 
-/// Opens a session, and cuts it off for 14 s. The client doubles its pause after each try: from 13.4 s after it lost the server on, it does not look again
-/// before 25.5 s, which is after the deadline.
+/// Opens a session and disconnects it for 14 s. The client library's backoff doubles, so after 13.4
+/// s its next attempt is at 25.5 s, past the deadline.
 async fn cut_off_for_long(endpoint: &str, ns: &Namespace, meanwhile: impl AsyncFn(&str)) -> Arc<dyn Session> {
     let proxy = Proxy::start(endpoint).await;
     let ttl = Duration::from_secs(24);
@@ -137,7 +139,7 @@ async fn cut_off_for_long(endpoint: &str, ns: &Namespace, meanwhile: impl AsyncF
     tokio::time::sleep(Duration::from_secs(14)).await;
     proxy.heal();
     soon(states.wait_for(|state| !matches!(state, Liveness::Suspect { .. }))).await.unwrap();
-    // The proxy stays.
+    // Keep the proxy running.
     std::mem::forget(proxy);
     session
 }
@@ -147,7 +149,7 @@ async fn a_session_is_renewed_while_its_client_pauses() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
     let session = cut_off_for_long(&server.endpoint(), &ns, async |_| {}).await;
     assert!(matches!(session.liveness().current(), Liveness::Live { .. }), "{:?}", session.liveness());
-    // The client connects again, and its session serves.
+    // The client reconnects, and the session works.
     soon(enqueue_exclusive(&*session.queue(&lock(&ns, "a")), ids.next())).await;
 }
 
@@ -159,7 +161,7 @@ async fn a_session_that_ended_while_its_client_pauses_is_lost_at_once() {
     assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::SessionEnded));
 }
 
-/// A short outage is survived, by what is held and by who waits.
+/// Holders and waiters survive a short outage.
 #[tokio::test]
 async fn a_restart_while_waiting() {
     let _cited = record_behaviours("zookeeper", &[68]);
@@ -207,7 +209,7 @@ async fn open_at(endpoints: Vec<String>, ns: &Namespace, ttl: Duration) -> Arc<d
     ZooKeeperBackend::new(config).unwrap().open_session(options).await.unwrap()
 }
 
-/// The leader dies: what is held is held on, and who waits is told of what happens under the next leader.
+/// Holds survive, and waiters are notified of changes under the new leader.
 #[tokio::test]
 async fn a_leader_is_killed() {
     let _cited = record_behaviours("zookeeper", &[69]);
@@ -240,7 +242,7 @@ async fn a_leader_is_killed() {
     assert!(a.liveness().is_alive() && b.liveness().is_alive());
 }
 
-/// The next leader counts every session anew, so it gives nothing away before the holder has stopped believing.
+/// The new leader restarts every session's timeout, so the entry outlives the holder's deadline.
 #[tokio::test]
 async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let _cited = record_behaviours("zookeeper", &[70]);
@@ -276,7 +278,7 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     assert!(lost_at < gone_at, "{:?} too late", lost_at - gone_at);
 }
 
-/// A follower that has lost its leader serves on for a while. It cannot renew a session though.
+/// A follower without a leader keeps serving for a while, but cannot renew a session.
 #[tokio::test]
 async fn follower_without_leader_cannot_renew_a_session() {
     let _cited = record_behaviours("zookeeper", &[66]);

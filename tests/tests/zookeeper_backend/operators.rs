@@ -1,4 +1,4 @@
-//! What operators of ZooKeeper grant and restart, while sessions go on.
+//! Server restarts with many held locks, and restricted ACLs.
 
 use std::time::Duration;
 
@@ -15,25 +15,25 @@ async fn connect(server: &ZooKeeperServer) -> Coordinator {
     leasehold::connect(&url).await.unwrap()
 }
 
-/// All at once: locks whose names have 250 bytes.
+/// Concurrently acquires `count` locks with 250-byte names.
 async fn take(coordinator: &Coordinator, count: usize) -> Vec<Result<MutexGuard, Error>> {
     let lock = |number| async move { coordinator.mutex(format!("{number:0>250}")).lock().await };
     join_all((0..count).map(lock)).await
 }
 
-/// Of the paths that are watched, the client tells a server no more than 128 KiB.
+/// On reconnect, the client sends at most 128 KiB of watched paths.
 #[tokio::test]
 async fn a_session_with_many_locks_outlives_a_restart_of_the_server() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let (coordinator, other) = (connect(&server).await, connect(&server).await);
     let mut guards: Vec<_> = take(&coordinator, 600).await.into_iter().map(Result::unwrap).collect();
-    // Each lock that is held for a while is watched, if there is room.
+    // Let the holders start watching their entries, as far as the limit allows.
     sleep(Duration::from_secs(2)).await;
     server.restart().await;
     let again = async { while coordinator.mutex("again").try_lock().await.is_err() {} };
     soon(again).await;
     assert!(guards.iter().all(|guard| guard.held().is_held()));
-    // A waiter behind the last one, and the holder itself, hear what happens.
+    // The last lock's holder and waiter are still notified.
     let last = guards.pop().unwrap();
     let mutex = other.mutex(last.name());
     assert!(mutex.ask_to_release("a test").await.unwrap());
@@ -43,7 +43,7 @@ async fn a_session_with_many_locks_outlives_a_restart_of_the_server() {
     next.unwrap().release().await.unwrap();
 }
 
-/// A server whose log has the end of a session with more entries does not start again.
+/// A server cannot restart if its log records the end of a session with too many entries.
 #[tokio::test]
 async fn a_session_with_too_many_locks_is_refused_more_and_does_the_server_no_harm() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
@@ -56,7 +56,8 @@ async fn a_session_with_too_many_locks_is_refused_more_and_does_the_server_no_ha
     assert!(error.to_string().contains("coordinator.session().connect()"), "{error}");
     let more = coordinator.session().connect().await.unwrap();
     more.mutex("more").lock().await.unwrap().release().await.unwrap();
-    // One record of the log ends the session with all its entries, a TTL later, since they are held.
+    // The locks are still held, so the session ends a TTL later, in a single log record with all
+    // its entries.
     coordinator.shutdown(Duration::ZERO).await.unwrap_err();
     soon(async {
         while !more.admin().names(leasehold::Recipe::Mutex, "").await.unwrap().is_empty() {
@@ -70,7 +71,7 @@ async fn a_session_with_too_many_locks_is_refused_more_and_does_the_server_no_ha
 }
 
 #[tokio::test]
-async fn a_namespace_below_a_node_of_ones_own_takes_no_right_above_it() {
+async fn namespace_under_an_owned_node_needs_no_write_access_to_root() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let connector = Client::connector().with_auth("digest", b"app:pw");
     let client = connector.connect(&server.endpoint()).await.unwrap();

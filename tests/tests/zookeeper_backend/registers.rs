@@ -28,7 +28,7 @@ async fn compare_and_set() {
     );
     let RegisterWriteOutcome::Written { version } = a.write(&register, write("x", Some(0))).await.unwrap()
     else {
-        panic!("it was absent");
+        panic!("the register was absent");
     };
     assert!(version > 0);
     assert_eq!(b.write(&register, write("y", Some(0))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
@@ -40,7 +40,7 @@ async fn compare_and_set() {
     let RegisterWriteOutcome::Written { version: third } =
         a.write(&register, write("z", None)).await.unwrap()
     else {
-        panic!("no condition");
+        panic!("an unconditional write failed");
     };
     assert!(version < second && second < third);
     assert_eq!(a.read(&register).await.unwrap(), Some(VersionedValue { value: "z".into(), version: third }));
@@ -75,7 +75,7 @@ async fn only_while_held() {
         b.write(&register, held("2", Some(1))).await.unwrap(),
         RegisterWriteOutcome::Written { version: 2 }
     );
-    // A change of mode replaces the node under the holder.
+    // A mode change replaces the holder's node.
     let change = UpdateEntry { attempt: x, mode: Mode::Shared, value: Bytes::new(), if_version: None };
     qa.update_entry(change).await.unwrap();
     assert_eq!(
@@ -86,7 +86,7 @@ async fn only_while_held() {
         b.write(&register, held("4", None)).await.unwrap(),
         RegisterWriteOutcome::Written { version: 4 }
     );
-    // Withdrawn by another session, so this one has to be told by the server.
+    // `b` withdraws the entry, so only the server can reject `a`'s write.
     qb.withdraw(x, EnqueueStatus::Confirmed).await.unwrap();
     assert_eq!(a.write(&register, held("5", Some(4))).await.unwrap(), RegisterWriteOutcome::NotHeld);
     assert_eq!(a.write(&register, held("5", Some(u64::MAX))).await.unwrap(), RegisterWriteOutcome::NotHeld);
@@ -113,7 +113,7 @@ async fn register_changes_are_reported() {
     soon(b.register_changed(&register, 2)).await.unwrap();
 }
 
-/// A server that lags behind does not answer from what it has: it was paused while others wrote, and is asked before it has caught up.
+/// A server is paused during a write, and receives a read before it has caught up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_from_a_lagging_server_sees_confirmed_writes() {
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
@@ -131,10 +131,10 @@ async fn read_from_a_lagging_server_sees_confirmed_writes() {
             let (reader, register) = (reader.clone(), register.clone());
             async move { reader.read(&register).await }
         });
-        // It is on its way to the server.
+        // Let the read reach the paused server.
         tokio::time::sleep(Duration::from_millis(20)).await;
         lagging.resume();
-        let seen = reading.await.unwrap().unwrap().expect("it was written");
+        let seen = reading.await.unwrap().unwrap().expect("the register exists");
         assert_eq!(seen.value, [round][..]);
         assert_eq!(written, RegisterWriteOutcome::Written { version: seen.version });
     }

@@ -1,4 +1,4 @@
-//! A directory whose counter of creations has reached its end, on a real server.
+//! A directory with a saturated sequence counter, on a real server.
 
 use futures::future::join_all;
 use leasehold_core::{AttemptIds, EnqueueOutcome, Mode, UpdateEntry, WatchTarget};
@@ -17,7 +17,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     let outside = observer(&server.endpoint()).await;
     outside.mkdir(&format!("/{path}"), &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     drop(outside);
-    server.restart().await; // it writes a snapshot as it starts
+    server.restart().await; // writes a snapshot at startup
     server.kill().await;
     set_counter(&server.dir().join("data"), &format!("/{path}"), i32::MAX - 2);
     server.restart().await;
@@ -34,7 +34,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     let children = observer(&server.endpoint()).await.list_children(&format!("/{path}")).await.unwrap();
     let stuck = children.iter().filter(|child| child.ends_with(&i32::MAX.to_string())).count();
     assert!(stuck > 1, "the counter is not stuck: {children:?}");
-    // Several at once get negative sequences; their own order is that of the orders.
+    // Concurrent creations get negative sequence numbers. The queue sorts them by `order`.
     let crowd: Vec<_> = (0..20).map(|_| ids.next()).collect();
     let crowd_orders = join_all(crowd.iter().map(|x| enqueue_exclusive(&*qa, *x))).await;
     let mut crowd: Vec<_> = crowd_orders.iter().copied().zip(crowd).collect();
@@ -50,7 +50,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
         expected.iter().copied().zip(orders.clone()).collect::<Vec<_>>()
     );
 
-    // A creation moves no pzxid now; who waits for the queue hears of it nevertheless.
+    // A creation no longer changes `pzxid`, but a queue watch must still fire.
     let revision = read_queue(&*qb).await.1;
     let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision }));
     assert!(stays_pending(&mut changed).await);
@@ -58,7 +58,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     let EnqueueOutcome::Placed { contenders: Some(seen), .. } =
         qa.enqueue(entry(late, Mode::Exclusive)).await.unwrap()
     else {
-        panic!("the contenders come with the answer");
+        panic!("the reply includes the contenders");
     };
     expected.push(late);
     assert_eq!(seen.iter().map(|c| c.attempt).collect::<Vec<_>>(), expected);
@@ -66,7 +66,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     assert!(read_queue(&*qb).await.1 > revision);
     soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();
 
-    // A change of mode keeps the place here too.
+    // A mode change still keeps the position.
     let change =
         UpdateEntry { attempt: expected[1], mode: Mode::Shared, value: "s".into(), if_version: None };
     qa.update_entry(change).await.unwrap();

@@ -1,4 +1,4 @@
-//! Sessions over a client of the application's own.
+//! Sessions over a ZooKeeper client supplied by the application.
 
 use leasehold_core::{AttemptIds, BackendErrorKind, Liveness, LockBackend, LossReason, Mode};
 use leasehold_zookeeper::ZooKeeperBackend;
@@ -30,7 +30,7 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
     assert!(client.check_stat(&own_node).await.unwrap().is_some());
     assert_eq!(client.state(), SessionState::SyncConnected);
 
-    // Dropped without being closed: the same, in the background.
+    // Dropping a session does the same in the background.
     let session = backend.open_session(options(&ns)).await.unwrap();
     let z = ids.next();
     enqueue_exclusive(&*session.queue(&path), z).await;
@@ -50,12 +50,12 @@ async fn access_is_that_of_the_clients_user() {
         .unwrap();
     let path = lock(&ns, "a");
     enqueue_exclusive(&*session.queue(&path), ids.next()).await;
-    // Over a client of one's own there are no nodes beside those of the queues.
+    // A session over a supplied client creates only queue nodes, so opening may succeed.
     let stranger = Client::connector().connect(&endpoint).await.unwrap();
     let stranger = ZooKeeperBackend::from_client(stranger).with_tick(TICK);
     let stranger = match stranger.open_session(options(&ns)).await {
         Ok(stranger) => stranger,
-        // Since 3.8.4 the server demands the right to read a node of a client that asks whether it exists.
+        // Since 3.8.4, `exists` requires read permission on the node.
         Err(error) => return assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error}"),
     };
     let (elsewhere, theirs) = (stranger.queue(&lock(&ns, "b")), stranger.queue(&path));

@@ -1,4 +1,4 @@
-//! What carries out the commands of one ID.
+//! Command dispatch.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::exit_with_error;
 
-/// Says what happens in the name of an ID.
+/// A printer that prefixes each outcome with an ID.
 #[derive(Clone)]
 pub(crate) struct Reporter(Arc<str>);
 
@@ -19,12 +19,12 @@ impl Reporter {
     }
 }
 
-/// One ID: its commands, one after the other, and what it says.
+/// A task that runs the commands of one ID in order.
 pub(crate) struct Actor {
     pub(crate) reporter: Reporter,
     pub(crate) coordinator: Coordinator,
     commands: mpsc::UnboundedReceiver<String>,
-    /// The newest of them.
+    /// The latest command.
     command: String,
 }
 
@@ -58,7 +58,7 @@ impl Actor {
             ["partition", rest @ ..] => self.partition(rest).await,
             ["double_barrier", rest @ ..] => self.double_barrier(rest).await,
             ["admin", rest @ ..] => self.admin(rest).await,
-            // It was meant for work that has ended meanwhile.
+            // The work that this command refers to has already ended.
             ["finish" | "fail"] => {
                 self.report("nothing runs");
                 Ok(())
@@ -67,7 +67,7 @@ impl Actor {
         }
     }
 
-    /// The next command of this ID; `None` if there are no more.
+    /// Waits for the next command. Returns `None` if there are no more.
     pub(crate) async fn next(&mut self) -> Option<String> {
         let command = self.commands.recv().await?;
         self.command.clone_from(&command);
@@ -83,17 +83,17 @@ impl Actor {
         self.report(format_args!("error {:?} {reason}: {error}", error.kind()));
     }
 
-    /// Ends the process: the test says what has no meaning here.
+    /// Exits the process because the command is unknown, or invalid in the current state.
     pub(crate) fn exit_on_bad_command(&self) -> ! {
         exit_with_error(&format!("{} does not understand {:?}", self.reporter.0, self.command));
     }
 
-    /// An argument of another type than text.
+    /// Parses an argument, or exits the process.
     pub(crate) fn parse<T: FromStr>(&self, word: &str) -> T {
         match word.parse() {
             Ok(parsed) => parsed,
             Err(_) => exit_with_error(&format!(
-                "{} does not understand {:?}: {word:?} is no {}",
+                "{} does not understand {:?}: {word:?} is not a {}",
                 self.reporter.0,
                 self.command,
                 std::any::type_name::<T>()

@@ -43,6 +43,6 @@ fn recipe_of(word: &str) -> Recipe {
         "semaphore" => Recipe::Semaphore,
         "election" => Recipe::Election,
         "double_barrier" => Recipe::DoubleBarrier,
-        _ => exit_with_error(&format!("{word:?} is no recipe that has contenders")),
+        _ => exit_with_error(&format!("{word:?} is not a recipe with contenders")),
     }
 }

@@ -1,4 +1,4 @@
-//! Groups, the division of items, and double barriers.
+//! Groups, partitions and double barriers.
 
 use std::path::PathBuf;
 
@@ -68,7 +68,7 @@ impl Actor {
     }
 }
 
-/// The work on an item, which ends when it is to end.
+/// Keeps the item until the work is cancelled.
 async fn work_on_item(reporter: Reporter, dir: PathBuf, item: OwnedItem) {
     let _witnessed =
         exit_on_violation(FlockChecker::new(&dir, item.item()).enter_exclusive(item.held().fencing_token()));
@@ -77,7 +77,7 @@ async fn work_on_item(reporter: Reporter, dir: PathBuf, item: OwnedItem) {
     item.cancellation_token().cancelled().await;
 }
 
-/// Says that an item is given up, also where the work on it is dropped because it was lost.
+/// A guard that reports `gave ITEM`, even if the work is dropped after a loss.
 struct ReportOnDrop {
     reporter: Reporter,
     item: String,

@@ -1,4 +1,4 @@
-//! Holds: what is told of them, and what can be done under them.
+//! Events and commands during a hold.
 
 use std::pin::pin;
 
@@ -44,7 +44,7 @@ impl AnyGuard {
 }
 
 impl Actor {
-    /// What came of an acquisition that does not wait.
+    /// Holds the guard if there is any, or reports `busy`.
     pub(crate) async fn hold_if(&mut self, guard: Option<AnyGuard>) -> Result<(), Error> {
         match guard {
             Some(guard) => self.hold(guard).await,
@@ -55,7 +55,7 @@ impl Actor {
         }
     }
 
-    /// Holds until it is told to release.
+    /// Holds the guard until the `release` command.
     pub(crate) async fn hold(&mut self, mut place: AnyGuard) -> Result<(), Error> {
         let held = place.held();
         self.report(format_args!("granted {}", held.fencing_token()));
@@ -68,9 +68,9 @@ impl Actor {
                     self.report(format_args!("lost {reason:?}"));
                     continue;
                 }
-                who = &mut asked, if !is_asked => {
+                requester = &mut asked, if !is_asked => {
                     is_asked = true;
-                    self.report(format_args!("asked {who}"));
+                    self.report(format_args!("asked {requester}"));
                     continue;
                 }
                 command = self.next() => command,
@@ -99,7 +99,7 @@ impl Actor {
         }
     }
 
-    /// What leaves the hold as it is.
+    /// Runs a command that keeps the guard.
     async fn act(&self, held: &Held, guard: &AnyGuard, words: &[&str]) -> Result<String, Error> {
         match (words, guard) {
             (["write", register, value], _) => {

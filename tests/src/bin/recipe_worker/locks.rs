@@ -13,7 +13,7 @@ use crate::actor::Actor;
 use crate::exit_with_error;
 use crate::holds::AnyGuard;
 
-/// How long somebody stays inside who wants to be met there.
+/// The duration of a hold in stress runs, long enough to expose overlaps.
 const HOLD_TIME: Duration = Duration::from_millis(2);
 
 impl Actor {
@@ -150,19 +150,19 @@ impl Actor {
         }
     }
 
-    /// The members in the order in which they are named; all are at one service.
+    /// Returns a multi-lock with members in the given order, all on the same service.
     fn multi_lock(&self, names: &[&str]) -> MultiLock {
         names.iter().fold(MultiLock::new(), |lock, name| lock.member("here", self.coordinator.mutex(name)))
     }
 }
 
-/// Is inside of all of them for a while.
+/// Keeps all file locks for `HOLD_TIME`.
 async fn stay_inside(witnessed: Vec<io::Result<FlockGuard>>) {
     let _inside: Vec<_> = witnessed.into_iter().map(exit_on_violation).collect();
     sleep(HOLD_TIME).await;
 }
 
-/// What was witnessed, or the end of the process: the lock does not do what it is for.
+/// Unwraps a checker's result, or exits the process if the check failed.
 pub(crate) fn exit_on_violation<T>(witnessed: io::Result<T>) -> T {
     witnessed.unwrap_or_else(|error| exit_with_error(&format!("a lock failed: {error}")))
 }

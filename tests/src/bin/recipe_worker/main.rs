@@ -1,41 +1,56 @@
-//! A worker process that does with the recipes what it is told, line by line.
+//! A worker process that runs recipe commands from its standard input.
 //!
-//! `leasehold-test-recipe-worker URL` prints `ready` once it is connected. From then on a line of its standard input is `ID COMMAND`,
-//! where ID is a word that the test makes up, and every line that it prints is `ID OUTCOME`. Commands of one ID are carried out one
-//! after the other, those of different IDs side by side. It ends when its standard input is closed, without giving anything back, and
-//! with the status 2 and a message when it is told something that it does not understand.
+//! `leasehold-test-recipe-worker URL` prints `ready` once connected. Each input line is
+//! `ID COMMAND`, and each output line is `ID OUTCOME`. The test chooses the IDs. Commands run in
+//! order within an ID, and concurrently across IDs.
 //!
-//! | command | outcomes |
-//! |---|---|
-//! | `mutex lock\|try NAME` | a hold |
-//! | `rw_lock read\|write\|try_read\|try_write NAME` | a hold |
-//! | `rw_lock stress NAME DIR TIMES` | `done` |
-//! | `semaphore acquire\|try NAME LIMIT COUNT` | a hold |
-//! | `semaphore stress NAME LIMIT COUNT FILE TIMES` | `done MOST` |
-//! | `multi lock NAME…` | `granted TOKEN…`, then `lost NAME REASON`; `release` → `released` |
-//! | `multi stress DIR TIMES NAME…` | `done` |
-//! | `election campaign\|try NAME VALUE` | a hold |
-//! | `election leader NAME`, `election observe NAME` | `leader VALUE TOKEN`, `nobody`; the second for ever |
-//! | `barrier set\|lift\|is_set\|wait NAME` | `set`, `lifted`, `true` or `false`, `passed` |
-//! | `latch count_down\|wait NAME COUNT` | `left N`, `open` |
-//! | `once run NAME OCCURRENCE RESULT` | `running TOKEN`; `finish` → `done RESULT here` or, too late, `nothing runs`, `fail` → `failed`; `done RESULT elsewhere` |
-//! | `once completion NAME OCCURRENCE` | `done RESULT elsewhere`, `open` |
-//! | `register read\|write\|compare_and_set\|changed\|append …` | `value VALUE VERSION`, `nothing`, `version N`, `other version`, `done` |
-//! | `counter get NAME`, `counter add NAME AMOUNT TIMES` | `counted N…` |
-//! | `group join NAME VALUE` | a hold |
-//! | `group members NAME` | `members VALUE…` |
-//! | `group events NAME` | `joined VALUE`, `changed VALUE`, `left VALUE` for ever |
-//! | `partition run NAME DIR ITEM…` | `owns ITEM`, `gave ITEM`; `stop` → `over` |
-//! | `double_barrier enter NAME PARTIES` | `entered ROUND`; `leave` → `left` |
-//! | `admin contenders\|ask\|force_release RECIPE NAME [WHO]` | `contenders STANDING:PID…`, `asked N`, `released HOW` |
+//! When standard input is closed, the worker exits without releasing anything. On an invalid
+//! command, it prints a message and exits with status 2.
 //!
-//! **A hold** is `granted TOKEN` or `busy`. Then it says `lost REASON` and `asked WHO` when that happens, and takes `release` →
-//! `released`, `write REGISTER VALUE` → `version N` (on condition of the hold), and according to what it is `downgrade` →
-//! `downgraded`, `proclaim VALUE` → `proclaimed`, `set_value VALUE` → `value set`.
+//! # Commands and outcomes
 //!
-//! What is done with a DIR is witnessed there: the process ends with the status 2 if a lock does not exclude or a token does not rise.
+//! - `mutex lock|try NAME`: a hold
+//! - `rw_lock read|write|try_read|try_write NAME`: a hold
+//! - `rw_lock stress NAME DIR TIMES`: `done`
+//! - `semaphore acquire|try NAME LIMIT COUNT`: a hold
+//! - `semaphore stress NAME LIMIT COUNT FILE TIMES`: `done MOST`
+//! - `multi lock NAME…`: `granted TOKEN…`, then `lost NAME REASON`; `release` → `released`
+//! - `multi stress DIR TIMES NAME…`: `done`
+//! - `election campaign|try NAME VALUE`: a hold
+//! - `election leader|observe NAME`: `leader VALUE TOKEN` or `nobody`; `observe` never ends
+//! - `barrier set|lift|is_set|wait NAME`: `set`, `lifted`, `true` or `false`, `passed`
+//! - `latch count_down|wait NAME COUNT`: `left N`, `open`
+//! - `once run NAME OCCURRENCE RESULT`: `done RESULT elsewhere` or `running TOKEN`; then `finish` →
+//!   `done RESULT here`, `fail` → `failed`, or `nothing runs` if the work has already ended
+//! - `once completion NAME OCCURRENCE`: `done RESULT elsewhere`, `open`
+//! - `register read|write|compare_and_set|changed|append …`: `value VALUE VERSION`, `nothing`,
+//!   `version N`, `other version`, `done`
+//! - `counter get NAME`, `counter add NAME AMOUNT TIMES`: `counted N…`
+//! - `group join NAME VALUE`: a hold
+//! - `group members NAME`: `members VALUE…`
+//! - `group events NAME`: `joined VALUE`, `changed VALUE`, `left VALUE`; never ends
+//! - `partition run NAME DIR ITEM…`: `owns ITEM`, `gave ITEM`; `stop` → `over`
+//! - `double_barrier enter NAME PARTIES`: `entered ROUND`; `leave` → `left`
+//! - `admin contenders|ask|force_release RECIPE NAME [REQUESTER]`: `contenders STATE:PID…`,
+//!   `asked N`, `released HOW`
 //!
-//! Whatever fails says `error KIND REASON: MESSAGE`; the reason is `-` if it is not a loss.
+//! # Holds
+//!
+//! An acquisition prints `granted TOKEN` or `busy`. A hold reports the events `lost REASON` and
+//! `asked REQUESTER`, and accepts these commands:
+//!
+//! - `release` → `released`
+//! - `write REGISTER VALUE` → `version N` (writes only if the lock is held)
+//! - writer only: `downgrade` → `downgraded`
+//! - leader only: `proclaim VALUE` → `proclaimed`
+//! - group member only: `set_value VALUE` → `value set`
+//!
+//! # Failures
+//!
+//! Commands with a DIR check their holds with file locks in DIR. The worker exits with status 2 if
+//! holds conflict or a fencing token does not increase.
+//!
+//! A failed command prints `error KIND REASON: MESSAGE`. REASON is `-` unless a lock was lost.
 
 mod actor;
 mod admin;
@@ -75,19 +90,19 @@ async fn main() {
             commands
         });
         if commands.send(command.to_owned()).is_err() {
-            // Its task panicked, and has said why.
+            // The actor has panicked, which printed the reason.
             exit(1);
         }
     }
 }
 
-/// Ends the process, with the reason on its standard error.
+/// Prints the reason to standard error and exits with status 2.
 fn exit_with_error(why: &str) -> ! {
     eprintln!("recipe worker: {why}");
     exit(2);
 }
 
-/// The lines of the standard input, whose end is the process's: the test has closed it, or is gone.
+/// Returns the lines of standard input. Exits the process when the test closes the input or dies.
 fn lines() -> mpsc::UnboundedReceiver<String> {
     let (sender, receiver) = mpsc::unbounded_channel();
     std::thread::spawn(move || {

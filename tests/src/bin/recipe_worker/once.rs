@@ -1,10 +1,10 @@
-//! Once.
+//! The `once` commands.
 
 use leasehold::{Completion, Error};
 
 use crate::actor::Actor;
 
-/// The work failed, as it was told to.
+/// The error caused by the `fail` command.
 struct Failed;
 
 impl Actor {
@@ -35,7 +35,7 @@ impl Actor {
         }
     }
 
-    /// Ends as it is told to.
+    /// Waits for the `finish` or `fail` command.
     async fn work(&mut self, result: &str) -> Result<String, Failed> {
         match self.next().await.as_deref() {
             Some("finish") => Ok(result.to_owned()),

@@ -1,4 +1,4 @@
-//! A release by force.
+//! Forced release.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::timed;
 use crate::fixture::*;
 
-/// Each reply, request and connection of a release by force is disturbed, one by one.
+/// Injects each kind of fault into each request of a forced release.
 #[tokio::test(start_paused = true)]
 async fn force_release_tolerates_every_lost_reply() {
     let faults = [Fault::LoseReply, Fault::LoseRequest, Fault::Refuse, Fault::DeliverLate(secs(1))];
@@ -54,9 +54,9 @@ async fn force_release_tolerates_every_lost_reply() {
                 assert_eq!(released, Released::ByForce, "{label}");
                 let fresh = waiting.await.unwrap();
                 assert!(fresh.fencing_token() > guard.fencing_token(), "{label}");
-                // Beyond what arrives late, and the holder's TTL.
+                // Wait past the delayed requests and the holder's TTL.
                 sleep(TTL * 2).await;
-                assert!(fresh.is_held() && entries(&service) == 1, "{label}: the next one is not touched");
+                assert!(fresh.is_held() && entries(&service) == 1, "{label}: the next holder is unaffected");
                 let reason = guard.lost().await;
                 match hanging {
                     true => assert_eq!(reason, LossReason::DeadlinePassed, "{label}"),
@@ -90,11 +90,11 @@ async fn a_release_by_force_goes_on_without_its_caller() {
     assert_eq!(entries(&service), 1);
     sleep(secs(4) + TICK).await;
     assert_eq!(entries(&service), 0, "after the grace and the notice");
-    assert!(guard.is_held(), "a holder that is cut off is told by its deadline");
+    assert!(guard.is_held(), "a disconnected holder notices only at its deadline");
     assert_eq!(guard.lost().await, LossReason::DeadlinePassed);
 }
 
-/// The holder has the grace to end its work, is told of its loss, and has three seconds more before its entry is removed.
+/// The holder is notified of the loss after the grace period. Its entry is removed 3 s later.
 #[tokio::test(start_paused = true)]
 async fn holder_is_asked_then_notified_then_removed() {
     let service = MemoryService::with_tokio_time();
@@ -118,7 +118,7 @@ async fn holder_is_asked_then_notified_then_removed() {
     }
 }
 
-/// Nothing is taken from a holder that ends its work within the grace.
+/// A holder that releases within the grace period does not lose the lock.
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_is_asked_ends_its_work() {
     let service = MemoryService::with_tokio_time();
@@ -159,9 +159,9 @@ async fn administration_of_a_service_that_does_not_answer() {
         _ => Fault::None,
     });
     let asked = kind(admin.ask_to_release(Recipe::Mutex, "one", "a test").await.map(drop));
-    assert_eq!(asked, ErrorKind::Indeterminate, "sent, and nobody knows");
+    assert_eq!(asked, ErrorKind::Indeterminate, "the request was sent but got no reply");
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.unwrap();
-    assert_eq!(released, Released::ByForce, "without a mark");
+    assert_eq!(released, Released::ByForce, "the entry is removed without being marked");
     assert_eq!(guard.lost().await, LossReason::EntryRemoved);
     service.clear_on_call();
     let guard = node.mutex("one").lock().await.unwrap();

@@ -1,4 +1,4 @@
-//! A minimum and a maximum hold.
+//! Minimum and maximum hold times.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ async fn a_maximum_hold_is_lost_on_time_and_handed_over() {
     assert_eq!((mutex.stats().losses, mutex.stats().holds.count()), (1, 1));
 }
 
-/// The maximum is over while the service does not answer: the holder is told all the same, and the entry goes as soon as it can.
+/// The holder is notified on time. The entry is removed when the service is reachable again.
 #[tokio::test(start_paused = true)]
 async fn maximum_hold_is_signalled_during_an_outage() {
     let service = MemoryService::with_tokio_time();
@@ -50,7 +50,7 @@ async fn maximum_hold_is_signalled_during_an_outage() {
     assert_eq!(entries(&service), 0);
 }
 
-/// Whichever of release and maximum is first, the other one agrees, and the entry goes once.
+/// In either order, `release` and `lost` report the same outcome, and the hold ends once.
 #[tokio::test(start_paused = true)]
 async fn a_release_that_races_the_maximum() {
     let at = secs(5);
@@ -103,14 +103,14 @@ async fn a_minimum_hold_keeps_the_entry() {
             outcome.unwrap();
             assert_about(took, secs(20));
         }
-        assert!(!held.is_held(), "the hold is over, the rest is the entry's");
+        assert!(!held.is_held(), "the hold has ended; only the entry remains");
         assert_eq!(held.lost().await, LossReason::Released);
         let next = next.await.unwrap();
         assert_about(start.elapsed(), secs(20));
         assert_about(mutex.stats().holds.max(), secs(10));
         drop(next);
         sleep(TICK).await;
-        // A hold that was longer than that is released at once.
+        // A hold longer than the minimum is released immediately.
         let guard = mutex.lock().await.unwrap();
         sleep(secs(31)).await;
         let (outcome, took) = timed(guard.release()).await;
@@ -147,7 +147,7 @@ async fn expiry_removal_and_force_end_a_minimum_hold() {
         let reason = lost(releasing.await.unwrap());
         assert_about(start.elapsed(), Duration::ZERO);
         match ending {
-            // Whichever is noticed first.
+            // The reason depends on which event is noticed first.
             "expiry" => assert!(
                 [Some(LossReason::SessionEnded), Some(LossReason::EntryRemoved)].contains(&reason),
                 "{reason:?}"
@@ -196,9 +196,9 @@ async fn a_shutdown_waits_for_a_minimum_hold_within_its_grace() {
     assert_about(took, Duration::ZERO);
     let unknown = released.unwrap();
     assert!(matches!(&unknown, Err(ReleaseError::Unknown(_))), "{unknown:?}");
-    assert_eq!(entries(&service), 1, "as much of the minimum as there can be");
+    assert_eq!(entries(&service), 1, "the entry stays as long as possible");
     sleep(TTL + TICK).await;
-    assert!(service.is_empty(), "it goes with the session");
+    assert!(service.is_empty(), "the entry expires with the session");
 }
 
 #[tokio::test(start_paused = true)]
@@ -211,7 +211,7 @@ async fn the_last_handle_does_not_cut_a_minimum_hold() {
     sleep(secs(60) - TICK).await;
     assert_eq!(entries(&service), 1);
     sleep(TICK * 2).await;
-    assert!(service.is_empty(), "and it keeps the session no longer than that");
+    assert!(service.is_empty(), "the session closes after the minimum hold");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,5 @@
-//! How holds begin and end, on paused time, over the memory service with injected faults: limits, breaking, what is counted.
+//! Hold limits, forced release and statistics, on paused time over the memory service with injected
+//! faults.
 
 mod force_release;
 mod limits;
@@ -18,7 +19,7 @@ async fn timed<T>(future: impl Future<Output = T>) -> (T, Duration) {
     (future.await, start.elapsed())
 }
 
-/// The reason of a release that came too late.
+/// Returns the loss reason of a late release.
 #[track_caller]
 fn lost(released: Result<(), ReleaseError>) -> Option<LossReason> {
     match released {
@@ -72,7 +73,7 @@ async fn waits_holds_and_their_ends_are_counted() {
     sleep(secs(100)).await;
     drop(guard);
     let counted = anew.stats();
-    assert_eq!((counted.acquisitions(), counted.losses), (1, 1), "a handle counts for itself");
+    assert_eq!((counted.acquisitions(), counted.losses), (1, 1), "each handle has its own statistics");
     assert_about(counted.holds.max(), secs(7));
     let mut both = counted.clone();
     both.merge(&stats);

@@ -10,11 +10,11 @@ use leasehold::{Error, LossReason, MultiLock, QuorumLock};
 
 use crate::fixture::*;
 
-/// Counts its polls. The process is paused in the first one.
+/// Counts its polls, and simulates a process pause during the first poll.
 async fn work(polls: &AtomicUsize) {
     poll_fn(|cx| {
         if polls.fetch_add(1, Ordering::SeqCst) == 0 {
-            // Moves the time without a turn for any other task.
+            // Advances the time without letting another task run.
             let _ = tokio::time::advance(TTL * 2).now_or_never();
         }
         cx.waker().wake_by_ref();
@@ -34,7 +34,7 @@ async fn ends_with_its_poll<T>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_ends_with_the_poll_that_it_was_paused_in() {
+async fn work_is_not_polled_again_after_a_long_pause() {
     let polls = &AtomicUsize::new(0);
     let service = MemoryService::with_tokio_time();
     let coordinator = node(&service).await;
@@ -54,7 +54,7 @@ async fn work_ends_with_the_poll_that_it_was_paused_in() {
     let quorum = QuorumLock::new(members, "one").unwrap();
     ends_with_its_poll("QuorumLock::with", polls, quorum.with(|_| work(polls))).await;
 
-    // A leader stands again, and works anew.
+    // The leader campaigns again and restarts the work.
     let mut terms = 0;
     let election = coordinator.election("one");
     let led = election.lead(pending::<()>(), |_| {

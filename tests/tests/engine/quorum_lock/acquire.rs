@@ -1,4 +1,4 @@
-//! Who is granted what, with members that are busy, hung, dead or refuse.
+//! Acquisition with busy, hung, dead or refusing members.
 
 use std::time::Duration;
 
@@ -39,9 +39,9 @@ async fn bad_sets_are_refused() {
     assert_eq!((lock.majority(), lock.labels().collect::<Vec<_>>()), (3, vec!["a", "b", "c", "d"]));
 }
 
-/// Of n members of which so many have no safe deadline, whether the whole has one.
+/// Checks the lock's `safe_deadline` for different numbers of members without a safe deadline.
 #[tokio::test(start_paused = true)]
-async fn the_deadline_is_safe_if_a_shared_member_has_a_safe_one() {
+async fn deadline_is_safe_if_majorities_share_a_safe_member() {
     for (members, unsafe_members, is_safe) in
         [(3, 0, true), (3, 1, false), (4, 1, true), (4, 2, false), (5, 0, true), (5, 1, false)]
     {
@@ -62,13 +62,13 @@ async fn the_deadline_is_safe_if_a_shared_member_has_a_safe_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_holder_of_all_members_and_nothing_afterwards() {
+async fn holder_acquires_and_releases_all_members() {
     for count in [3, 4, 5] {
         let members = Members::paused(count);
         let [one, other] = [members.contender().await, members.contender().await];
         let guard = one.lock.lock().await.unwrap();
         wait_until_idle().await;
-        assert_eq!(held(&guard), vec![true; count], "it goes on to take those that it does not need");
+        assert_eq!(held(&guard), vec![true; count], "members beyond the majority are acquired too");
         assert!(guard.is_held() && guard.loss().is_none());
         assert!(other.lock.try_lock().await.unwrap().is_none());
         let (max_wait, start) = (Duration::from_millis(1234), Instant::now());
@@ -82,7 +82,7 @@ async fn one_holder_of_all_members_and_nothing_afterwards() {
     }
 }
 
-/// A minority that says nothing costs no time at all while the lock is free, and its time-out once while it is not.
+/// A hung minority adds no delay to a free lock, and one member timeout to a busy lock.
 #[tokio::test(start_paused = true)]
 async fn a_hung_minority_is_given_up_on() {
     for (count, hung) in [(3, vec![0]), (3, vec![2]), (5, vec![0, 1]), (5, vec![1, 4])] {
@@ -94,7 +94,7 @@ async fn a_hung_minority_is_given_up_on() {
         assert!(start.elapsed() <= SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
         let alive: Vec<_> = (0..count).map(|at| !hung.contains(&at)).collect();
         assert_eq!(held(&guard), alive);
-        // All that are alive are held, which is all that it takes to know.
+        // All responsive members are held, which is enough to report contention.
         assert!(other.lock.try_lock().await.unwrap().is_none());
         assert!(start.elapsed() <= SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
         let waiting = tokio::spawn(async move { other.lock.lock().await });
@@ -103,12 +103,12 @@ async fn a_hung_minority_is_given_up_on() {
         guard.release().await.unwrap();
         assert!(
             start.elapsed() <= MEMBER_TIMEOUT + SLACK,
-            "the hung ones are waited for: {:?}",
+            "the release waited too long for hung members: {:?}",
             start.elapsed()
         );
         let guard = soon(waiting).await.unwrap().unwrap();
         assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
-        // They come back, and what has asked there meanwhile is either held or gone.
+        // After the members resume, each pending entry is either held or withdrawn.
         hung.iter().for_each(|at| members.0[*at].resume());
         members.until_entries(&vec![1; count]).await;
         wait_until_idle().await;
@@ -118,7 +118,7 @@ async fn a_hung_minority_is_given_up_on() {
     }
 }
 
-/// Without a majority that answers there is no lock; what was taken is given back when the call returns.
+/// Without a responsive majority, a try fails and releases the acquired members.
 #[tokio::test(start_paused = true)]
 async fn a_hung_majority_is_no_contention() {
     for (count, hung) in [(3, 2), (4, 2), (5, 3), (3, 3)] {
@@ -130,15 +130,15 @@ async fn a_hung_majority_is_no_contention() {
         assert_eq!((error.kind(), error.name()), (ErrorKind::Unavailable, Some("x")), "{error}");
         assert!(error.to_string().contains("member \"1\" did not answer in time"), "{error}");
         assert!(start.elapsed() <= MEMBER_TIMEOUT * 2 + SLACK, "{:?}", start.elapsed());
-        assert_eq!(members.entries(), vec![0; count], "given back before it returned");
+        assert_eq!(members.entries(), vec![0; count], "released before the call returned");
 
         let (max_wait, start) = (Duration::from_millis(3210), Instant::now());
         let error = one.lock.try_lock_for(max_wait).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-        assert!(start.elapsed() <= max_wait + SLACK, "one budget: {:?}", start.elapsed());
+        assert!(start.elapsed() <= max_wait + SLACK, "the timeout covers all members: {:?}", start.elapsed());
         members.assert_no_leftovers().await;
 
-        // Whoever has the time waits for them.
+        // Without a timeout, the caller waits for the members to resume.
         let lock = one.lock.clone();
         let waiting = tokio::spawn(async move { lock.lock().await });
         tokio::time::sleep(TTL * 2).await;
@@ -150,7 +150,7 @@ async fn a_hung_majority_is_no_contention() {
     }
 }
 
-/// The slowest members are not waited for, and join when they have answered.
+/// The acquisition does not wait for a slow member. The member joins when it replies.
 #[tokio::test(start_paused = true)]
 async fn a_slow_member_joins_later() {
     let members = Members::paused(3);
@@ -165,12 +165,12 @@ async fn a_slow_member_joins_later() {
     assert!(start.elapsed() <= SLACK, "{:?}", start.elapsed());
     assert_eq!(held(&guard), [true, false, true]);
     tokio::time::sleep(slow + SLACK).await;
-    assert_eq!(held(&guard), [true; 3], "the question that it was late to answer still counts");
+    assert_eq!(held(&guard), [true; 3], "a late grant still counts");
     guard.release().await.unwrap();
     members.assert_no_leftovers().await;
 }
 
-/// Members that refuse for good are not waited for, if they are so many that the others are no majority.
+/// The acquisition fails immediately if permanent errors make a majority impossible.
 #[tokio::test(start_paused = true)]
 async fn members_that_are_closed_do_not_count() {
     let members = Members::paused(3);
@@ -188,7 +188,7 @@ async fn members_that_are_closed_do_not_count() {
     members.assert_no_leftovers().await;
 }
 
-/// What is lost between its grant and that of the last member that it takes does not count.
+/// A member that is lost before the majority is complete does not count.
 #[tokio::test(start_paused = true)]
 async fn a_grant_counts_only_while_it_is_held() {
     let members = Members::paused(3);
@@ -198,7 +198,7 @@ async fn a_grant_counts_only_while_it_is_held() {
     members.0[2].pause();
     members.0[1].on_call(move |call| {
         if call.operation == Operation::Enqueue {
-            // By now the first member has granted; it takes it back before the second one does.
+            // Revoke the first member's grant before the second member grants.
             first.expire_session(&session);
             return Fault::DelayReply(Duration::from_millis(100));
         }
@@ -215,7 +215,7 @@ async fn a_grant_counts_only_while_it_is_held() {
     members.assert_no_leftovers().await;
 }
 
-/// A release that enough members confirm is one; one that too few confirm is reported, by member.
+/// A release succeeds if enough members confirm. Otherwise the error lists each failed member.
 #[tokio::test(start_paused = true)]
 async fn a_release_is_reported_by_member() {
     let members = Members::paused(3);
@@ -226,7 +226,7 @@ async fn a_release_is_reported_by_member() {
     let start = Instant::now();
     guard.release().await.unwrap();
     assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{:?}", start.elapsed());
-    assert_eq!(members.entries(), [0, 1, 0], "at the hung one when it answers again");
+    assert_eq!(members.entries(), [0, 1, 0], "the hung member still has its entry");
     members.0[1].resume();
     members.assert_no_leftovers().await;
 

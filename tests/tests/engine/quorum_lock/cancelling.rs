@@ -1,4 +1,4 @@
-//! Dropped at every poll: nothing stays anywhere.
+//! Cancellation at every poll, which must leave no entry on any member.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::fixture::{Members, soon};
 
 const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
-/// Free: until the future ends by itself.
+/// Cancels after more and more polls, until the future completes.
 #[tokio::test]
 async fn cancelled_while_the_lock_is_free() {
     let members = Members::real(3);
@@ -33,7 +33,7 @@ async fn cancelled_while_the_lock_is_free() {
     }
 }
 
-/// Others hold all of it, or a minority that they wait with.
+/// Another contender holds all members, or just a majority.
 #[tokio::test]
 async fn cancelled_while_the_lock_is_busy() {
     let members = Members::real(3);
@@ -50,7 +50,7 @@ async fn cancelled_while_the_lock_is_busy() {
         soon(third.lock.lock()).await.unwrap().release().await.unwrap();
         members.assert_no_leftovers().await;
     }
-    // Member by member: the waiter has got the first one, or the second one too.
+    // Two members are busy. The waiter may already hold the third.
     for busy in [[0, 1], [1, 2], [0, 2]] {
         for polls in (1..20).chain([60, 120]) {
             let mut guards = Vec::new();
@@ -70,7 +70,7 @@ async fn cancelled_while_the_lock_is_busy() {
     }
 }
 
-/// A try that gives back what it has taken goes on doing so.
+/// A cancelled try still releases the members it has acquired.
 #[tokio::test]
 async fn cancelled_during_rollback() {
     let members = Members::real(3);
@@ -89,7 +89,7 @@ async fn cancelled_during_rollback() {
     }
 }
 
-/// A release goes on when its future is dropped, and so does that of a guard that is dropped outside of any runtime.
+/// A release completes even if its future is dropped, or the guard is dropped outside a runtime.
 #[tokio::test]
 async fn cancelled_during_release() {
     let members = Members::real(3);

@@ -1,4 +1,4 @@
-//! Many that want it: one at a time, everybody in the end, nobody passed for ever.
+//! Mutual exclusion, progress and fairness under contention.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,8 +12,8 @@ use super::fixture::{
     Contender, ExclusionChecker, MEMBER_TIMEOUT, Members, SLACK, SeededRng, TTL, held, soon, wait_until_idle,
 };
 
-/// Every contender is the first at another member, so that none has a majority at first: one after the other has it all the same, with
-/// no delay but those of the answers.
+/// Each contender is first on a different member, so none has a majority. All still acquire the
+/// lock in turn, delayed only by request latency.
 #[tokio::test(start_paused = true)]
 async fn a_split_is_resolved_without_a_delay() {
     let far = Duration::from_millis(20);
@@ -43,14 +43,15 @@ async fn a_split_is_resolved_without_a_delay() {
             soon(task).await.unwrap();
         }
         assert_eq!(checker.hold_count(), count);
-        // Each asks all, and then at most every member once, and gives back; no time-out is among it.
+        // Each contender tries all members, enqueues at most once per member, and releases. No
+        // timeout elapses.
         let most = far * u32::try_from((2 * count + 2) * count).unwrap();
         assert!(start.elapsed() <= most, "{count}: {:?}", start.elapsed());
         members.assert_no_leftovers().await;
     }
 }
 
-/// Each of the contenders is cut off from another member, so that they wait in different queues.
+/// Each contender is cut off from a different member, so they wait in different queues.
 #[tokio::test(start_paused = true)]
 async fn contenders_that_see_different_members() {
     const ROUNDS: usize = 10;
@@ -79,14 +80,13 @@ async fn contenders_that_see_different_members() {
             }));
         }
         for task in tasks {
-            tokio::time::timeout(Duration::from_secs(600), task).await.expect("nobody is stuck").unwrap();
+            tokio::time::timeout(Duration::from_secs(600), task).await.expect("no contender hangs").unwrap();
         }
         assert_eq!(checker.hold_count(), count * ROUNDS);
         members.assert_no_leftovers().await;
     }
 }
 
-/// Those who wait are served in their order.
 #[tokio::test(start_paused = true)]
 async fn first_come_first_served() {
     let members = Members::paused(5);
@@ -108,7 +108,8 @@ async fn first_come_first_served() {
     members.assert_no_leftovers().await;
 }
 
-/// One that releases and takes it again at once can pass the one that waits only as often as it is said.
+/// A holder that releases and immediately re-acquires overtakes a waiter at most
+/// `members - majority` times.
 #[tokio::test(start_paused = true)]
 async fn waiter_is_overtaken_a_bounded_number_of_times() {
     for count in [3, 5, 7] {
@@ -117,7 +118,7 @@ async fn waiter_is_overtaken_a_bounded_number_of_times() {
         for slow in 0..count {
             let members = Members::paused(count);
             let [greedy, patient] = [members.contender().await, members.contender().await];
-            // The one that waits is slower at one of the members, so that the other one is faster there.
+            // Delay the waiter on one member, so that `greedy` arrives there first.
             let session = patient.session(slow);
             members.0[slow].on_call(move |call| match call.operation {
                 Operation::Enqueue if call.session.as_ref() == Some(&session) => {
@@ -146,11 +147,11 @@ async fn waiter_is_overtaken_a_bounded_number_of_times() {
             drop(waiting.await.unwrap());
             members.assert_no_leftovers().await;
         }
-        assert!(passed_most > 0, "{count} members: it can be passed, and this would show it");
+        assert!(passed_most > 0, "{count} members: the test never caused overtaking");
     }
 }
 
-/// The member that everybody waits at hangs: whoever waits goes on to wait at the next, and is served from there.
+/// All waiters queue on the first member. When it hangs, they move to the next member.
 #[tokio::test(start_paused = true)]
 async fn waiters_move_on_when_the_first_member_hangs() {
     let members = Members::paused(3);
@@ -168,7 +169,7 @@ async fn waiters_move_on_when_the_first_member_hangs() {
     }
     members.until_entries(&[4, 1, 1]).await;
     members.0[0].pause();
-    // A renewal that goes unanswered, and the time-out after it.
+    // Wait until a renewal has timed out.
     sleep(TTL).await;
     assert!(guard.is_held());
     let start = Instant::now();
@@ -182,12 +183,12 @@ async fn waiters_move_on_when_the_first_member_hangs() {
     members.assert_no_leftovers().await;
 }
 
-/// What waits with too few members, since others have gone down meanwhile, gives back and begins anew.
+/// When too many members fail, a waiter releases the members it holds and starts again.
 #[tokio::test(start_paused = true)]
 async fn waiter_starts_again_when_too_few_members_remain() {
     let members = Members::paused(5);
     let [one, other] = [members.contender().await, members.contender().await];
-    // Holds what makes it wait at the last member that it needs.
+    // Make the waiter block on the last member it needs.
     let mut guards = Vec::new();
     for at in [2, 3, 4] {
         guards.push(other.nodes[at].mutex("x").lock().await.unwrap());
@@ -200,7 +201,7 @@ async fn waiter_starts_again_when_too_few_members_remain() {
     }
     sleep(TTL * 3).await;
     assert!(!waiting.is_finished());
-    // What it had is given back, and asked for again now and then.
+    // The waiter has released its members and retries periodically.
     soon(other.nodes[0].mutex("x").lock()).await.unwrap().release().await.unwrap();
     for at in [1, 2, 3] {
         members.0[at].resume();
@@ -212,7 +213,6 @@ async fn waiter_starts_again_when_too_few_members_remain() {
     members.assert_no_leftovers().await;
 }
 
-/// A dead one that held everything, and one that died waiting: the next is served within the TTL.
 #[tokio::test(start_paused = true)]
 async fn dead_holder_and_waiter_block_at_most_one_ttl() {
     let members = Members::paused(3);
@@ -224,7 +224,7 @@ async fn dead_holder_and_waiter_block_at_most_one_ttl() {
     let lock = contenders[2].lock.clone();
     let next = tokio::spawn(async move { lock.lock().await });
     members.until_entries(&[3, 1, 1]).await;
-    // Nothing is heard of the sessions of the two any more.
+    // Drop all requests of the holder and of the first waiter.
     let dead: Vec<String> = (0..3).flat_map(|at| [0, 1].map(|of| contenders[of].session(at))).collect();
     for service in &members.0 {
         let dead = dead.clone();
@@ -241,7 +241,7 @@ async fn dead_holder_and_waiter_block_at_most_one_ttl() {
     waiting.abort();
 }
 
-/// Many at once on real threads, while members hang, restart and forget: never two, and everybody has their turns.
+/// Contenders run on real threads while members hang, restart and lose sessions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exclusion_and_progress_under_random_member_faults() {
     const CONTENDERS: usize = 6;
@@ -306,7 +306,6 @@ async fn exclusion_and_progress_under_random_member_faults() {
     }
 }
 
-/// A holder that has all of five members keeps the lock from others while two of them forget at once.
 #[tokio::test(start_paused = true)]
 async fn holder_survives_data_loss_on_two_of_five_members() {
     let members = Members::paused(5);
@@ -321,7 +320,7 @@ async fn holder_survives_data_loss_on_two_of_five_members() {
     }
     sleep(TTL * 2).await;
     assert!(guard.is_held() && !waiting.is_finished());
-    assert_eq!(held(&guard), [false, false, true, true, true], "another waits with the two");
+    assert_eq!(held(&guard), [false, false, true, true, true], "the waiter holds the two lost members");
     guard.release().await.unwrap();
     let next = soon(waiting).await.unwrap().unwrap();
     next.release().await.unwrap();

@@ -1,4 +1,4 @@
-//! Members, contenders over them, and a record of who holds.
+//! Members, contenders and a mutual exclusion checker.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 
 pub(crate) use crate::fixture::*;
 
-/// What a member may take to answer.
+/// The timeout for a member's reply.
 pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
-/// What the timers of paused time may add to an exact time.
+/// The delay that timers may add on paused time.
 pub(crate) const SLACK: Duration = Duration::from_millis(10);
 
 const NAME: &str = "x";
@@ -24,12 +24,12 @@ const NAME: &str = "x";
 pub(crate) struct Members(pub(crate) Vec<MemoryService>);
 
 impl Members {
-    /// On the time of the test's runtime.
+    /// Creates services that use the test runtime's clock.
     pub(crate) fn paused(count: usize) -> Self {
         Self((0..count).map(|_| MemoryService::with_tokio_time()).collect())
     }
 
-    /// On real time.
+    /// Creates services that use real time.
     pub(crate) fn real(count: usize) -> Self {
         Self((0..count).map(|_| MemoryService::new()).collect())
     }
@@ -42,7 +42,7 @@ impl Members {
         nodes
     }
 
-    /// A contender with sessions of its own.
+    /// Returns a contender with its own sessions.
     pub(crate) async fn contender(&self) -> Contender {
         Contender::over(self.nodes(TTL).await)
     }
@@ -55,7 +55,7 @@ impl Members {
         contenders
     }
 
-    /// How many entries the lock has at each member.
+    /// Returns the number of the lock's entries on each member.
     pub(crate) fn entries(&self) -> Vec<usize> {
         let path = KeyPath::new(&Namespace::default(), Kind::Lock, NAME).unwrap();
         self.0.iter().map(|service| service.entries(&path).len()).collect()
@@ -68,7 +68,7 @@ impl Members {
             }
         };
         if timeout(Duration::from_secs(60), there).await.is_err() {
-            panic!("{:?}, and not {entries:?}", self.entries());
+            panic!("found {:?}, expected {entries:?}", self.entries());
         }
     }
 
@@ -77,7 +77,7 @@ impl Members {
     }
 }
 
-/// One that wants the lock, like a process.
+/// A simulated process that contends for the lock.
 pub(crate) struct Contender {
     pub(crate) lock: QuorumLock,
     pub(crate) nodes: Vec<Coordinator>,
@@ -89,34 +89,34 @@ impl Contender {
         Self { lock: QuorumLock::new(labels.zip(nodes.clone()), NAME).unwrap(), nodes }
     }
 
-    /// Its session at each member.
+    /// Returns the session ID on the member `at`.
     pub(crate) fn session(&self, at: usize) -> String {
         self.nodes[at].status().borrow().session.clone().expect("a session")
     }
 }
 
-/// Which members are held.
+/// Returns `is_held` for each member.
 pub(crate) fn held(held: &QuorumHeld) -> Vec<bool> {
     held.members().iter().map(|member| member.is_held).collect()
 }
 
-/// Why each member is not held.
+/// Returns each member's loss reason.
 pub(crate) fn losses(held: &QuorumHeld) -> Vec<Option<LossReason>> {
     held.members().iter().map(|member| member.loss).collect()
 }
 
-/// Fails when a contender is granted while the holder before it still believes to hold.
+/// A checker that panics on a grant while the previous holder still considers the lock held.
 #[derive(Clone, Default)]
 pub(crate) struct ExclusionChecker {
     last: Arc<Mutex<Option<RecordedHold>>>,
     hold_count: Arc<AtomicUsize>,
-    /// How many sessions the test has ended at the services.
+    /// The number of sessions that the test has expired.
     expiries: Arc<AtomicUsize>,
 }
 
 struct RecordedHold {
     held: QuorumHeld,
-    /// Those before the holder asked for the lock.
+    /// The number of expiries before the acquisition began.
     expiries: usize,
 }
 
@@ -126,10 +126,10 @@ impl ExclusionChecker {
         self.expiries.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Locks, and is inside for that long, or as long as the lock is held.
+    /// Acquires the lock, then waits for `time` or until the lock is lost.
     ///
-    /// A service that ends a session gives the lock to the next contender before the holder hears of the loss. So the two may overlap if a session
-    /// has ended since the holder asked for the lock.
+    /// A service that ends a session grants the lock to the next contender before the holder is
+    /// notified. So holds may overlap if a session has ended since the holder's acquisition began.
     pub(crate) async fn lock_and_hold(&self, lock: &QuorumLock, time: Duration) -> QuorumGuard {
         let expiries = self.expiries.load(Ordering::SeqCst);
         let guard = lock.lock().await.unwrap();
@@ -138,10 +138,10 @@ impl ExclusionChecker {
         if let Some(before) = before
             && before.held.is_held()
         {
-            assert!(self.expiries.load(Ordering::SeqCst) > before.expiries, "two hold at once");
+            assert!(self.expiries.load(Ordering::SeqCst) > before.expiries, "two holders at once");
         }
         self.hold_count.fetch_add(1, Ordering::SeqCst);
-        // The end by a loss is as good as the other one.
+        // Losing the lock is acceptable here.
         let _ = guard.while_held(sleep(time)).await;
         guard
     }

@@ -1,4 +1,4 @@
-//! When the whole is lost, and who is told.
+//! Loss of the quorum lock, and its notification.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::fixture::{Contender, Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 
-/// A contender whose session at each member has a TTL of its own.
+/// Returns a contender with a separate TTL, in seconds, for each member.
 async fn with_ttls(members: &Members, ttls: &[u64]) -> Contender {
     let mut nodes = Vec::new();
     for (service, ttl) in members.0.iter().zip(ttls) {
@@ -21,7 +21,7 @@ async fn with_ttls(members: &Members, ttls: &[u64]) -> Contender {
     Contender::over(nodes)
 }
 
-/// Of deadlines that come one after the other, the one that counts is that of the last member that the majority cannot do without.
+/// The lock expires at the first member deadline that leaves less than a majority.
 #[tokio::test(start_paused = true)]
 async fn the_deadline_is_that_of_the_majority() {
     for (ttls, decides) in [
@@ -53,7 +53,7 @@ async fn the_deadline_is_that_of_the_majority() {
     }
 }
 
-/// Once more with nobody to tell: whoever asks looks at the deadlines by itself.
+/// No task can report the loss, so the guard's methods must check the deadlines themselves.
 #[test]
 fn blocked_runtime_does_not_extend_the_hold() {
     let ttl = Duration::from_secs(1);
@@ -69,7 +69,7 @@ fn blocked_runtime_does_not_extend_the_hold() {
     assert!(!guard.is_held() && guard.remaining().is_zero());
     let reason = guard.loss().unwrap().reason;
     assert_eq!(reason, LossReason::DeadlinePassed);
-    // When it runs again, nothing brings it back.
+    // The lock stays lost when the runtime resumes.
     runtime.block_on(async {
         let lost = guard.lost().await;
         assert_eq!(Some(lost), guard.loss());
@@ -79,7 +79,7 @@ fn blocked_runtime_does_not_extend_the_hold() {
     });
 }
 
-/// A member that comes in again does not bring back what was lost while nobody looked.
+/// Re-acquiring a member does not undo an unnoticed loss of the majority.
 #[test]
 fn unobserved_loss_is_permanent() {
     let runtime = |_| Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -92,7 +92,7 @@ fn unobserved_loss_is_permanent() {
         Operation::Enqueue => Fault::Delay(Duration::from_millis(100)),
         _ => Fault::None,
     };
-    // The first to answer is the one whose runtime keeps the lock.
+    // The maintenance task runs on the runtime of the first member to reply.
     members.0[1].on_call(slow);
     members.0[2].on_call(slow);
     let contender = Contender::over(nodes);
@@ -112,7 +112,7 @@ fn unobserved_loss_is_permanent() {
     });
     members.0[1].expire_session(&contender.session(1));
     asking.recv_timeout(Duration::from_secs(60)).expect("the lost member is asked again");
-    // From here on the maintenance task hears of nothing until all of it has happened.
+    // Block the maintenance task until all the following events have happened.
     let (stopped, is_stopped) = mpsc::channel();
     let (go_on, going_on) = mpsc::channel::<()>();
     runtimes[0].spawn(async move {
@@ -123,7 +123,7 @@ fn unobserved_loss_is_permanent() {
     assert!(held(&guard) == [true, false, true]);
     runtimes[1].block_on(members.until_entries(&[1, 1, 1]));
     members.0[2].expire_session(&contender.session(2));
-    // Two of three are another's for a while.
+    // The holder lacks two of three members for a while.
     runtimes[2].block_on(async {
         let other = Members(vec![members.0[2].clone()]).nodes(TTL).await.remove(0);
         soon(other.mutex("x").lock()).await.unwrap().release().await.unwrap();
@@ -141,7 +141,7 @@ fn unobserved_loss_is_permanent() {
     }
 }
 
-/// The word comes before anybody else can have it, and what is left stays until the guard is released.
+/// The holder is notified of the loss. The remaining entries stay until the guard is released.
 #[tokio::test(start_paused = true)]
 async fn loss_is_signalled_and_remaining_entries_stay() {
     let members = Members::paused(3);
@@ -159,7 +159,7 @@ async fn loss_is_signalled_and_remaining_entries_stay() {
     assert!(lost.to_string().starts_with("1 of 3 members are left; member \"1\": "), "{lost}");
     let error = guard.while_held(async { panic!("no work is begun after a loss") }).await.unwrap_err();
     assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(lost.reason)), "{error}");
-    // The majority is another's now; the third member is still this one's.
+    // `other` acquires the majority, while `one` still holds the third member.
     let next = soon(other.lock.lock()).await.unwrap();
     wait_until_idle().await;
     assert_eq!(held(&next), [true, true, false]);
@@ -200,7 +200,7 @@ async fn work_is_dropped_with_the_majority() {
     members.assert_no_leftovers().await;
 }
 
-/// The runtime that keeps it is gone: it says so, and stays silent about nothing.
+/// `is_held`, the cancellation token and `release` all report the loss.
 #[test]
 fn lock_is_lost_when_its_maintenance_runtime_stops() {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -217,9 +217,9 @@ fn lock_is_lost_when_its_maintenance_runtime_stops() {
     drop(contender);
 }
 
-/// A member whose runtime is gone is one that is lost, also if acquisitions are made on it.
+/// A member counts as lost once its runtime stops, even if acquisitions ran on that runtime.
 #[test]
-fn a_member_whose_runtime_is_gone() {
+fn member_with_a_stopped_runtime_counts_as_lost() {
     let runtime = |_| Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let mut runtimes: Vec<_> = (0..3).map(runtime).collect();
     let members = Members::real(3);
@@ -227,7 +227,7 @@ fn a_member_whose_runtime_is_gone() {
         .map(|(service, runtime)| runtime.block_on(Members(vec![service.clone()]).nodes(TTL)).remove(0))
         .collect();
     let contender = Contender::over(nodes);
-    // No runtime at all is needed to wait.
+    // Waiting needs no runtime.
     let lock = || leasehold::blocking::wait(contender.lock.lock());
     runtimes.remove(0).shutdown_timeout(Duration::from_secs(10));
     let guard = lock().unwrap();

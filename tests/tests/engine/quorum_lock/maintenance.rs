@@ -1,4 +1,4 @@
-//! What a holder keeps: members that come back, and those that do not.
+//! Re-acquisition of members that are lost during a hold.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use leasehold::{LossReason, Recipe, Released};
 
 use super::fixture::{Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 
-/// Every member loses what it had, one after the other; the holder holds on, and nobody else gets it.
+/// Each member in turn loses the holder's session. The holder keeps the lock.
 #[tokio::test(start_paused = true)]
 async fn a_holder_outlives_a_rolling_restart() {
     for count in [3, 5] {
@@ -25,7 +25,7 @@ async fn a_holder_outlives_a_rolling_restart() {
             })
             .await;
         }
-        // Long enough for every deadline that is not renewed.
+        // Long enough for any session to expire unless renewed.
         tokio::time::sleep(TTL * 3).await;
         assert!(guard.is_held() && guard.loss().is_none());
         guard.release().await.unwrap();
@@ -34,7 +34,7 @@ async fn a_holder_outlives_a_rolling_restart() {
     }
 }
 
-/// A minority that is away for longer than its TTL, and comes back.
+/// A minority hangs for longer than the TTL, then resumes.
 #[tokio::test(start_paused = true)]
 async fn a_hung_minority_is_taken_again() {
     let members = Members::paused(3);
@@ -53,9 +53,9 @@ async fn a_hung_minority_is_taken_again() {
     members.assert_no_leftovers().await;
 }
 
-/// What a holder takes again is behind those who wait there, and whoever waits there gets no majority by it.
+/// The holder re-enqueues behind the member's waiters. They gain the member, but no majority.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_another_took_comes_back_with_its_release() {
+async fn member_is_reacquired_after_another_client_releases() {
     let members = Members::paused(3);
     let [one, other] = [members.contender().await, members.contender().await];
     let guard = one.lock.lock().await.unwrap();
@@ -75,13 +75,13 @@ async fn a_member_that_another_took_comes_back_with_its_release() {
     members.assert_no_leftovers().await;
 }
 
-/// The word of an administrator stands, also member by member.
+/// A forced release is final, even on a single member.
 #[tokio::test(start_paused = true)]
 async fn force_released_member_is_not_reacquired() {
     let members = Members::paused(3);
     let [one, admin] = [members.contender().await, members.contender().await];
     let guard = one.lock.lock().await.unwrap();
-    // The watches of the own entries are armed by then.
+    // Let the holder start watching its entries.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let taken = async |at: usize| {
         let admin = admin.nodes[at].admin().grace(Duration::ZERO);
@@ -90,7 +90,7 @@ async fn force_released_member_is_not_reacquired() {
     taken(0).await;
     tokio::time::sleep(TTL).await;
     assert_eq!(losses(&guard), [Some(LossReason::ForceReleased), None, None]);
-    assert_eq!(members.entries(), [0, 1, 1], "it is not taken again");
+    assert_eq!(members.entries(), [0, 1, 1], "the member is not re-acquired");
     assert!(guard.is_held());
     taken(2).await;
     let lost = soon(guard.lost()).await;
@@ -100,7 +100,8 @@ async fn force_released_member_is_not_reacquired() {
     members.assert_no_leftovers().await;
 }
 
-/// A member whose coordinator is shut down is parted with at once, as long as the others are enough; then the work is asked to stop.
+/// A coordinator's shutdown releases its member immediately if a majority remains. Otherwise the
+/// work is asked to stop.
 #[tokio::test(start_paused = true)]
 async fn coordinators_are_shut_down_under_a_holder() {
     const GRACE: Duration = Duration::from_secs(60);
@@ -110,21 +111,21 @@ async fn coordinators_are_shut_down_under_a_holder() {
     wait_until_idle().await;
     let (start, stop) = (tokio::time::Instant::now(), guard.cancellation_token());
     one.nodes[1].shutdown(GRACE).await.unwrap();
-    assert!(start.elapsed() <= SLACK, "nobody has to wait for the holder: {:?}", start.elapsed());
+    assert!(start.elapsed() <= SLACK, "the shutdown waited for the holder: {:?}", start.elapsed());
     assert!(guard.is_held() && !stop.is_cancelled());
     assert_eq!(held(&guard), [true, false, true]);
 
     let node = one.nodes[0].clone();
     let shutdown = tokio::spawn(async move { node.shutdown(GRACE).await });
     soon(stop.cancelled()).await;
-    assert!(guard.is_held(), "the work may be brought to a proper end");
+    assert!(guard.is_held(), "the work may finish cleanly");
     tokio::time::sleep(GRACE / 2).await;
     assert!(guard.is_held() && !shutdown.is_finished());
     guard.release().await.unwrap();
     soon(shutdown).await.unwrap().expect("nothing is held");
     members.assert_no_leftovers().await;
 
-    // Of a holder that does not care, the lock is lost with the grace.
+    // A holder that ignores the cancellation loses the lock after the grace period.
     let two = members.contender().await;
     let guard = two.lock.lock().await.unwrap();
     wait_until_idle().await;
@@ -135,7 +136,6 @@ async fn coordinators_are_shut_down_under_a_holder() {
     assert!(lost.members.iter().any(|member| member.loss == Some(LossReason::ShutDown)), "{lost}");
 }
 
-/// Owners that share a guard release it together.
 #[tokio::test(start_paused = true)]
 async fn a_shared_guard_is_released_with_its_last_owner() {
     let members = Members::paused(3);

@@ -1,6 +1,6 @@
-//! The quorum lock over memory services: on paused time where a time matters, on several threads where chance does.
+//! The quorum lock over memory services. Timing tests use paused time, and race tests use threads.
 //!
-//! Over real servers it is tested in `redis_backend`.
+//! `redis_backend` has the tests with real servers.
 
 mod acquire;
 mod cancelling;

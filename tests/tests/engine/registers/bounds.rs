@@ -1,4 +1,4 @@
-//! What ends a wait, and what is refused.
+//! Wake-ups, timeouts and shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::node;
 use crate::fixture::session_of;
 
-/// The waiter's watch reports changes that were none, late changes, and lost requests.
+/// The waiter's watch fires spuriously or late, and some reads lose their replies.
 #[tokio::test(start_paused = true)]
 async fn waits_read_again_after_any_wakeup() {
     for fault in [Fault::Refuse, Fault::Delay(Duration::from_secs(1))] {
@@ -22,7 +22,7 @@ async fn waits_read_again_after_any_wakeup() {
         let woken = Arc::new(AtomicU64::new(0));
         let count = woken.clone();
         service.on_call(move |call| match call.operation {
-            // A few times at once, then in truth.
+            // Disturb only the first 20 waits.
             Operation::RegisterChanged
                 if call.session == session && count.fetch_add(1, Ordering::SeqCst) < 20 =>
             {
@@ -52,13 +52,13 @@ async fn waits_read_again_after_any_wakeup() {
     }
 }
 
-/// An update that loses its races keeps to its timeout, and one that does not wins at last.
+/// An update times out under constant conflicts, and succeeds once they stop.
 #[tokio::test(start_paused = true)]
 async fn update_respects_its_timeout() {
     let service = MemoryService::with_tokio_time();
     let (mine, theirs) = (node(&service).await, node(&service).await);
     let max_wait = Duration::from_millis(500);
-    // Each read of the one is followed by a write of the other.
+    // The rival writes after each read by `mine`.
     let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
     let session = session_of(&mine);
     service.on_call(move |call| match call.operation {
@@ -89,7 +89,7 @@ async fn update_respects_its_timeout() {
     assert_eq!(mine.register("one").read().await.unwrap(), Some(written));
 }
 
-/// Reads and writes go on while a coordinator drains, and end with it.
+/// Reads and writes work while a coordinator drains, and fail once it is closed.
 #[tokio::test(start_paused = true)]
 async fn closed_coordinator_fails_immediately() {
     let service = MemoryService::with_tokio_time();

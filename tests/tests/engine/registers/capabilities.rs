@@ -1,4 +1,4 @@
-//! A service that can do less than registers ask for.
+//! Backends that lack capabilities needed by registers.
 
 use std::convert::Infallible;
 
@@ -10,7 +10,7 @@ use leasehold_testkit::hooks::HookedBackend;
 use super::TTL;
 use crate::fixture::builder_for;
 
-/// Work whose completion could not be recorded does not begin.
+/// Work does not start if its completion could not be recorded.
 #[tokio::test(start_paused = true)]
 async fn missing_capability_is_reported_before_work_starts() {
     let service = MemoryService::with_tokio_time();
@@ -30,7 +30,7 @@ async fn missing_capability_is_reported_before_work_starts() {
     assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
     assert_eq!(node.register("one").read().await.unwrap(), None);
     assert_eq!(run(&node, "1").await, Err(ErrorKind::Unsupported));
-    // So little room that a few occurrences fill it.
+    // A size limit that a few occurrences reach.
     let node = lesser(true, 15_000).connect().await.unwrap();
     let mut done = 0;
     let full = loop {
@@ -39,11 +39,11 @@ async fn missing_capability_is_reported_before_work_starts() {
             Err(kind) => break kind,
         }
         done += 1;
-        assert!(done < 100, "it is full some time");
+        assert!(done < 100, "the register never filled up");
     };
     assert_eq!(full, ErrorKind::TooLarge);
     let once = node.once("billing").occurrence("another");
     let refused = once.try_run(|_held| async { Err::<&str, _>("there is no room") });
     assert_eq!(refused.await.unwrap_err().kind(), ErrorKind::TooLarge);
-    assert_eq!(run(&node, "0").await, Ok(false), "what is done stays done");
+    assert_eq!(run(&node, "0").await, Ok(false), "earlier completions are kept");
 }

@@ -1,4 +1,4 @@
-//! Writes whose requests or replies are lost.
+//! Writes with lost requests or replies.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep};
 use super::{FAULTS, MARKS, REQUEST_TIMEOUT, disturb, is_too_slow, node};
 use crate::fixture::session_of;
 
-/// Every fault at every call of an increment, while others add not at all, a little, or more than a register remembers.
+/// Injects each fault into each call of an increment. A rival makes from zero to more than `MARKS`
+/// increments.
 #[tokio::test(start_paused = true)]
 async fn an_increment_is_applied_once_whatever_is_lost() {
     for fault in FAULTS {
@@ -33,7 +34,7 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
                 let rival: JoinHandle<()> = tokio::spawn({
                     let counter = theirs.counter("one");
                     async move {
-                        // Not at all if the call is never made.
+                        // The rival does nothing if the call is never made.
                         if reaching.recv().await.is_some() {
                             for _ in 0..others {
                                 counter.add(1000).await.unwrap();
@@ -61,16 +62,16 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
                     }
                     Err(error) if error.kind() == ErrorKind::Indeterminate => {
                         assert!((0..=1).contains(&added), "{added}: {context}");
-                        assert!(others >= MARKS, "it could have been found out: {context}");
+                        assert!(others >= MARKS, "the outcome was still recoverable: {context}");
                     }
                     Err(error) => {
-                        // A read took as long as a request may take.
+                        // A read timed out.
                         assert_eq!((error.kind(), added), (ErrorKind::Unavailable, 0), "{context}");
                         assert!(is_too_slow(fault), "{context}");
                     }
                 }
                 if !disturbed {
-                    assert!(nth > 2, "a read and a write at least");
+                    assert!(nth > 2, "expected at least a read and a write");
                     break;
                 }
             }
@@ -78,7 +79,7 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
     }
 }
 
-/// The service never answers the node again.
+/// The service stops replying to the coordinator.
 #[tokio::test(start_paused = true)]
 async fn unanswered_write_is_indeterminate_in_bounded_time() {
     for (fault, applied) in [(Fault::LoseReply, true), (Fault::LoseRequest, false)] {
@@ -86,7 +87,7 @@ async fn unanswered_write_is_indeterminate_in_bounded_time() {
         let (mine, theirs) = (node(&service).await, node(&service).await);
         theirs.register("one").write("before").await.unwrap();
         let version = mine.register("one").read().await.unwrap().unwrap().version;
-        // All but the first read of an update.
+        // Every call fails.
         disturb(&service, &mine, |_| true, fault, || {});
         let start = Instant::now();
         let error = mine.register("one").compare_and_set(version, "after").await.unwrap_err();
@@ -101,7 +102,7 @@ async fn unanswered_write_is_indeterminate_in_bounded_time() {
         let seen = theirs.register("one").read().await.unwrap().unwrap();
         assert_eq!(seen.value, if applied { "after" } else { "before" });
         assert_eq!(theirs.register("two").read().await.unwrap().is_some(), applied);
-        // Refused before anything was done: that is another thing.
+        // A refused request was not applied, so its outcome is known.
         disturb(&service, &mine, |_| true, Fault::Refuse, || {});
         let start = Instant::now();
         let error = mine.register("one").write("refused").await.unwrap_err();
@@ -114,7 +115,8 @@ async fn unanswered_write_is_indeterminate_in_bounded_time() {
     }
 }
 
-/// An unconditional write is found by its mark, also under what was built upon it; if others have overwritten it, nobody knows.
+/// An unconditional write is recognised by its mark, even after later updates. After an overwrite,
+/// its outcome is unknown.
 #[tokio::test(start_paused = true)]
 async fn an_unconditional_write_is_looked_for_and_not_repeated() {
     for fault in FAULTS {
@@ -136,7 +138,8 @@ async fn an_unconditional_write_is_looked_for_and_not_repeated() {
                 let register = theirs.register("one");
                 async move {
                     reaching.recv().await.unwrap();
-                    // After what is applied at once, before what is looked up or comes late.
+                    // Runs after an immediately applied write, but before a lookup or a delayed
+                    // write.
                     match others {
                         "updates" => drop(register.update(|_| Some("updated".into())).await.unwrap()),
                         "writes" => drop(register.write("overwritten").await.unwrap()),
@@ -160,14 +163,14 @@ async fn an_unconditional_write_is_looked_for_and_not_repeated() {
                 Err(error) => {
                     assert_eq!(error.kind(), ErrorKind::Indeterminate, "{context}");
                     let in_vain = matches!(fault, Fault::LoseRequest | Fault::Delay(_));
-                    assert!(others == "writes" || in_vain, "it could have been found out: {context}");
+                    assert!(others == "writes" || in_vain, "the outcome was still recoverable: {context}");
                 }
             }
         }
     }
 }
 
-/// What another one writes on top leaves all of the history, or what is its own: then nobody knows who wrote before.
+/// `update` keeps the marks of earlier writers. `write` and `compare_and_set` discard them.
 #[tokio::test(start_paused = true)]
 async fn blind_write_hides_earlier_writers() {
     for (other, found) in [("update", true), ("compare_and_set", false), ("write", false)] {
@@ -202,7 +205,7 @@ async fn blind_write_hides_earlier_writers() {
     }
 }
 
-/// A write on condition of a lock whose reply is lost, while the lock is lost.
+/// A write that requires a held lock meets a fault while the lock is being lost.
 #[tokio::test(start_paused = true)]
 async fn conditional_write_reports_true_outcome_after_lock_loss() {
     for fault in FAULTS {
@@ -222,7 +225,7 @@ async fn conditional_write_reports_true_outcome_after_lock_loss() {
                 fault,
                 move || {
                     if removed {
-                        // In the next moment: what is applied at once is applied before.
+                        // Spawned, so that an undelayed write is applied before the removal.
                         let (admin, path) = (admin.clone(), path.clone());
                         tokio::spawn(async move { admin.remove_entry(&path, entry) });
                     }
@@ -246,7 +249,7 @@ async fn conditional_write_reports_true_outcome_after_lock_loss() {
     }
 }
 
-/// Every fault at every call of a count-down.
+/// Injects each fault into each call of a count-down.
 #[tokio::test(start_paused = true)]
 async fn a_count_down_is_counted_once_whatever_is_lost() {
     for fault in FAULTS {
@@ -279,7 +282,7 @@ async fn a_count_down_is_counted_once_whatever_is_lost() {
     }
 }
 
-/// The service refuses a write on condition of an entry that is gone, so there is nothing more to wait for.
+/// The service rejects a conditional write once the entry is removed, so waiting is pointless.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_was_lost_with_its_session_is_not_waited_for() {
     let service = MemoryService::with_tokio_time();

@@ -1,5 +1,5 @@
-//! Registers on paused time, over the memory service with injected faults: every fault at every call, with and without others who write
-//! meanwhile.
+//! Registers on paused time over the memory service. Injects each fault into each call, with and
+//! without concurrent writers.
 
 mod bounds;
 mod capabilities;
@@ -17,7 +17,7 @@ use crate::fixture::{REQUEST_TIMEOUT, builder_for, session_of};
 
 const TTL: Duration = Duration::from_secs(30);
 
-/// The marks that a register keeps.
+/// The number of write marks that a register keeps.
 const MARKS: i64 = 16;
 
 fn builder(service: &MemoryService) -> CoordinatorBuilder {
@@ -39,12 +39,13 @@ const FAULTS: [Fault; 8] = [
     Fault::DeliverLate(Duration::from_millis(5)),
 ];
 
-/// Whether a call takes longer than a request may take.
+/// Returns `true` if the fault delays a call beyond the request timeout.
 fn is_too_slow(fault: Fault) -> bool {
     matches!(fault, Fault::Delay(time) | Fault::DelayReply(time) if time > REQUEST_TIMEOUT)
 }
 
-/// What happens to the calls of one node: one of them is disturbed, and at that moment somebody else is told.
+/// Injects `fault` into the calls of `node` that `disturbed` selects, and runs `meanwhile` each
+/// time. Returns the call counter.
 fn disturb(
     service: &MemoryService,
     node: &Coordinator,

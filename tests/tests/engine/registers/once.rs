@@ -1,4 +1,4 @@
-//! Runs and their records.
+//! `Once` runs and their completion records.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::{FAULTS, disturb, is_too_slow, node};
 use crate::fixture::session_of;
 
-/// Every fault at every call of a run: it ends, it has run once, and the completion is recorded once.
+/// Injects each fault into each call of a run. The work runs once, and is recorded once.
 #[tokio::test(start_paused = true)]
 async fn a_run_is_completed_once_whatever_is_lost() {
     for fault in FAULTS {
@@ -41,19 +41,20 @@ async fn a_run_is_completed_once_whatever_is_lost() {
                 }
                 Err(error) => {
                     assert_eq!(error.kind(), ErrorKind::Unavailable, "{context}");
-                    assert!(theirs.ran_here(), "it had not begun: {context}");
+                    assert!(theirs.ran_here(), "the failed run had not started its work: {context}");
                     assert!(is_too_slow(fault), "{context}");
                 }
             }
             if calls.load(Ordering::SeqCst) < nth {
-                assert!(nth > 5, "looks, a place, a record");
+                assert!(nth > 5, "expected reads, an enqueue and a write");
                 break;
             }
         }
     }
 }
 
-/// A runner that has lost its place and cannot know finds the completion of the next one, which looks just like its own.
+/// A runner loses its entry without noticing. It then finds the next runner's completion, which has
+/// the same result.
 #[tokio::test(start_paused = true)]
 async fn completing_runner_is_identified_despite_equal_results() {
     let runs = (0..20).map(async |_| {
@@ -75,7 +76,7 @@ async fn completing_runner_is_identified_despite_equal_results() {
             sleep(Duration::from_millis(1)).await;
             let runs = runs.unwrap();
             service.remove_entry(&runs, service.entries(&runs)[0].attempt);
-            // In the same moment by the wall clock, which is not the paused one.
+            // Both runs end at almost the same wall-clock time, which is not paused.
             run(&theirs).await
         };
         tokio::join!(run(&mine), next)
@@ -85,7 +86,8 @@ async fn completing_runner_is_identified_despite_equal_results() {
     }
 }
 
-/// A shutdown gives up what cannot be recorded, and then nobody says that nothing was run.
+/// A shutdown abandons a completion that cannot be recorded. The error must not imply that the work
+/// never ran.
 #[tokio::test(start_paused = true)]
 async fn a_run_that_a_shutdown_cuts_off_is_lost() {
     let service = MemoryService::with_tokio_time();
@@ -104,7 +106,8 @@ async fn a_run_that_a_shutdown_cuts_off_is_lost() {
     assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("billing")), "{error}");
 }
 
-/// Whoever comes first after the runner looks once more: what it saw before, and what its watch tells it, may be late.
+/// The next holder checks the completion again, because its earlier read and its watch may be
+/// stale.
 #[tokio::test(start_paused = true)]
 async fn run_does_not_start_on_a_stale_read() {
     for late in [Operation::Read, Operation::RegisterChanged] {
@@ -117,13 +120,13 @@ async fn run_does_not_start_on_a_stale_read() {
                 return Fault::None;
             }
             match (late, count.fetch_add(1, Ordering::SeqCst)) {
-                // What it reads is what was there when it asked.
+                // The reply shows the state at the time of the request.
                 (Operation::Read, 0) => Fault::DelayReply(Duration::from_secs(1)),
                 (Operation::RegisterChanged, _) => Fault::Delay(Duration::from_secs(60)),
                 _ => Fault::None,
             }
         });
-        // The one looks before, or waits while, the other one runs.
+        // `mine` reads or waits while `theirs` runs.
         let (first, second) = tokio::join!(
             async {
                 let once = theirs.once("billing");

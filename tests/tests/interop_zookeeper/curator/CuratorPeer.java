@@ -21,7 +21,7 @@ import org.apache.curator.framework.recipes.locks.Lease;
 import org.apache.curator.retry.RetryOneTime;
 
 /**
- * A program that uses Curator's recipes, and does what the lines of its standard input say: a line in, a line out.
+ * A peer that uses Curator's recipes. Reads one command per line and prints one reply per line.
  *
  * <pre>CuratorPeer ENDPOINT SESSION-TIMEOUT-MS</pre>
  */
@@ -57,7 +57,7 @@ public final class CuratorPeer {
             }
             System.out.println(answer);
         }
-        // What it holds goes with its session, as of a program that ends.
+        // Exit without releasing. The locks expire with the session.
         System.exit(0);
     }
 
@@ -94,7 +94,7 @@ public final class CuratorPeer {
         }
     }
 
-    /** Its locks are re-entrant, and count: each is one object. */
+    /** Returns a cached lock object, because Curator counts re-entrant acquisitions per object. */
     private InterProcessLock lock(String kind, String path) {
         return locks.computeIfAbsent(kind + path, made -> {
             switch (kind) {
@@ -122,7 +122,7 @@ public final class CuratorPeer {
         return lock.acquire(patience, TimeUnit.MILLISECONDS) ? "got" : "busy";
     }
 
-    /** Adds 1 to the number in a file, each time under the lock, by a read and a write apart. */
+    /** Increments the number in a file under the lock, with a separate read and write. */
     private static String increment(InterProcessLock lock, Path file, int times) throws Exception {
         for (int i = 0; i < times; i++) {
             lock.acquire();
@@ -137,7 +137,10 @@ public final class CuratorPeer {
         return "incremented";
     }
 
-    /** Puts a file into a directory each time it holds, and says how many it has seen there at most. The first time it waits for three. */
+    /**
+     * Creates a file during each hold, and reports the highest number of files seen. The first hold
+     * waits until there are three.
+     */
     private static String crowd(InterProcessLock lock, Path directory, int times) throws Exception {
         int most = 0;
         for (int i = 0; i < times; i++) {
@@ -156,7 +159,7 @@ public final class CuratorPeer {
         return "crowded " + most;
     }
 
-    /** A semaphore as a lock: a permit with each acquisition, of which the last one acquired is released first. */
+    /** A semaphore as a lock. Each acquisition takes a permit. The newest is released first. */
     private static final class Permits implements InterProcessLock {
         private final InterProcessSemaphoreV2 semaphore;
         private final Deque<Lease> leases = new ArrayDeque<>();
