@@ -281,7 +281,7 @@ async fn waiter_in_a_long_queue_drops_its_replica() {
     assert_eq!(contenders(&*first.queue).await.len(), 6);
     first.leave().await;
     drop(first);
-    // Both sessions watch their own keys. `session` also watches the queue and its notification key.
+    // Each session watches its key. `session` also watches the queue and its notification key.
     soon(async {
         while watchers().await != 4 {
             sleep(Duration::from_millis(10)).await;
