@@ -86,7 +86,7 @@ one="$(commands '# Two of them' 1 | sed '/^cargo build$/d')"
 two="$(commands '# Two of them' 2)"
 echo 'who has no certificate is refused'
 LEASEHOLD_URL=${LEASEHOLD_URL%%&tls_cert*} bash -c "$one" >refused.log 2>&1 && fail 'it was let in without a certificate'
-says refused 'asks for a certificate of ours' || fail 'it was refused for another reason'
+says refused 'asks for a client certificate' || fail 'it was refused for another reason'
 
 start one "$one"
 until_so says one 'leads'

@@ -1,13 +1,14 @@
-//! The settings, checked and ready; and the question why a connection by them fails.
+//! TLS connections and diagnosis of their failures.
 //!
 //! # Implementation
 //!
-//! Certificates and keys are read once, when the backend is made: what is wrong with them is said then. The provider of
-//! the cryptography is chosen here and installed nowhere, so that it is no matter what else the process uses.
+//! Certificates and keys are parsed once, so creating the backend reports any problem with them.
+//! The crypto provider is private to the client, and independent of the process-wide provider.
 //!
-//! Clients of services that secure their connections themselves do not tell why that failed, or not reliably. So when one could not
-//! open any, [`TlsClient::diagnose`] makes connections of its own and looks. With TLS 1.3 a server sees our certificate after
-//! the handshake has ended here, so the look includes the first answer to something harmless.
+//! Client crates with their own TLS support do not reliably report why a handshake failed. So
+//! [`TlsClient::diagnose`] opens test connections. With TLS 1.3, the server checks the client
+//! certificate after the client has finished the handshake. The test therefore also sends a
+//! harmless request and reads the reply.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,10 +30,10 @@ use crate::error::TlsErrorKind;
 use crate::pem;
 use crate::tls::Tls;
 
-/// How long it may take to see why no connection could be secured.
+/// The maximum duration of a diagnosis.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The settings, checked and ready.
+/// A TLS connector with validated settings.
 #[derive(Clone)]
 pub struct TlsClient {
     connector: TlsConnector,
@@ -43,10 +44,12 @@ pub struct TlsClient {
 }
 
 impl TlsClient {
-    /// Checks the settings. `protocols` are those that the service has in TLS (ALPN), such as `h2`.
+    /// Validates the settings and creates a client. `protocols` are the service's ALPN protocols,
+    /// such as `h2`.
     ///
     /// # Errors
-    /// `InvalidConfig` that says which part cannot be used, and shows no key.
+    /// `InvalidConfig` if a setting is invalid. The error names the setting, and never contains the
+    /// key.
     pub fn new(tls: &Tls, protocols: &[&str]) -> Result<Self, BackendError> {
         let authorities = match &tls.authorities {
             Some(pem) => certificates("the authorities' certificates", pem)?,
@@ -67,22 +70,21 @@ impl TlsClient {
             .with_root_certificates(trusted);
         let mut config = match &tls.identity {
             Some((_, key)) if pem::is_encrypted(key) => {
-                let message =
-                    "our key has a passphrase; write a copy without one by `openssl pkey -in KEY -out COPY`";
+                let message = "the client key has a passphrase; write an unencrypted copy with `openssl pkey -in KEY -out COPY`";
                 return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
             }
             Some((chain, key)) => {
                 let key = PrivateKeyDer::from_pem_slice(key)
-                    .map_err(|error| invalid("our key is no private key in PEM", error))?;
+                    .map_err(|error| invalid("the client key is not a private key in PEM", error))?;
                 builder
-                    .with_client_auth_cert(certificates("our certificate", chain)?, key)
-                    .map_err(|error| invalid("our certificate and key cannot be used", error))?
+                    .with_client_auth_cert(certificates("the client certificate", chain)?, key)
+                    .map_err(|error| invalid("the client certificate and key cannot be used", error))?
             }
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         let server_name = tls.server_name.clone().map(|name| {
-            let message = format!("no certificate can be for the name {name:?}");
+            let message = format!("invalid TLS server name {name:?}");
             ServerName::try_from(name).map_err(|error| invalid(message, error))
         });
         Ok(Self {
@@ -94,29 +96,32 @@ impl TlsClient {
         })
     }
 
-    /// The authorities that are trusted.
+    /// Returns the trusted certificate authorities.
     pub fn authorities(&self) -> &[TrustAnchor<'static>] {
         &self.authorities
     }
 
-    /// The certificates of the authorities that are trusted, in PEM.
+    /// Returns the certificates of the trusted authorities, in PEM.
     pub fn authorities_pem(&self) -> &str {
         &self.authorities_pem
     }
 
-    /// Sees whether a certificate can be for a host, a name or an address without brackets.
+    /// Checks that `host` can be matched against a certificate.
     ///
     /// # Errors
-    /// `InvalidConfig` if it cannot.
+    /// `InvalidConfig` unless `host` is a DNS name or an IP address without brackets.
     pub fn check_host(&self, host: &str) -> Result<(), BackendError> {
         let checked = ServerName::try_from(host.to_owned()).map(drop);
-        checked.map_err(|error| invalid(format!("no certificate can be for the host {host:?}"), error))
+        checked.map_err(|error| invalid(format!("the host {host:?} is not a valid TLS server name"), error))
     }
 
-    /// Secures a connection to `host`, a name or an address without brackets. `server` is how errors call it.
+    /// Performs the TLS handshake with `host`, a DNS name or an IP address without brackets.
+    /// `server` is the label used in errors.
     ///
     /// # Errors
-    /// As [`TlsErrorKind::backend_kind`] says; a [`TlsErrorKind`] is its source. `InvalidConfig` without one if no certificate can be for that host.
+    /// A handshake error has a [`TlsErrorKind`] as its source, and the kind given by
+    /// [`TlsErrorKind::backend_kind`]. An invalid `host` gives `InvalidConfig` without such a
+    /// source.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.
@@ -128,16 +133,17 @@ impl TlsClient {
     ) -> Result<TlsStream<TcpStream>, BackendError> {
         let name = match &self.server_name {
             Some(name) => name.clone(),
-            None => ServerName::try_from(host.to_owned())
-                .map_err(|error| invalid(format!("{server}: no certificate can be for that host"), error))?,
+            None => ServerName::try_from(host.to_owned()).map_err(|error| {
+                invalid(format!("{server}: the host is not a valid TLS server name"), error)
+            })?,
         };
         self.connector.connect(name, socket).await.map_err(|error| self.handshake_error(server, &error))
     }
 
-    /// The error of a connection that was not secured, or on which the server ended what was meant to be.
+    /// Converts an error of the handshake, or of the first reply after the handshake.
     pub fn handshake_error(&self, server: &str, error: &io::Error) -> BackendError {
         let kind = TlsErrorKind::of(error, self.has_identity);
-        // The library's words, where they say more.
+        // Append the text from rustls where it adds information.
         let more = match kind {
             TlsErrorKind::ServerNotTls
             | TlsErrorKind::UntrustedIssuer
@@ -150,22 +156,24 @@ impl TlsClient {
             BackendError::new(kind.backend_kind(), format!("{server}: {kind}{more}")).with_source(kind);
         match kind {
             TlsErrorKind::ClientCertificateRequired => {
-                error.with_remedy(kind.backend_kind(), "show one by the URL's options tls_cert and tls_key")
+                error.with_remedy(kind.backend_kind(), "set the URL's options tls_cert and tls_key")
             }
             TlsErrorKind::HandshakeRefused if !self.has_identity => error.with_remedy(
                 kind.backend_kind(),
-                "if the server asks for a certificate, show one by the URL's options tls_cert and tls_key",
+                "if the server asks for a certificate, set the URL's options tls_cert and tls_key",
             ),
             _ => error,
         }
     }
 
-    /// Why no connection to any of `servers` could be made, if it is for a reason of TLS: of several, that of the first of them. Each is how
-    /// errors call it, its host and its port. `greeting` is what a client may begin with, and is answered. It takes two seconds at most, and
-    /// not longer than `limit`; a server that has not answered by then has no reason that is known.
+    /// Connects to all `servers`, and returns the first TLS error in their order, if any.
+    ///
+    /// Each server consists of a label for errors, a host and a port. `greeting` must be a valid
+    /// first request that gets a reply. Servers are ignored if they do not reply within two seconds
+    /// or `limit`, whichever is shorter.
     ///
     /// # Panics
-    /// When it is polled outside of a Tokio runtime.
+    /// Panics if polled outside of a Tokio runtime.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connections.
@@ -196,13 +204,13 @@ impl TlsClient {
                     stream.write_all(greeting).await?;
                     stream.flush().await
                 };
-                // The server may have said why, and closed the connection before it was greeted.
+                // Read even if the write fails: the server may have sent an alert and disconnected.
                 let _ = greeted.await;
                 stream.read(&mut [0; 1]).await.map_err(|error| self.handshake_error(server, &error)).err()?
             }
             Err(error) => error,
         };
-        // That it was interrupted is known already.
+        // The caller already knows that the server is unavailable.
         (refused.kind() != BackendErrorKind::Unavailable).then_some(refused)
     }
 }
@@ -220,7 +228,7 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, 
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match read {
         Ok(read) if read.is_empty() => {
-            let message = format!("there is no certificate in PEM in what should be {what}");
+            let message = format!("{what}: no certificate in PEM was found");
             Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
         }
         Ok(read) => Ok(read),

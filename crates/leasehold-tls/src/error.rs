@@ -1,4 +1,4 @@
-//! What is wrong with a connection that could not be secured.
+//! Classification of TLS failures.
 
 use std::error::Error as StdError;
 use std::{fmt, io};
@@ -6,11 +6,11 @@ use std::{fmt, io};
 use leasehold_core::BackendErrorKind;
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError};
 
-/// Why a connection was not secured, for programs: it is among the [sources](StdError::source) of the error.
+/// The cause of a TLS failure. Available among the [sources](StdError::source) of the error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TlsErrorKind {
-    /// The server's certificate is by an authority that is not trusted.
+    /// The server's certificate was issued by an untrusted authority.
     UntrustedIssuer,
     /// The server's certificate is for another host.
     HostnameMismatch,
@@ -20,22 +20,24 @@ pub enum TlsErrorKind {
     NotYetValid,
     /// The server's certificate cannot be used, for another reason.
     UnusableCertificate,
-    /// The server asks for a certificate of ours, and none was given.
+    /// The server requires a client certificate, but none is configured.
     ClientCertificateRequired,
-    /// The server does not accept the certificate that was shown.
+    /// The server rejected the client certificate.
     ClientCertificateRejected,
-    /// The server refused the handshake without a reason: a client certificate is missing or not accepted, or there is no common cipher.
+    /// The server refused the handshake without a reason. The client certificate is missing or
+    /// rejected, or there is no common cipher.
     HandshakeRefused,
     /// The server does not speak TLS.
     ServerNotTls,
-    /// The two sides did not agree on how to secure the connection.
+    /// The client and the server could not agree on the TLS parameters.
     NegotiationFailed,
-    /// The connection ended before it was secured.
+    /// The connection closed during the handshake.
     Interrupted,
 }
 
 impl TlsErrorKind {
-    /// What an error of the handshake, or of the first answer after it, means. `has_identity` says whether we have a certificate to show.
+    /// Classifies an error of the handshake, or of the first reply after the handshake.
+    /// `has_identity` is `true` if a client certificate is configured.
     pub fn of(error: &io::Error, has_identity: bool) -> Self {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
         cause.map_or(TlsErrorKind::Interrupted, |cause| Self::of_rustls(cause, has_identity))
@@ -58,7 +60,7 @@ impl TlsErrorKind {
                 | AlertDescription::UnrecognisedName
                 | AlertDescription::InternalError => TlsErrorKind::NegotiationFailed,
                 AlertDescription::HandshakeFailure => TlsErrorKind::HandshakeRefused,
-                // Some servers of TLS 1.2 say that a missing certificate is bad.
+                // Some TLS 1.2 servers report a missing certificate as a bad certificate.
                 _ if !has_identity => TlsErrorKind::ClientCertificateRequired,
                 _ => TlsErrorKind::ClientCertificateRejected,
             },
@@ -67,7 +69,7 @@ impl TlsErrorKind {
         }
     }
 
-    /// The kind of the error that a backend answers.
+    /// Returns the error kind that a backend reports for this failure.
     pub fn backend_kind(self) -> BackendErrorKind {
         match self {
             TlsErrorKind::UntrustedIssuer
@@ -87,17 +89,17 @@ impl TlsErrorKind {
 impl fmt::Display for TlsErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            TlsErrorKind::UntrustedIssuer => "its certificate is by an authority that is not trusted",
+            TlsErrorKind::UntrustedIssuer => "its certificate was issued by an authority that is not trusted",
             TlsErrorKind::HostnameMismatch => "its certificate is for another host",
             TlsErrorKind::Expired => "its certificate has expired",
             TlsErrorKind::NotYetValid => "its certificate is not valid yet",
             TlsErrorKind::UnusableCertificate => "its certificate cannot be used",
-            TlsErrorKind::ClientCertificateRequired => "it asks for a certificate of ours",
-            TlsErrorKind::ClientCertificateRejected => "it does not accept our certificate",
+            TlsErrorKind::ClientCertificateRequired => "the server asks for a client certificate",
+            TlsErrorKind::ClientCertificateRejected => "the server does not accept the client certificate",
             TlsErrorKind::HandshakeRefused => {
-                "it refused the TLS handshake: it requires a client certificate that it accepts, or the two sides have no cipher in common"
+                "the server refused the TLS handshake: it requires a client certificate that it accepts, or the two sides have no cipher in common"
             }
-            TlsErrorKind::ServerNotTls => "it does not speak TLS",
+            TlsErrorKind::ServerNotTls => "the server does not speak TLS",
             TlsErrorKind::NegotiationFailed => "the connection cannot be secured",
             TlsErrorKind::Interrupted => "the connection ended before it was secured",
         })

@@ -1,17 +1,19 @@
-//! What the backends of leasehold share of TLS: the [settings](Tls), the [handshake](TlsClient), and what its
-//! [errors](TlsErrorKind) mean.
+//! TLS support for the backends of leasehold: [settings](Tls), the [handshake](TlsClient) and
+//! [error causes](TlsErrorKind).
 //!
-//! Applications use [`Tls`] by way of the crate `leasehold`, or write it into a URL. The rest is for backends.
+//! Applications configure TLS with URL options, or with [`Tls`] from the crate `leasehold`. The
+//! remaining items are for backends.
 //!
 //! # In URLs
 //!
-//! | option | is |
+//! | option | value |
 //! |---|---|
-//! | `tls_ca` | a file with the certificates of the authorities to trust, instead of the system's |
-//! | `tls_cert`, `tls_key` | files with the certificate that we show, its chain behind it, and with its key |
-//! | `tls_server_name` | the name that the servers' certificates are for, where it is not the host of the URL |
+//! | `tls_ca` | file with the CA certificates to trust instead of the system's |
+//! | `tls_cert` | file with the client certificate, followed by its chain |
+//! | `tls_key` | file with the client's private key |
+//! | `tls_server_name` | name in the servers' certificates, if different from the URL's host |
 //!
-//! All files are PEM, and read once, when the backend is made.
+//! All files are PEM. They are read once, when the backend is created.
 
 mod client;
 mod error;

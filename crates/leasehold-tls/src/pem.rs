@@ -1,18 +1,17 @@
-//! Certificates and keys as text.
+//! PEM helpers.
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 const BASE64_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-/// How long a line is.
 const LINE_WIDTH: usize = 64;
 
-/// These certificates, one behind the other.
+/// Encodes certificates as consecutive PEM blocks.
 pub(crate) fn encode_certificates(certificates: &[CertificateDer<'_>]) -> String {
     let mut text = String::new();
     for certificate in certificates {
         text.push_str("-----BEGIN CERTIFICATE-----\n");
-        // 48 bytes are a line.
+        // 48 bytes fill a line.
         for line in certificate.chunks(LINE_WIDTH / 4 * 3) {
             append_base64(&mut text, line);
             text.push('\n');
@@ -22,13 +21,12 @@ pub(crate) fn encode_certificates(certificates: &[CertificateDer<'_>]) -> String
     text
 }
 
-/// Whether a private key has a passphrase.
+/// Returns `true` if a private key has a passphrase.
 pub(crate) fn is_encrypted(key: &[u8]) -> bool {
     let text = String::from_utf8_lossy(key);
     ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].iter().any(|sign| text.contains(sign))
 }
 
-/// In base64.
 fn append_base64(text: &mut String, bytes: &[u8]) {
     for chunk in bytes.chunks(3) {
         let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));

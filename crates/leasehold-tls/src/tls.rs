@@ -1,26 +1,29 @@
-//! Whom we believe to be the server, and who we are.
+//! TLS settings.
 
 use std::fmt;
 use std::path::Path;
 
 use leasehold_core::{BackendError, BackendErrorKind, ServiceUrl};
 
-/// How we know the servers, and how they know us: TLS 1.2 or 1.3.
+/// The settings for TLS 1.2 or 1.3 connections.
 ///
-/// By itself it trusts the authorities that the system trusts, and shows no certificate. A server is known by the host of its
-/// endpoint, a name or an address, which its certificate must be for. There is no way to trust everybody.
+/// By default, the client trusts the system's certificate authorities and sends no certificate. A
+/// server's certificate must match the host name or IP address of its endpoint. Verification cannot
+/// be disabled.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_tls as tls; }
 /// use leasehold::tls::Tls;
 ///
-/// let tls = Tls::new().authorities_file("ca.pem")?.identity_files("client.pem", "client-key.pem")?;
+/// let tls = Tls::new()
+///     .authorities_file("ca.pem")?
+///     .identity_files("client.pem", "client-key.pem")?;
 /// # Ok::<(), leasehold_core::BackendError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Default)]
 #[must_use]
 pub struct Tls {
-    /// In PEM; without, those of the system.
+    /// CA certificates in PEM, or `None` for the system's authorities.
     pub(crate) authorities: Option<Vec<u8>>,
     /// Certificates and key, in PEM.
     pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
@@ -28,42 +31,45 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Trusts whom the system trusts, and shows no certificate.
+    /// Creates settings that trust the system's authorities and have no client certificate.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Trusts these authorities and no others; certificates in PEM.
+    /// Trusts only the given CA certificates, in PEM.
     pub fn authorities(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.authorities = Some(pem.into());
         self
     }
 
-    /// Shows a certificate to servers that ask for one; the chain, our own first, and its key in PEM.
+    /// Sets the client certificate and its private key, both in PEM. `certificates` is the chain,
+    /// starting with the client's own certificate.
     pub fn identity(mut self, certificates: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         self.identity = Some((certificates.into(), key.into()));
         self
     }
 
-    /// The name, or address, that the certificates of all servers have to be for, instead of their hosts: behind a tunnel, or where one
-    /// certificate serves a cluster. ZooKeeper's client cannot do it, so its backend refuses it.
+    /// Sets the name or IP address that all server certificates must match, instead of the host.
+    ///
+    /// Useful behind a tunnel, or when a cluster shares a certificate. The ZooKeeper backend
+    /// rejects this setting, because its client has no support for it.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
         self
     }
 
-    /// As [`authorities`](Self::authorities), from a file.
+    /// Reads the [`authorities`](Self::authorities) from a file.
     ///
     /// # Errors
-    /// `InvalidConfig` if it cannot be read.
+    /// `InvalidConfig` if the file cannot be read.
     pub fn authorities_file(self, path: impl AsRef<Path>) -> Result<Self, BackendError> {
         Ok(self.authorities(read(path.as_ref())?))
     }
 
-    /// As [`identity`](Self::identity), from files.
+    /// Reads the [`identity`](Self::identity) from files.
     ///
     /// # Errors
-    /// `InvalidConfig` if one cannot be read.
+    /// `InvalidConfig` if a file cannot be read.
     pub fn identity_files(
         self,
         certificates: impl AsRef<Path>,
@@ -72,10 +78,10 @@ impl Tls {
         Ok(self.identity(read(certificates.as_ref())?, read(key.as_ref())?))
     }
 
-    /// What a URL's options say; they are taken out of it.
+    /// Creates settings from a URL's TLS options, and removes these options from the URL.
     ///
     /// # Errors
-    /// `InvalidConfig` if a file cannot be read, or one of `tls_cert` and `tls_key` stands alone.
+    /// `InvalidConfig` if a file cannot be read, or only one of `tls_cert` and `tls_key` is set.
     pub fn from_url(url: &mut ServiceUrl) -> Result<Self, BackendError> {
         let mut tls = Self::new();
         if let Some(authorities) = url.take_option("tls_ca") {
@@ -88,28 +94,28 @@ impl Tls {
             (Some(certificate), Some(key)) => tls.identity_files(certificate, key),
             (None, None) => Ok(tls),
             _ => {
-                let message = "the URL's options tls_cert and tls_key go together";
+                let message = "the URL's options tls_cert and tls_key must be set together";
                 Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
             }
         }
     }
 
-    /// The certificate and the key that it shows to servers that ask for one, in PEM.
+    /// Returns the client's certificate chain and private key, in PEM.
     pub fn client_identity(&self) -> Option<(&[u8], &[u8])> {
         self.identity.as_ref().map(|(certificates, key)| (&**certificates, &**key))
     }
 
-    /// The authorities that it trusts, in PEM, if it is not those of the system.
+    /// Returns the trusted CA certificates in PEM, or `None` for the system's authorities.
     pub fn trusted_authorities(&self) -> Option<&[u8]> {
         self.authorities.as_deref()
     }
 
-    /// Whether it shows a certificate to servers that ask for one.
+    /// Returns `true` if a client certificate is set.
     pub fn has_identity(&self) -> bool {
         self.identity.is_some()
     }
 
-    /// The name that the certificates have to be for, if it is not the host's.
+    /// Returns the name that server certificates must match, or `None` if the host is used.
     pub fn expected_server_name(&self) -> Option<&str> {
         self.server_name.as_deref()
     }

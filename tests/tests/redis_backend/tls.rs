@@ -120,12 +120,12 @@ async fn server_requires_a_client_certificate() {
     let secured = TlsServer::start(&authority.sign_for(&LOCAL_HOSTS), &authority, "yes").await;
     let (kind, message) = secured.refuses(trusts(&authority)).await;
     assert_eq!(kind, BackendErrorKind::Unauthenticated, "{message}");
-    assert!(message.contains("certificate of ours"), "{message}");
+    assert!(message.contains("asks for a client certificate"), "{message}");
     let stranger = other.sign_client("app");
     let shown = trusts(&authority).identity(stranger.certificate, stranger.key);
     let (kind, message) = secured.refuses(shown).await;
     assert_eq!(kind, BackendErrorKind::Unauthenticated, "{message}");
-    assert!(message.contains("does not accept our certificate"), "{message}");
+    assert!(message.contains("does not accept the client certificate"), "{message}");
 
     let ours = authority.sign_client("app");
     let [ca, certificate, key] = [

@@ -127,11 +127,11 @@ async fn server_requires_a_client_certificate() {
     let server = tls_server(files.server().require_client_certificate()).await;
     let url = |options: &str| format!("etcds://{}/prod?{options}", server.tls_endpoint());
     let error = refused(&url(&files.ca_option())).await;
-    assert_error(&error, ErrorKind::Unauthenticated, "it asks for a certificate of ours");
+    assert_error(&error, ErrorKind::Unauthenticated, "asks for a client certificate");
     assert_eq!(fault_of(&error), Some(TlsErrorKind::ClientCertificateRequired));
     let stranger = files.client_cert_options("stranger", &files.other_authority.sign_client("app"));
     let error = refused(&url(&stranger)).await;
-    assert_error(&error, ErrorKind::Unauthenticated, "it does not accept our certificate");
+    assert_error(&error, ErrorKind::Unauthenticated, "does not accept the client certificate");
     assert_eq!(fault_of(&error), Some(TlsErrorKind::ClientCertificateRejected));
     assert_untouched(&mut admin(&server).await).await;
     let right = url(&files.client_cert_options("app", &files.authority.sign_client("app")));

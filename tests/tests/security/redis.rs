@@ -37,7 +37,7 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
         assert_error(&refused(&url(user, path)).await, kind, &server.tls_endpoint());
     }
     let bare = format!("rediss://app:app-hunter2@{}/app?{}", server.tls_endpoint(), files.ca_option());
-    assert_error(&refused(&bare).await, ErrorKind::Unauthenticated, "asks for a certificate of ours");
+    assert_error(&refused(&bare).await, ErrorKind::Unauthenticated, "asks for a client certificate");
     assert_eq!(server.keys("*").await, [""; 0]);
     let right = url("app:app-hunter2", "app");
     run_lock_lifecycle([&right, &right], async |session| {

@@ -232,7 +232,7 @@ async fn sasl_users() {
 async fn sasl_login_fails_on_a_server_without_sasl() {
     let server = ZooKeeperServer::start(options()).await;
     let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&auth=sasl", server.endpoint());
-    assert_error(&refused(&url).await, ErrorKind::InvalidConfig, "knows us as no user");
+    assert_error(&refused(&url).await, ErrorKind::InvalidConfig, "the session is not authenticated");
     assert_eq!(children(&digest_user(&server, "x:y").await, "/").await, ["zookeeper"]);
 }
 
@@ -290,13 +290,13 @@ async fn each_client_certificate_is_a_separate_user() {
     assert_error(
         &refused(&url(&files.ca_option())).await,
         ErrorKind::Unauthenticated,
-        "asks for a certificate of ours",
+        "asks for a client certificate",
     );
     let stranger = files.client_cert_options("stranger", &files.other_authority.sign_client("app"));
     assert_error(
         &refused(&url(&stranger)).await,
         ErrorKind::Unauthenticated,
-        "does not accept our certificate",
+        "does not accept the client certificate",
     );
     let outside = digest_user(&server, "x:y").await;
     assert_eq!(children(&outside, "/").await, ["zookeeper"]);
