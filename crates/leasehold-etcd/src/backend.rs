@@ -1,4 +1,4 @@
-//! The way to etcd.
+//! The etcd backend.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use crate::queue::keys::MAX_VALUE_BYTES;
 use crate::session::key::SessionKey;
 use crate::session::{EtcdSession, Lease, SessionContext};
 
-/// What etcd grants at least where its election time-out is the default of 1 s. It grants more than was asked for, rather
-/// than refuse.
+/// The shortest TTL that etcd grants with the default election timeout of 1 s. etcd raises a
+/// shorter TTL instead of rejecting the request.
 const MIN_TTL: Duration = Duration::from_secs(2);
 
-/// A way to etcd. Cheap to clone.
+/// The etcd backend. Cheap to clone.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_etcd as etcd; }
@@ -45,19 +45,28 @@ pub struct EtcdBackend {
 }
 
 impl EtcdBackend {
-    /// From a configuration. Every session has a connection of its own.
+    /// Creates a backend from a configuration. Performs no I/O. Each session opens its own
+    /// connection.
     ///
     /// # Errors
-    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if there is no endpoint, one is none by its form or not reached by TLS as the others
-    /// are, the user has no name, or the certificates or the key for TLS cannot be used. Nothing is sent.
+    /// Returns [`InvalidConfig`](BackendErrorKind::InvalidConfig) if:
+    ///
+    /// - there is no endpoint, or an endpoint is malformed;
+    /// - TLS is enabled and an endpoint starts with `http://`;
+    /// - the user name is empty;
+    /// - the TLS certificates or the key are invalid.
     pub fn new(config: EtcdConfig) -> Result<Self, BackendError> {
         Ok(Self { source: ClientSource::new(config)? })
     }
 
-    /// From a client that the application has. All sessions use its connections, and these live on the runtime they were made
-    /// on: if the application blocks it for a TTL, the locks are lost. The client should be made with `with_require_leader`,
-    /// `with_keep_alive` and, if it has a user, `with_auto_token_refresh`. A time-out that it has for each request (`with_timeout`) also limits the renewals: a service
-    /// that takes longer for its answers ends the sessions then.
+    /// Creates a backend from an existing client.
+    ///
+    /// All sessions share the client's connections, which run on the runtime that created them. If
+    /// the application blocks this runtime for a TTL, the locks are lost.
+    ///
+    /// Configure the client with `with_require_leader`, `with_keep_alive` and, if it has a user,
+    /// `with_auto_token_refresh`. A request timeout (`with_timeout`) also applies to renewals, so
+    /// sessions expire if etcd takes longer to reply.
     pub fn from_client(client: Client) -> Self {
         Self { source: ClientSource::Provided(Box::new(client)) }
     }
@@ -110,7 +119,7 @@ impl LockBackend for EtcdBackend {
             let key = match SessionKey::create(&connection, namespace, lease.id, limit).await {
                 Ok(key) => key,
                 Err(refused) => {
-                    // Nothing is tied to it. A lease that is not revoked here ends by itself.
+                    // The lease has no keys, and expires if the revocation fails.
                     lease.revoke(&connection).await;
                     let remedy = format!(
                         "the user needs to read and write the keys that begin with {}/",

@@ -1,4 +1,4 @@
-//! Where etcd is, and who we are there.
+//! Connection settings.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use leasehold_tls::Tls;
 
 use crate::connection::endpoint::User;
 
-/// How often HTTP/2 pings look after a silent connection. etcd answers pings that come more often than
-/// every 5 s with a disconnection.
+/// The interval of the HTTP/2 pings that detect a dead connection. etcd disconnects clients that
+/// ping more often than every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// See [`EtcdConfig::copies_up_to`].
 pub(crate) const DEFAULT_REPLICA_LIMIT: usize = 4;
 
-/// Where etcd is, and who we are there.
+/// The endpoints, credentials and options of an etcd backend.
 ///
 /// ```
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_etcd as etcd; }
@@ -35,15 +35,18 @@ pub struct EtcdConfig {
     endpoints: Vec<String>,
     user: Option<(String, Secret)>,
     replica_limit: usize,
-    /// Whether a member without a leader refuses all requests.
+    /// `true` if a member without a leader must reject all requests.
     needs_leader: bool,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
 }
 
 impl EtcdConfig {
-    /// The members of the cluster, each as `host:port`, `http://host:port`, or, by TLS, `https://host:port`. Name several: a session uses one of
-    /// them at a time, and goes on to another one when that is silent, refuses, or cannot be reached.
+    /// Creates a configuration from the endpoints of the cluster's members.
+    ///
+    /// An endpoint is `host:port`, `http://host:port` or, for TLS, `https://host:port`. List
+    /// several: a session uses one endpoint at a time, and fails over when the endpoint stops
+    /// replying, rejects requests or is unreachable.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -55,17 +58,25 @@ impl EtcdConfig {
         }
     }
 
-    /// The name and password of etcd's own user management. The user needs to read and write all keys that begin with `<namespace>/`. It may be named before
-    /// authentication is enabled, and stay when it is disabled.
+    /// Sets the user name and password for etcd's authentication.
+    ///
+    /// The user needs read and write access to all keys under `<namespace>/`. The configuration
+    /// also works while authentication is disabled.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.user = Some((name.into(), password.into()));
         self
     }
 
-    /// How many entries a mutex or election may have, for each one that this session has there, until the session does not keep a copy
-    /// of it any more but waits to be told of its turn; 4 if not set. A copy costs the service two events a handoff in each session, and
-    /// being told an operation more. Who waits to be told finds out up to half a second later that an entry is gone without a release: that of
-    /// somebody ahead who has died, or its own, removed by hand.
+    /// Sets the queue length up to which a session keeps a replica (a local copy) of the queue of a
+    /// mutex or election. The limit is multiplied by the number of the session's own entries in the
+    /// queue. The default is 4.
+    ///
+    /// In a longer queue, a waiter is notified directly when it reaches the head. For each handoff,
+    /// a replica costs etcd two events per session, and a notification costs one extra operation.
+    ///
+    /// Without a replica, a waiter takes up to half a second longer to detect that an entry was
+    /// deleted without a release. This happens when its predecessor crashes, or when its own entry
+    /// is deleted manually.
     pub fn copies_up_to(mut self, entries: usize) -> Self {
         self.replica_limit = entries;
         self
@@ -75,15 +86,17 @@ impl EtcdConfig {
         self.replica_limit
     }
 
-    /// Has all connections secured by TLS. A server that asks for a certificate takes its common name for our user, unless
-    /// [`user`](Self::user) names one.
+    /// Enables TLS for all connections.
+    ///
+    /// If the member requires a client certificate, the certificate's common name is the user name,
+    /// unless [`user`](Self::user) is set.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// The settings of TLS, if connections are secured.
+    /// Returns the TLS settings if TLS is enabled.
     #[cfg(feature = "tls")]
     pub(crate) fn tls_config(&self) -> Option<Tls> {
         let by_scheme = || self.endpoints.iter().any(|endpoint| endpoint.starts_with(SECURE));
@@ -94,17 +107,18 @@ impl EtcdConfig {
         &self.endpoints
     }
 
-    /// The same for questions that a member without a leader is to answer too.
+    /// Allows a member without a leader to reply.
     pub(crate) fn without_leader(self) -> Self {
         Self { needs_leader: false, ..self }
     }
 
-    /// The same for each member by itself.
+    /// Returns one configuration per endpoint.
     pub(crate) fn per_endpoint(&self) -> impl Iterator<Item = Self> {
         self.endpoints.iter().map(|endpoint| Self { endpoints: vec![endpoint.clone()], ..self.clone() })
     }
 
-    /// Checks what can be checked without a connection. No endpoint that may hold a secret is repeated.
+    /// Checks the settings without connecting. Errors never quote an endpoint that may contain a
+    /// secret.
     pub(crate) fn validate(&self) -> Result<(), BackendError> {
         let invalid = |why: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
         if self.endpoints.is_empty() {
@@ -112,19 +126,17 @@ impl EtcdConfig {
         }
         for endpoint in &self.endpoints {
             if endpoint.contains('@') {
-                return invalid(
-                    "an endpoint of etcd holds a user's name; give it beside the endpoints".into(),
-                );
+                return invalid("an etcd endpoint contains a user name; set the user separately".into());
             }
             if let Err(why) = check_endpoint(endpoint) {
-                return invalid(format!("{endpoint:?} is no endpoint of etcd: {why}"));
+                return invalid(format!("invalid etcd endpoint {endpoint:?}: {why}"));
             }
         }
         #[cfg(feature = "tls")]
         if let Some(plain) = self.endpoints.iter().find(|endpoint| endpoint.starts_with(PLAIN))
             && self.tls_config().is_some()
         {
-            return invalid(format!("{plain:?} is not reached by TLS, as the others are to be"));
+            return invalid(format!("TLS is enabled, but the endpoint {plain:?} does not use TLS"));
         }
         if self.user.as_ref().is_some_and(|(name, _)| name.is_empty()) {
             return invalid("the name of etcd's user is empty".into());
@@ -141,11 +153,12 @@ impl EtcdConfig {
             .with_require_leader(self.needs_leader)
             .with_keep_alive(PING_INTERVAL, PING_TIMEOUT)
             .with_keep_alive_while_idle(false)
-            // An endpoint that does not answer must leave time to try another one.
+            // Leave time to try another endpoint.
             .with_connect_timeout(connect_timeout.min(request_timeout) / 2)
     }
 
-    /// The user that requests are made for. [`ServerConnection`](crate::connection::endpoint::ServerConnection) authenticates it.
+    /// Returns the user that [`ServerConnection`](crate::connection::endpoint::ServerConnection)
+    /// authenticates.
     pub(crate) fn request_user(&self) -> User {
         match &self.user {
             Some((name, password)) => User::Named(name.clone(), password.clone()),
@@ -171,7 +184,7 @@ fn authority(endpoint: &str) -> &str {
     endpoint.strip_prefix(PLAIN).or_else(|| endpoint.strip_prefix(SECURE)).unwrap_or(endpoint)
 }
 
-/// The parts of an endpoint, the host without brackets.
+/// Splits an endpoint into the host, without brackets, and the port.
 #[cfg(feature = "tls")]
 pub(crate) fn host_and_port(endpoint: &str) -> Option<(&str, u16)> {
     let (host, port) = authority(endpoint).rsplit_once(':')?;
@@ -181,12 +194,12 @@ pub(crate) fn host_and_port(endpoint: &str) -> Option<(&str, u16)> {
 
 fn check_endpoint(endpoint: &str) -> Result<(), &'static str> {
     if cfg!(not(feature = "tls")) && endpoint.starts_with(SECURE) {
-        return Err("this build has no TLS: the feature etcd-tls brings it");
+        return Err("this build has no TLS: enable the feature etcd-tls");
     }
     let authority = authority(endpoint);
     let Some((host, port)) = authority.rsplit_once(':') else { return Err("the port is missing") };
     if !port.bytes().all(|b| b.is_ascii_digit()) || !port.parse::<u16>().is_ok_and(|port| port != 0) {
-        return Err("the port is no number of 1 to 65535");
+        return Err("the port is not a number from 1 to 65535");
     }
     let in_brackets = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let sound = match in_brackets {
@@ -196,7 +209,7 @@ fn check_endpoint(endpoint: &str) -> Result<(), &'static str> {
             !host.is_empty() && host.bytes().all(allowed)
         }
     };
-    if sound { Ok(()) } else { Err("the host is neither a name nor an address; IPv6 goes into brackets") }
+    if sound { Ok(()) } else { Err("the host is neither a name nor an address; put IPv6 in brackets") }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What the members of a cluster say of themselves.
+//! Status reports of the cluster's members.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use leasehold_core::{Finding, ServerReport, Severity};
 use crate::connection::{ClientSource, Connection};
 use crate::error::Idempotency;
 
-const WHAT: &str = "look at the members";
+const WHAT: &str = "check of the members";
 
-/// Asks each member by itself, and the application's client once.
+/// Queries each member separately, or the application's client once.
 pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Vec<ServerReport> {
     let asked = source.per_endpoint().into_iter().map(|member| server_report(member, limit));
     let (mut reports, clusters): (Vec<_>, Vec<_>) = join_all(asked).await.into_iter().unzip();
@@ -21,15 +21,15 @@ pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Ve
             let Some(cluster) = cluster else { continue };
             report.findings.push(Finding::new(
                 Severity::Problem,
-                format!("it belongs to cluster {cluster:x}, and not all servers of the URL do"),
-                "take the servers of other clusters out of the URL; a member that has lost its data is removed from its cluster, and added again",
+                format!("the member belongs to cluster {cluster:x}, but not all servers of the URL do"),
+                "take the servers of other clusters out of the URL; if a member has lost its data, remove it from its cluster and add it again",
             ));
         }
     }
     reports
 }
 
-/// What a member says of itself, and its cluster.
+/// Returns a member's report and cluster ID.
 async fn server_report(member: ClientSource, limit: Duration) -> (ServerReport, Option<u64>) {
     let endpoint = member.endpoint();
     let status = async {
@@ -60,7 +60,7 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     let member = status.header().map_or(0, etcd_client::ResponseHeader::member_id);
     let role = match status.leader() {
         _ if status.is_learner() => "learner",
-        0 => "follower of nobody",
+        0 => "follower without a leader",
         leader if leader == member => "leader",
         _ => "follower",
     };
@@ -68,26 +68,30 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     if status.leader() == 0 {
         report.findings.push(Finding::new(
             Severity::Problem,
-            "it knows no leader, so it grants and renews nothing",
-            "bring back a majority of the members, and the network between them",
+            "the member knows no leader, so it cannot grant locks or renew sessions",
+            "restore a majority of the members and the network between them",
         ));
     }
     if status.is_learner() {
         report.findings.push(Finding::new(
             Severity::Warning,
-            "it is a learner, which serves no locks",
+            "the member is a learner, which serves no locks",
             "promote it, or take it out of the URL",
         ));
     }
-    // That it has no leader is told above.
+    // A missing leader is reported above.
     let errors = status.errors().iter().filter(|error| !error.ends_with("no leader"));
     report.findings.extend(errors.map(|error| {
-        Finding::new(Severity::Problem, format!("it says: {error}"), "see etcdctl alarm list and etcd's log")
+        Finding::new(
+            Severity::Problem,
+            format!("the member reports: {error}"),
+            "see etcdctl alarm list and etcd's log",
+        )
     }));
     report.findings.extend(bugs_of(status.version()));
 }
 
-/// A bug of some versions that takes away what is promised over etcd.
+/// An etcd bug that breaks a guarantee of this backend.
 struct KnownBug {
     affects: fn((u32, u32, u32)) -> bool,
     severity: Severity,
@@ -99,7 +103,7 @@ const KNOWN_BUGS: [KnownBug; 4] = [
     KnownBug {
         affects: |version| version < (3, 4, 31) || ((3, 5, 0)..(3, 5, 13)).contains(&version),
         severity: Severity::Warning,
-        description: "after a change of leaders it may revoke a lease that is renewed (etcd issue 15247): a holder's lock can be given away before its deadline",
+        description: "after a leader change, this version may revoke a renewed lease (etcd issue 15247): a holder can lose its lock before its deadline",
         remedy: "update to 3.4.31 or 3.5.13 or later; until then only fencing protects data",
     },
     KnownBug {
@@ -109,14 +113,14 @@ const KNOWN_BUGS: [KnownBug; 4] = [
                 || ((3, 6, 0)..(3, 6, 5)).contains(&version)
         },
         severity: Severity::Warning,
-        description: "it may answer that a lease is renewed which was revoked (etcd issue 20590): a holder whose lease was revoked is told by the watch on its entry alone",
+        description: "this version may confirm the renewal of a revoked lease (etcd issue 20590): the holder then detects the loss only from its deleted keys",
         remedy: "update to 3.4.38, 3.5.23 or 3.6.5 or later",
     },
     KnownBug {
         affects: |version| ((3, 5, 0)..(3, 5, 3)).contains(&version),
         severity: Severity::Problem,
-        description: "a member that was killed may have other data afterwards than the others (etcd 3.5.0 to 3.5.2)",
-        remedy: "update to 3.5.3 or later, and compare the members by etcdctl endpoint hashkv",
+        description: "after a member is killed, its data may differ from the rest of the cluster (etcd 3.5.0 to 3.5.2)",
+        remedy: "update to 3.5.3 or later, and compare the members with etcdctl endpoint hashkv",
     },
     KnownBug {
         affects: |version| {
@@ -133,7 +137,7 @@ const KNOWN_BUGS: [KnownBug; 4] = [
 fn bugs_of(version: &str) -> impl Iterator<Item = Finding> {
     let mut numbers = version.split(['.', '-', '+']).map_while(|number| number.parse::<u32>().ok());
     let version = (|| Some((numbers.next()?, numbers.next()?, numbers.next()?)))();
-    // Of a version that cannot be read nothing is known.
+    // An unparsable version has no known bugs.
     let bugs =
         version.into_iter().flat_map(|version| KNOWN_BUGS.iter().filter(move |bug| (bug.affects)(version)));
     bugs.map(|bug| Finding::new(bug.severity, bug.description, bug.remedy))

@@ -1,8 +1,8 @@
-//! What the client's errors mean.
+//! Classification of client errors.
 //!
-//! The one question that matters is whether a request may have been applied. A status that the server sent in answer to a
-//! request is recognised by its text, which etcd keeps stable (its own clients compare it); a status that the
-//! transport made has a source. Whatever is not known to be a refusal counts as unanswered.
+//! The main question is whether a request may have been applied. A status from the server is
+//! recognised by its text, which etcd keeps stable for its own clients. A status from the transport
+//! has a source error. Every error except a known rejection counts as unanswered.
 
 use std::error::Error as StdError;
 
@@ -13,25 +13,26 @@ use tonic::{Code, ConnectError, Status};
 
 use crate::connection::endpoint::RequestFailure;
 
-/// What an error of the client says about the request.
+/// The meaning of a client error for the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
-    /// There was no connection to send it over.
+    /// There was no connection.
     NotSent,
-    /// This server cannot serve it: it is a learner, or it has no leader. Another server may.
+    /// This member cannot serve the request, for example as a learner or without a leader. Another
+    /// member may.
     WrongServer,
-    /// The server refused it for its token, which is over, or older than a change of users or roles. It says nothing of the user: a
-    /// new token helps, and a user that may not have one is told so.
+    /// The auth token has expired, or predates a change of users or roles. A new token helps. If
+    /// the user is no longer valid, the new authentication fails.
     BadToken,
-    /// The server refused it because it has no token, and authentication is enabled.
+    /// Authentication is enabled, but the request has no token.
     NoToken,
-    /// The server gives no token, because authentication is not enabled.
+    /// The member issues no token, because authentication is disabled.
     AuthDisabled,
-    /// The server refused it.
+    /// The request was rejected.
     Refused(BackendErrorKind),
-    /// The server has no space for it left. It may have been applied all the same.
+    /// The database is full. The request may still have been applied.
     NoSpace,
-    /// It may have been applied.
+    /// The request may have been applied.
     Unanswered,
 }
 
@@ -40,11 +41,11 @@ impl ErrorClass {
         use BackendErrorKind as Kind;
         match error {
             Error::GRpcStatus(status) => Self::of_status(status),
-            // Made before anything is sent, from what we were configured with.
+            // Caused by the configuration, before anything is sent.
             Error::InvalidArgs(_) | Error::InvalidUri(_) | Error::TransportError(_) => {
                 ErrorClass::Refused(Kind::InvalidConfig)
             }
-            // The client could not tell its own channel of the endpoints.
+            // The client failed to pass the endpoints to its own channel.
             Error::EndpointError(_) | Error::EndpointsNotManaged | Error::Internal(_) => ErrorClass::NotSent,
             Error::Utf8Error(_) | Error::InvalidMetadataValue(_) | Error::ElectError(_) => {
                 ErrorClass::Refused(Kind::Corrupt)
@@ -53,7 +54,7 @@ impl ErrorClass {
             Error::IoError(_) | Error::WatchError(_) | Error::LeaseKeepAliveError(_) => {
                 ErrorClass::Unanswered
             }
-            // The client has one more variant if somebody else in the build asks it for OpenSSL.
+            // The error has an extra variant if another crate enables the client's OpenSSL support.
             #[allow(unreachable_patterns)]
             _ => ErrorClass::Refused(Kind::InvalidConfig),
         }
@@ -69,29 +70,30 @@ impl ErrorClass {
         Self::of_message(status.message()).unwrap_or_else(|| Self::of_code(status.code()))
     }
 
-    /// By the texts of `rpctypes` of etcd 3.4 to 3.6.
+    /// Matches the texts in `rpctypes` of etcd 3.4 to 3.6.
     fn of_message(message: &str) -> Option<Self> {
         use BackendErrorKind as Kind;
-        // The server's own limit, checked before it looks at the request.
+        // The server checks this limit before it processes the request.
         if message.starts_with("grpc: received message larger than max") {
             return Some(ErrorClass::Refused(Kind::TooLarge));
         }
-        // A leader that could not prove in time that it still leads has not renewed the lease (issue 21671).
+        // The leader could not confirm its leadership in time, and did not renew the lease (issue
+        // 21671).
         if message == "not a primary lessor" {
             return Some(ErrorClass::WrongServer);
         }
         Some(match message.strip_prefix("etcdserver: ")? {
             "requested lease not found" => ErrorClass::Refused(Kind::SessionLost),
             "request is too large" => ErrorClass::Refused(Kind::TooLarge),
-            // Refused before it was proposed; they pass.
+            // Temporary rejections, before the Raft proposal.
             "no leader" | "not capable" | "rpc not supported for learner" => ErrorClass::WrongServer,
-            // The leader has not renewed the lease: it waits only 1 s for its applied index. A follower repeats the request to the leader until its
-            // own time-out.
+            // The leader did not renew the lease: it waits only 1 s for its applied index. A
+            // follower resends the request to the leader until its own timeout.
             "request timed out, waiting for the applied index took too long" => ErrorClass::WrongServer,
             "too many requests" => ErrorClass::Refused(Kind::Unavailable),
-            // Also the answer to the transaction that has used up the space.
+            // Also the reply to the transaction that filled the database.
             "mvcc: database space exceeded" => ErrorClass::NoSpace,
-            // Of a listing in several pages; it starts anew.
+            // From a paged listing, which is then restarted.
             "mvcc: required revision has been compacted" | "mvcc: required revision is a future revision" => {
                 ErrorClass::Refused(Kind::Unavailable)
             }
@@ -114,7 +116,7 @@ impl ErrorClass {
             Code::Unauthenticated => ErrorClass::Refused(Kind::Unauthenticated),
             Code::PermissionDenied => ErrorClass::Refused(Kind::PermissionDenied),
             Code::Unimplemented => ErrorClass::Refused(Kind::Unsupported),
-            // Refusals that our requests do not provoke, or answers that cannot be decoded.
+            // Rejections that valid requests never cause, or undecodable replies.
             Code::InvalidArgument
             | Code::NotFound
             | Code::AlreadyExists
@@ -122,7 +124,7 @@ impl ErrorClass {
             | Code::OutOfRange
             | Code::DataLoss
             | Code::Ok => ErrorClass::Refused(Kind::Corrupt),
-            // Among them: time-outs of the server's own, a stop, a change of leader after the proposal.
+            // Includes server timeouts, a shutdown, and a leader change after the proposal.
             Code::Unavailable
             | Code::Unknown
             | Code::Internal
@@ -133,7 +135,7 @@ impl ErrorClass {
         }
     }
 
-    /// Whether it depends on the user, or on the token that stands for it.
+    /// Returns `true` if the user or the auth token caused the error.
     pub(crate) fn is_auth_error(self) -> bool {
         use BackendErrorKind as Kind;
         matches!(
@@ -157,13 +159,13 @@ impl ErrorClass {
     }
 }
 
-/// What it means that a watch was not created, for a reason in the words of `etcd`, which may stand behind those of gRPC.
+/// Classifies the reason for a failed watch creation. etcd's text may follow a gRPC prefix.
 pub(crate) fn classify_watch_refusal(reason: &str) -> ErrorClass {
     let own_words = reason.find("etcdserver: ").map_or(reason, |at| &reason[at..]);
     ErrorClass::of_message(own_words).unwrap_or(ErrorClass::Refused(BackendErrorKind::Corrupt))
 }
 
-/// The error of a request that `what` describes.
+/// Converts the failure of the operation `what`.
 pub(crate) fn backend_error(
     what: &str,
     endpoint: &str,
@@ -180,19 +182,19 @@ pub(crate) fn backend_error(
             "delete keys or raise the quota, run etcdctl compact and defrag, then etcdctl alarm disarm",
         ),
         ErrorClass::WrongServer => {
-            explained.with_remedy(kind, "see that a majority of the members runs and is connected, and that the leader's disk is fast enough")
+            explained.with_remedy(kind, "check that a majority of the members runs and is connected, and that the leader's disk is fast enough")
         }
         _ => explained,
     };
     explained.with_source(error)
 }
 
-/// An answer that breaks the protocol.
+/// Returns the error for a reply that violates the protocol.
 pub(crate) fn corrupt(what: &str) -> BackendError {
     BackendError::new(BackendErrorKind::Corrupt, format!("{what}: etcd's answer is not of the expected form"))
 }
 
-/// What went wrong in the words of whoever noticed it: the innermost error says more than "transport error".
+/// Returns the text of the innermost error, which says more than "transport error".
 fn detail(error: &Error) -> String {
     match error {
         Error::GRpcStatus(status) => match sources(status).last() {
@@ -229,7 +231,7 @@ mod tests {
     fn every_error_has_its_kind() {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let reset = || io::Error::from(io::ErrorKind::ConnectionReset);
-        // What came | kind of a write | kind of a read.
+        // Error, kind for a write, kind for a read.
         let table = [
             (
                 by_server(Code::NotFound, "etcdserver: requested lease not found"),
@@ -342,7 +344,7 @@ mod tests {
             (by_server(Code::DeadlineExceeded, "late"), Kind::Indeterminate, Kind::Unavailable),
             (by_server(Code::Aborted, "?"), Kind::Indeterminate, Kind::Unavailable),
             (by_server(Code::Cancelled, "Timeout expired"), Kind::Indeterminate, Kind::Unavailable),
-            // The transport's words for a code do not make it the server's answer.
+            // A status from the transport is not a server reply, whatever its code.
             (by_transport(Code::Unavailable, reset()), Kind::Indeterminate, Kind::Unavailable),
             (by_transport(Code::ResourceExhausted, reset()), Kind::Indeterminate, Kind::Unavailable),
             (by_transport(Code::PermissionDenied, reset()), Kind::Indeterminate, Kind::Unavailable),

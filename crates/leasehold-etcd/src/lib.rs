@@ -1,80 +1,100 @@
 //! The etcd backend of leasehold.
 //!
-//! A session is a lease, an entry of a queue is a key attached to it, a fencing token's order is the entry's
-//! `create_revision`. Needs etcd 3.4 or later. A TTL is of whole seconds, rounded up, and one and a half election time-outs of the servers at
-//! least, which is 2 s by default.
+//! Requires etcd 3.4 or later. A session is a lease, and a queue entry is a key attached to the
+//! lease. The order of a fencing token is the entry's `create_revision`.
+//!
+//! The TTL is rounded up to whole seconds. The minimum is 1.5 times the cluster's election timeout,
+//! which gives 2 s by default.
 //!
 //! # Keys
 //!
-//! | key | value | lease | is |
-//! |---|---|---|---|
-//! | `<path>/<session>-<number>` | the attempt, the mode, a line feed, the entry's value | the session's | an entry of the queue `<path>` |
-//! | `<path>!<attempt>` | empty | the session's | a tombstone: this attempt was withdrawn while its enqueue was still on its way |
-//! | `<path>!near` | empty | a session's | the mark of a long queue: somebody waits in it to be told of his turn |
-//! | `<path>!turn-<nonce>` | lines of an attempt, what its key ends with, and its create revision | the session's | tells the session whose attempts begin with that nonce that it is the turn of the first one, and who comes next |
-//! | `<path>` | the value | none | a register |
-//! | `<namespace>/!sessions/<lease>` | empty | the session's | shows that the session exists; `<session>` is the revision of its creation |
+//! All keys except registers are attached to a session's lease. Values are empty unless stated.
+//!
+//! - `<path>/<session>-<number>`: an entry of the queue `<path>`. The value is the attempt, the
+//!   mode, a line feed and the entry's value.
+//! - `<path>!<attempt>`: a tombstone. The attempt was withdrawn while its enqueue request was still
+//!   pending.
+//! - `<path>!near`: the flag of a long queue, in which a waiter expects a notification.
+//! - `<path>!turn-<nonce>`: the notification key of the session with this nonce at the start of its
+//!   attempt IDs. The value lists the new head of the queue, then its successors. Each line has an
+//!   attempt, the key suffix and the create revision.
+//! - `<path>`: a register, with its value.
+//! - `<namespace>/!sessions/<lease>`: the session key, which shows that the session exists. Its
+//!   create revision is the `<session>` in entry keys.
 //!
 //! Other keys below a queue's path are ignored.
 //!
-//! etcd remembers a removed key until its history is compacted, and takes longer to read a range with many of them. So a session uses the keys of
-//! its entries again: a lock has no more of them than it has had contenders at a time, however often it is taken.
+//! etcd remembers deleted keys until compaction, and they slow down range reads. So a session
+//! reuses its entry keys: their number depends on the peak number of contenders, not on the number
+//! of acquisitions.
 //!
 //! # Locks that are shared with other clients
 //!
-//! Mutexes and elections can lie at a path of a program that uses etcd's client in Go (its package `concurrency`), `etcdctl lock` or `elect`,
-//! or the server's lock and election calls: [`Coordinator::at`](leasehold_core::Coordinator::at) with
-//! [`ClientLayout::EtcdV3`](leasehold_core::ClientLayout::EtcdV3). Such a path `<path>` has
+//! Mutexes and elections can be shared with etcd's Go client (package `concurrency`), with
+//! `etcdctl lock` and `elect`, and with the server's lock and election APIs. Use
+//! [`Coordinator::at`](leasehold_core::Coordinator::at) with
+//! [`ClientLayout::EtcdV3`](leasehold_core::ClientLayout::EtcdV3). The keys are:
 //!
-//! | key | value | lease | is |
-//! |---|---|---|---|
-//! | `<path>/<lease>-<attempt>` | empty; in an election what is proclaimed | the session's | an entry of ours |
-//! | `<path>/…` | any | any | an entry of another client, which makes `<path>/<lease>` |
-//! | `<namespace>/!withdrawn/<attempt>` | empty | the session's | a tombstone |
+//! - `<path>/<lease>-<attempt>`: a leasehold entry, attached to the session's lease. The value is
+//!   empty for a mutex, and the proclaimed value for an election.
+//! - `<path>/…`: an entry of another client, with any value and lease. These clients create
+//!   `<path>/<lease>`.
+//! - `<namespace>/!withdrawn/<attempt>`: an empty tombstone, attached to the session's lease.
 //!
-//! Those clients count *every* key below the path, in the order of creation, and so does this one: what lies deeper, or was put there by hand,
-//! holds the lock. Nothing but entries is written there. The order of a fencing token is the `Rev` that the client in Go has of its own entries.
-//! These keys are not used again, so there each acquisition makes the next ones a little slower until the history is compacted.
+//! Like these clients, leasehold treats *every* key below the path as an entry, in creation order.
+//! So a nested or manually created key can hold the lock. leasehold writes only entries below the
+//! path. The order of a fencing token equals the `Rev` that the Go client reports for its entries.
+//! These keys are not reused, so each acquisition slightly slows down later acquisitions until
+//! compaction.
 //!
-//! # What it costs
+//! # Cost
 //!
-//! An uncontended acquisition is one transaction, its release another. If more than a few of a session's are under way, those of other locks
-//! go together in one request, which is one entry of the log: a process that takes thousands of locks at once makes a request for dozens
-//! of them. A queue that somebody waits in has a local replica:
-//! the first waiter of a session opens a watch over its keys and lists them once, and from then on the events keep the copy up to
-//! date for all waiters of the session. All watches of a session share one stream, and one of them is over the session's own key.
-//! Each of these events goes to every session that waits. So in a mutex or election that is longer
-//! ([`EtcdConfig::copies_up_to`]) a session does not keep a copy. Whoever releases puts, in the same transaction, whose turn it is into
-//! the key of that one's session, which watches nothing else: a handoff is one event, however many sessions wait. Of holders that
-//! die, nobody tells; whoever has waited for a second watches the entry next ahead.
+//! - An uncontended acquisition is one transaction, and so is the release.
+//! - When a session has many pending transactions, it batches transactions on different locks into
+//!   a single request and Raft log entry. With thousands of concurrent acquisitions, each request
+//!   carries dozens.
+//! - A session keeps a replica (a local copy) of each queue in which it waits. The first waiter
+//!   opens a watch and lists the keys once. Events then update the replica for all waiters of the
+//!   session. Every waiting session receives every event.
+//! - A long queue of a mutex or election has no replica ([`EtcdConfig::copies_up_to`]). Each
+//!   session watches only its notification key, and the release transaction writes to the key of
+//!   the next waiter's session. So a handoff is a single event for any number of sessions. A
+//!   crashed holder sends no notification, so after a second a waiter also watches its predecessor.
+//! - All watches of a session share a stream, including the watch on the session key.
+//! - A renewal is a keep-alive message and a read of the session key, every third of the TTL.
 //!
-//! A renewal, each third of the TTL, is one message over a stream and the read of that key.
+//! # Guarantees
 //!
-//! # What it promises
+//! etcd counts the TTL from the arrival of a renewal. This crate counts from before sending, so the
+//! local deadline passes first. A leader change in etcd only extends leases.
 //!
-//! etcd counts a lease from the arrival of the renewal, this crate from before its sending, so the
-//! local deadline passes first; a change of etcd's leader only makes leases live longer. Two bugs of etcd break
-//! this from the server's side, and only a fence at the resource helps against them: a former leader that revokes leases
-//! which were renewed at the new one (etcd issue 15247, fixed in 3.4.31 and 3.5.13), and a renewal that succeeds although the
-//! lease was revoked (issue 20590, fixed in 3.4.38, 3.5.23 and 3.6.5). In the second case the watch on the own
-//! entry still tells the holder. Tokens rise as long as the store's revision does, that is unless a snapshot is
-//! restored without `--bump-revision`; raise the epoch then.
+//! Two etcd bugs break this guarantee, and only fencing at the resource protects against them:
+//!
+//! - A former leader revokes leases that the new leader has renewed (etcd issue 15247, fixed in
+//!   3.4.31 and 3.5.13).
+//! - A renewal succeeds although the lease was revoked (issue 20590, fixed in 3.4.38, 3.5.23 and
+//!   3.6.5). The watch on the holder's entry still reports the loss.
+//!
+//! Fencing tokens increase as long as etcd's revision does. If you restore a snapshot without
+//! `--bump-revision`, raise the epoch.
 //!
 //! # Users and TLS
 //!
-//! With etcd's authentication enabled, a user needs to read and write the keys that begin with `<namespace>/`, and nothing else; who
-//! has no such role can neither see, take, release nor forge what is there. An expired token is replaced, for requests and for the
-//! stream of watches alike. A session whose user loses the right to its namespace ends at its local deadline.
+//! With authentication enabled, the user needs only read and write access to the keys under
+//! `<namespace>/`. Users without this access cannot see, acquire, release or forge the locks. An
+//! expired auth token is replaced automatically, for both requests and watches. If the user loses
+//! access to the namespace, the session ends at its local deadline.
 //!
-//! etcd's roles do not prevent this: any user that can connect may prolong any lease whose number it guesses, so that what a dead process held stays held.
+//! etcd's roles do not protect renewals. Any user can renew a lease by guessing its ID, and so keep
+//! the locks of a crashed process held.
 //!
-//! With the feature `tls` of this crate, [`EtcdConfig::tls`] has all connections secured, by TLS 1.2 or later. A server that is not known to
-//! be the right one by its certificate is told nothing. A server that asks for a certificate of ours takes its common name for the user,
-//! if no other is named.
+//! With the feature `tls`, [`EtcdConfig::tls`] enables TLS 1.2 or later for all connections. No
+//! request is sent before the member's certificate is verified. If the member requires a client
+//! certificate, the certificate's common name is the user name, unless a user is configured.
 //!
 //! # Building
 //!
-//! The client crate compiles etcd's protocol files, which takes `protoc` (Debian: `protobuf-compiler`).
+//! The client crate needs `protoc` (Debian: `protobuf-compiler`) to compile etcd's protocol files.
 
 mod backend;
 mod config;

@@ -1,6 +1,7 @@
-//! What must hold of whatever bytes a decoder is given: its properties.
+//! Property checks for the decoders.
 //!
-//! Each check takes any bytes, returns whether the decoder accepts them, and panics if it accepts what it should not.
+//! Each check takes arbitrary bytes and returns `true` if the decoder accepts them. A check panics
+//! if the decoder accepts invalid input.
 
 use leasehold_core::{KeyPath, Kind, Namespace};
 
@@ -11,7 +12,7 @@ fn queue() -> KeyPath {
     KeyPath::new(&Namespace::default(), Kind::Lock, "a").expect("a name")
 }
 
-/// A key, or what comes after the path of a queue in one.
+/// Checks the bytes as a full key, and as a suffix of a queue's path.
 fn entry_key(bytes: &[u8]) -> bool {
     let queue = queue();
     let prefix = keys::entry_prefix(&queue);
@@ -25,14 +26,13 @@ fn entry_key(bytes: &[u8]) -> bool {
     })
 }
 
-/// The value of an entry's key.
 fn entry_value(bytes: &[u8]) -> bool {
     let Some((attempt, mode, value)) = keys::decode(bytes) else { return false };
     assert_eq!(keys::encode(attempt, mode, value), bytes);
     true
 }
 
-/// A key in the listing of all queues of a kind.
+/// Checks a key from the listing of all queues of a kind.
 fn listed_key(bytes: &[u8]) -> bool {
     let (namespace, kind) = (Namespace::default(), Kind::Lock);
     let Some(path) = keys::queue_of(&namespace, kind, bytes) else { return false };
@@ -42,14 +42,13 @@ fn listed_key(bytes: &[u8]) -> bool {
     true
 }
 
-/// What a session is told of its turn.
 fn head_notification(bytes: &[u8]) -> bool {
     let Some(notification) = notification::decode(bytes) else { return false };
     assert_eq!(notification::encode(notification.head, &notification.successors), bytes);
     true
 }
 
-/// Gives the bytes to each decoder.
+/// Runs all checks on the bytes.
 pub fn check(bytes: &[u8]) {
     for check in [entry_key, entry_value, listed_key, head_notification] {
         check(bytes);
@@ -98,7 +97,7 @@ mod tests {
             let encoded = keys::encode(attempt, mode, &value);
             prop_assert_eq!(keys::decode(&encoded), Some((attempt, mode, &value[..])));
             prop_assert!(entry_key(key.as_bytes()) && listed_key(key.as_bytes()));
-            // Of another queue, or a tombstone.
+            // A key of another queue, and a tombstone.
             let namespace = Namespace::default();
             let other = KeyPath::new(&namespace, Kind::Lock, &format!("a{other}")).unwrap();
             for foreign in [keys::entry_key(&keys::entry_prefix(&other), slot), format!("{}{slot}", keys::tombstone_prefix(&queue))] {

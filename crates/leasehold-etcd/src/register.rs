@@ -47,7 +47,8 @@ pub(crate) async fn write(
     match write.if_version {
         None => {}
         Some(0) => conditions.push(Compare::create_revision(key, CompareOp::Equal, 0)),
-        // A version beyond etcd's numbers is no register's; that of an absent one is zero, and so is no other's.
+        // A version outside etcd's range becomes -1 and never matches. Zero would match an absent
+        // register.
         Some(version) => {
             let version = i64::try_from(version).unwrap_or(-1);
             conditions.push(Compare::mod_revision(key, CompareOp::Equal, version));

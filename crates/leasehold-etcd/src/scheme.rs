@@ -7,7 +7,7 @@ use leasehold_core::{BackendError, LockBackend, Scheme, ServiceUrl};
 use crate::backend::EtcdBackend;
 use crate::config::EtcdConfig;
 
-/// The scheme `etcd://USER:PASSWORD@HOST:PORT,HOST:PORT`; with the feature `tls`, the same by TLS is `etcds`.
+/// The URL scheme `etcd://USER:PASSWORD@HOST:PORT,HOST:PORT`. The feature `tls` adds `etcds`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct EtcdScheme;
 

@@ -1,21 +1,25 @@
-//! One connection to etcd, and the user's token on it.
+//! An authenticated connection to a single endpoint.
 //!
 //! # Implementation
 //!
-//! The client connects when the first request is made, and again after the connection has broken. It authenticates when it is told to:
-//! [`ServerConnection::request`] does so before the first request, and again when the server refuses the token. Requests that are refused at the same time
-//! authenticate once: each names the authentication that it relied on, and finds a later one done.
+//! 1. The client connects on the first request, and reconnects after a disconnection.
+//! 2. [`ServerConnection::request`] authenticates before the first request, and again when the
+//!    member rejects the auth token.
+//! 3. Concurrently rejected requests authenticate only once. Each remembers the generation of its
+//!    token, and skips authentication if a newer generation exists.
+//! 4. If authentication is disabled, the member refuses to authenticate. Requests then carry no
+//!    token until the member demands a token.
+//! 5. A cancelled [`ServerConnection::request`] may have authenticated and sent the request.
 //!
-//! Where the cluster's authentication is off, the server refuses to authenticate. Then requests go without a token, until one is refused for that.
+//! **Cluster check.** A member can lose its data and restart as a separate cluster. Such a member
+//! knows no sessions, and would grant locks that are held in the real cluster. Every reply contains
+//! the cluster ID, which is checked in two places:
 //!
-//! A dropped [`ServerConnection::request`] may have authenticated, and may have sent the request.
-//!
-//! **Which cluster answers.** One of the endpoints may belong to another cluster: a member that has lost its data, and has come back as a cluster of its own. It knows none of the
-//! sessions, and it would grant locks that sessions of the real cluster hold. Every answer of etcd names its cluster, so
-//!
-//! - [`choose_endpoint`] asks all endpoints before a session is opened. The session belongs to the cluster of the majority of the endpoints. Without a majority, all
-//!   endpoints have to answer or to fail, and only one cluster may be seen;
-//! - [`ServerConnection::request`] takes the answer of another cluster for a refusal, after which another endpoint is asked.
+//! - [`choose_endpoint`] queries all endpoints before a session opens, and selects the cluster of
+//!   the majority. Without a majority, the replies must not name different clusters. Also, at least
+//!   half of the endpoints must reply, unless all remaining endpoints have failed.
+//! - [`ServerConnection::request`] treats a reply from another cluster as a rejection, which causes
+//!   a failover.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,22 +40,22 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::connection::{ClientSource, Timeouts};
 use crate::error::ErrorClass;
 
-/// A message of any size that the server sends is decoded: it is bounded by what is stored.
+/// Effectively unlimited: the stored data bounds the size of a reply.
 const MAX_MESSAGE: usize = i32::MAX as usize;
 
-/// How many new tokens a request gets at most: one may be over before it is used.
+/// The maximum number of new auth tokens per request. A token can expire before its first use.
 const MAX_TOKEN_REFRESHES: usize = 4;
 
-/// The pause before an endpoint that does not serve is asked again.
+/// The delay after a failed probe.
 const PROBE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The user of the requests.
 #[derive(Clone)]
 pub(crate) enum User {
-    /// No user, or the one of the TLS certificate.
+    /// No user, or the user of the TLS certificate.
     None,
     Named(String, Secret),
-    /// The user that the application's client was made with.
+    /// The user configured in the application's client.
     FromClient,
 }
 
@@ -73,7 +77,7 @@ struct AuthState {
     refresh_lock: Mutex<()>,
 }
 
-/// Why a request has no answer.
+/// A classified client error.
 pub(crate) struct RequestFailure {
     pub(crate) class: ErrorClass,
     pub(crate) error: Error,
@@ -102,7 +106,7 @@ impl ServerConnection {
         self.client.maintenance_client()
     }
 
-    /// Makes a request, with a token where one is needed.
+    /// Sends a request, and authenticates if necessary.
     pub(crate) async fn request<T, F>(&self, request: impl Fn(&Self) -> F) -> Result<T, RequestFailure>
     where
         T: HasHeader,
@@ -135,7 +139,8 @@ impl ServerConnection {
         }
     }
 
-    /// Gets a new token, unless that was done since; answers how often it was done.
+    /// Gets a new auth token, unless `used_generation` is already outdated. Returns the current
+    /// generation.
     async fn authenticate(&self, used_generation: u64) -> Result<u64, RequestFailure> {
         let (user, authenticated) = &*self.user;
         let _one = authenticated.refresh_lock.lock().await;
@@ -156,10 +161,10 @@ impl ServerConnection {
             Err(RequestFailure { class: ErrorClass::AuthDisabled, .. })
                 if matches!(user, User::Named(..)) =>
             {
-                // This sends nothing. It takes the token away.
+                // Clears the token without any I/O.
                 client.update_user(None).await?;
             }
-            // The request that needs the token was not carried out.
+            // The request that needs the token was not applied.
             Err(RequestFailure { class: ErrorClass::Unanswered, error }) => {
                 return Err(RequestFailure { class: ErrorClass::NotSent, error });
             }
@@ -169,7 +174,8 @@ impl ServerConnection {
         Ok(generation + 1)
     }
 
-    /// Whether the endpoint serves: it answers a read, which takes a majority of the members, or refuses it for the user, which comes after that.
+    /// Returns `true` if the endpoint serves a read, which requires a majority of the members. An
+    /// auth error counts too, because etcd checks the user after reaching the majority.
     pub(crate) async fn probe(&self) -> bool {
         let read = self.request(|server| {
             let mut kv = server.kv.clone();
@@ -189,28 +195,28 @@ impl ServerConnection {
     }
 }
 
-/// Whatever the endpoint did, it did not do it to the session's cluster.
+/// Returns a retryable failure: the request had no effect on the session's cluster.
 fn wrong_cluster_error() -> RequestFailure {
     let error = Error::Internal("the endpoint belongs to another cluster now".into());
     RequestFailure { class: ErrorClass::WrongServer, error }
 }
 
-/// How long the other endpoints have to answer after the first one did.
+/// The time to wait for the remaining endpoints after the first reply.
 const DISCOVERY_GRACE: Duration = Duration::from_secs(1);
 
-/// The number of the session's cluster, once it is known.
+/// The ID of the session's cluster, once known.
 pub(crate) type ClusterId = Arc<OnceLock<u64>>;
 
-/// Whether an answer is one of the session's cluster.
+/// Returns `true` if a reply comes from the session's cluster. Records the ID if still unknown.
 pub(crate) fn matches_or_sets_cluster(cluster: &ClusterId, header: Option<&ResponseHeader>) -> bool {
-    // etcd's gRPC proxy leaves it out where it answers for itself.
+    // etcd's gRPC proxy omits the ID in its own replies.
     let Some(id) = header.map(ResponseHeader::cluster_id).filter(|id| *id != 0) else { return true };
     *cluster.get_or_init(|| id) == id
 }
 
-/// What a server answers.
+/// A reply from etcd.
 pub(crate) trait HasHeader {
-    /// Names the cluster, where the client shows it.
+    /// Returns the header with the cluster ID, if the client exposes it.
     fn header(&self) -> Option<&ResponseHeader>;
 }
 
@@ -233,33 +239,35 @@ answers!(
     TxnResponse
 );
 
-/// Its messages are looked at one by one.
+/// The messages of a stream are checked individually.
 impl HasHeader for WatchStream {
     fn header(&self) -> Option<&ResponseHeader> {
         None
     }
 }
 
-/// An answer, and what was noted with it.
+/// A reply with extra data from the caller.
 impl<N, A: HasHeader> HasHeader for (N, A) {
     fn header(&self) -> Option<&ResponseHeader> {
         self.1.header()
     }
 }
 
-/// An endpoint that has answered.
+/// An endpoint's reply to a status request.
 struct EndpointStatus {
     index: usize,
-    /// `None` where etcd tells it only to a user.
+    /// `None` if the status requires authentication.
     cluster: Option<u64>,
-    /// It knows a leader, and is no learner.
+    /// `true` if the member has a leader and is not a learner.
     is_serving: bool,
 }
 
-/// Asks all endpoints which cluster they belong to. Answers the place of one of the session's cluster, chosen at random; none if no endpoint answers.
+/// Selects the session's cluster, and returns the index of a random endpoint in this cluster.
+/// Returns `None` if no endpoint replies.
 ///
 /// # Errors
-/// `InvalidConfig` if there are several clusters, and none has the majority. `Unavailable` if that is not known yet.
+/// `InvalidConfig` if there are several clusters and none has the majority. `Unavailable` if too
+/// few endpoints have replied to decide.
 pub(crate) async fn choose_endpoint(
     endpoints: &[ClientSource],
     timeouts: Timeouts,
@@ -285,7 +293,7 @@ pub(crate) async fn choose_endpoint(
                     break true;
                 }
             }
-            // It has failed.
+            // The query failed.
             Ok(Some(None)) => {}
             over => break over.is_ok(),
         }
@@ -310,13 +318,14 @@ pub(crate) async fn choose_endpoint(
     Ok(pick_random(&serving).or_else(|| of_ours.map(|seen| seen.index).next()))
 }
 
-/// What more than half of the endpoints say of their cluster.
+/// Returns the cluster that more than half of the endpoints report.
 fn majority_cluster(responses: &[EndpointStatus], endpoints: usize) -> Option<Option<u64>> {
     let says = |cluster| responses.iter().filter(|seen| seen.cluster == cluster).count();
     responses.iter().map(|seen| seen.cluster).find(|cluster| says(*cluster) * 2 > endpoints)
 }
 
-/// What the endpoints say, unless they name different clusters. One that asks for a user comes first: a member that has lost its data knows no users.
+/// Returns the reported cluster, unless the endpoints disagree. Prefers an endpoint that requires
+/// authentication, because a member that lost its data has no users.
 fn undisputed_cluster(responses: &[EndpointStatus]) -> Option<Option<u64>> {
     let mut named = responses.iter().filter_map(|seen| seen.cluster);
     let first = named.next();
@@ -326,12 +335,12 @@ fn undisputed_cluster(responses: &[EndpointStatus]) -> Option<Option<u64>> {
     responses.iter().map(|seen| seen.cluster).min()
 }
 
-/// `None` if the endpoint failed to answer.
+/// Returns `None` if the query fails.
 async fn query_status(index: usize, endpoint: &ClientSource, timeouts: Timeouts) -> Option<EndpointStatus> {
-    // A member without a leader tells its cluster too.
+    // A member without a leader still knows its cluster.
     let endpoint = endpoint.clone().without_leader();
     let server = endpoint.connect(timeouts, &ClusterId::default()).await.ok()?;
-    // To authenticate at each endpoint would take the servers long.
+    // Skip authentication, which would be slow if done at every endpoint.
     match server.maintenance().status().await {
         Ok(status) => Some(EndpointStatus {
             index,
@@ -345,10 +354,10 @@ async fn query_status(index: usize, endpoint: &ClientSource, timeouts: Timeouts)
     }
 }
 
-/// So that the sessions of many processes are spread over the endpoints.
+/// Picks at random, to spread the sessions of many processes over the endpoints.
 pub(super) fn pick_random(indexes: &[usize]) -> Option<usize> {
     let mut bytes = [0; 4];
-    // Without randomness the first one is as good.
+    // On failure, the first index is good enough.
     let _ = getrandom::fill(&mut bytes);
     let any = usize::try_from(u32::from_ne_bytes(bytes)).unwrap_or_default();
     indexes.get(any % indexes.len().max(1)).copied()
@@ -360,12 +369,12 @@ fn mixed_clusters_error(
     all_known: bool,
 ) -> BackendError {
     let seen = responses.iter().map(|seen| {
-        let cluster = seen.cluster.map_or("one that it does not tell".to_owned(), |id| format!("{id:x}"));
+        let cluster = seen.cluster.map_or("an unknown cluster".to_owned(), |id| format!("{id:x}"));
         format!("{} to {cluster}", endpoints[seen.index].endpoint())
     });
     let seen: Vec<String> = seen.collect();
     let message = format!("the endpoints of etcd belong to different clusters: {}", seen.join(", "));
-    // An endpoint that is silent may decide it.
+    // A silent endpoint may still complete a majority.
     let kind = if all_known { BackendErrorKind::InvalidConfig } else { BackendErrorKind::Unavailable };
     BackendError::new(kind, message)
 }
@@ -391,7 +400,8 @@ mod tests {
             (&[a, b], 3, None, None),
             (&[a], 3, None, Some(a)),
             (&[a, a], 2, Some(a), Some(a)),
-            // Some versions tell it only to a user, and a cluster can have two versions during an upgrade.
+            // Some versions require authentication for the status, and versions are mixed during an
+            // upgrade.
             (&[a, untold], 2, None, Some(untold)),
             (&[untold, b, untold], 3, Some(untold), Some(untold)),
             (&[], 3, None, None),

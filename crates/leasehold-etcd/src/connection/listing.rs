@@ -1,4 +1,4 @@
-//! Listings of ranges of keys.
+//! Paged listings of key ranges.
 
 use etcd_client::{GetOptions, KeyValue};
 use leasehold_core::BackendError;
@@ -7,7 +7,7 @@ use crate::connection::Connection;
 use crate::error::{Idempotency, corrupt};
 use crate::queue::keys;
 
-/// How many keys are asked for at once.
+/// The number of keys per request.
 const PAGE_SIZE: i64 = 2_000;
 
 /// The keys of a range as of one revision.
@@ -16,8 +16,7 @@ pub(crate) struct Listing {
     pub(crate) kvs: Vec<KeyValue>,
 }
 
-/// Lists what begins with `prefix`, which ends with a slash, at least as new as everything that any client was
-/// answered before.
+/// Lists the keys under `prefix`, which ends with a slash. The read is linearizable.
 pub(crate) async fn list(connection: &Connection, what: &str, prefix: &str) -> Result<Listing, BackendError> {
     let end = keys::prefix_end(prefix);
     let mut kvs = Vec::new();
@@ -34,7 +33,7 @@ pub(crate) async fn list(connection: &Connection, what: &str, prefix: &str) -> R
             })
             .await?;
         if revision == 0 {
-            // The pages that follow show this revision.
+            // Read the remaining pages at this revision.
             revision = response.header().ok_or_else(|| corrupt(what))?.revision();
         }
         let more = response.more();

@@ -1,30 +1,41 @@
-//! The way of one session to etcd.
+//! A session's connection to etcd, with failover between endpoints.
 //!
 //! # Implementation
 //!
-//! A [`Connection`] sends the requests and streams of a session over one connection to one endpoint, the [`ActiveServer`]. It chooses another one
+//! A [`Connection`] sends a session's requests and streams to a single endpoint, the
+//! [`ActiveServer`]. There are two reasons to fail over:
 //!
-//! 1. when the chosen endpoint refuses a request for what it is, or cannot be reached, and another one serves ([`Connection::fail_over`]);
-//! 2. when the chosen endpoint is silent and another one is not ([`Connection::fail_over_when_silent`]). A request that has waited for [`FAILOVER_CHECK_DELAY`] makes this look, one at a
-//!    time in a session. The chosen endpoint is asked alone first, and has as much time again as the other one took: a slow machine or a slow
-//!    cluster changes nothing. With one endpoint, the other one is the same endpoint over a new connection.
+//! 1. The active endpoint is unreachable or cannot serve requests, and another endpoint can
+//!    ([`Connection::fail_over`]).
+//! 2. The active endpoint is silent, and another endpoint replies
+//!    ([`Connection::fail_over_when_silent`]). A request starts this check after waiting for
+//!    [`FAILOVER_CHECK_DELAY`]. A session runs one check at a time. The active endpoint is probed
+//!    first, and gets as much extra time as the alternative needed. So a slow machine or cluster
+//!    causes no failover. With a single endpoint, the alternative is a new connection to the same
+//!    endpoint.
 //!
-//! `active` has one writer at a time, and its number rises with each change. A change tells the owners of streams to move. It concerns the
-//! requests that are under way, by their [`Idempotency`]:
+//! `active` has one writer at a time, and each failover increments its generation. A failover
+//! notifies the owners of streams to reopen them. The effect on a pending request depends on its
+//! [`Idempotency`]:
 //!
-//! - A read is made again. The earlier one stays open: the first answer counts, so a read that takes long everywhere ends too. One with a
-//!   [limit of its own](Connection::call_within) is made again from time to time, also without another choice.
-//! - A write that the caller repeats ends, in doubt.
-//! - Any other write waits on: nothing is gained by an earlier doubt.
+//! - A read is sent again. The earlier request stays open and the first reply wins, so the read
+//!   completes even if all endpoints are slow. A read with [its own
+//!   timeout](Connection::call_within) is also resent periodically.
+//! - An idempotent write fails with an unknown outcome, and the caller retries.
+//! - Any other write keeps waiting, because failing earlier would not help.
 //!
-//! A [hedged read](Connection::call_hedged) also goes to an endpoint that is not the active one. Its answer causes no failover.
+//! A [hedged read](Connection::call_hedged) also goes to an inactive endpoint. Its reply causes no
+//! failover.
 //!
-//! The application's client is never replaced. Another choice only makes requests and streams begin anew, which the client may send to another endpoint.
+//! A client from the application is never replaced. A failover only restarts the requests and
+//! streams, which the client may route to another endpoint.
 //!
-//! A stream that tells nothing does not show that its server is silent. So as long as a caller [listens](Connection::register_listener) for changes, the chosen endpoint is
-//! asked something every [`HEALTH_CHECK_INTERVAL`].
+//! An idle stream looks the same as a stream to a silent member. So while a caller
+//! [listens](Connection::register_listener) for changes, the active endpoint gets a status request
+//! every [`HEALTH_CHECK_INTERVAL`].
 //!
-//! **At each await.** [`Connection::call`] may be dropped at any time; the request may have been sent then. A look that is dropped leaves the lock to the next one.
+//! **Cancellation.** [`Connection::call`] can be dropped at any time, but the request may have been
+//! sent. A dropped check unlocks `last_check` for the next check.
 
 pub(crate) mod endpoint;
 pub(crate) mod listing;
@@ -55,23 +66,22 @@ use self::tls::TlsSettings;
 use crate::config::EtcdConfig;
 use crate::error::{ErrorClass, Idempotency, backend_error};
 
-/// How long a request waits before the `Connection` checks whether another endpoint answers; and the pause between two such checks.
+/// The time a request waits before a failover check, and the pause between two checks.
 const FAILOVER_CHECK_DELAY: Duration = Duration::from_millis(500);
 
-/// The least time that the chosen endpoint has to answer after another one did.
+/// The minimum time the active endpoint gets to reply after another endpoint has replied.
 const FAILOVER_GRACE: Duration = Duration::from_millis(100);
 
-/// How often the chosen endpoint is asked something while a caller listens.
+/// The interval of status requests while a caller listens.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where a session's clients come from.
+/// The source of a session's clients.
 #[derive(Clone)]
 pub(crate) enum ClientSource {
     Config(Box<ValidatedConfig>),
     Provided(Box<Client>),
 }
 
-/// A configuration that was checked.
 #[derive(Clone)]
 pub(crate) struct ValidatedConfig {
     pub(crate) config: EtcdConfig,
@@ -91,7 +101,7 @@ impl ClientSource {
         })))
     }
 
-    /// The same for each member by itself; the application's client is one.
+    /// Returns one source per endpoint. The application's client counts as a single endpoint.
     pub(crate) fn per_endpoint(&self) -> Vec<Self> {
         match self {
             ClientSource::Provided(_) => vec![self.clone()],
@@ -107,7 +117,7 @@ impl ClientSource {
         }
     }
 
-    /// The same for questions that a member without a leader is to answer too.
+    /// Allows a member without a leader to reply.
     pub(crate) fn without_leader(mut self) -> Self {
         if let ClientSource::Config(settings) = &mut self {
             settings.config = settings.config.clone().without_leader();
@@ -115,8 +125,8 @@ impl ClientSource {
         self
     }
 
-    /// The error of an opening, or why a connection could not be secured, if that is behind it.
-    #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "there is nothing to look at"))]
+    /// Replaces a connection error with its TLS cause, if there is any.
+    #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "only the TLS diagnosis awaits"))]
     pub(crate) async fn diagnose_tls(
         &self,
         what: &str,
@@ -136,7 +146,7 @@ impl ClientSource {
         error
     }
 
-    /// For people, without secrets.
+    /// Returns the endpoints for display, without secrets.
     pub(crate) fn endpoint(&self) -> String {
         match self {
             ClientSource::Config(settings) => settings.config.endpoints().join(","),
@@ -144,7 +154,7 @@ impl ClientSource {
         }
     }
 
-    /// Makes the clients of a connection to the only endpoint. This sends nothing.
+    /// Creates the clients for a source with a single endpoint. Performs no I/O.
     pub(crate) async fn connect(
         &self,
         timeouts: Timeouts,
@@ -175,24 +185,24 @@ pub(crate) struct Timeouts {
     request: Duration,
 }
 
-/// The connection that requests go over.
+/// The connection currently used for requests.
 pub(crate) struct ActiveServer {
     pub(crate) server: ServerConnection,
-    /// Its place among the endpoints.
+    /// The index into `endpoints`.
     index: usize,
     generation: u64,
 }
 
 pub(crate) struct Connection {
     endpoints: Vec<ClientSource>,
-    /// All of them, for people.
+    /// All endpoints, for display.
     endpoint: String,
     timeouts: Timeouts,
     cluster: ClusterId,
     active: watch::Sender<Arc<ActiveServer>>,
     /// One connection per endpoint for [hedged reads](Self::call_hedged), opened at its first use.
     hedge_servers: Vec<OnceCell<ServerConnection>>,
-    /// When the last look ended.
+    /// The end of the last failover check.
     last_check: Mutex<Option<Instant>>,
     listeners: AtomicUsize,
 }
@@ -207,7 +217,7 @@ impl Drop for ListenerGuard<'_> {
 }
 
 impl Connection {
-    /// Chooses an endpoint that answers, if there are several.
+    /// Creates a connection. With several endpoints, selects a responsive endpoint.
     pub(crate) async fn open(
         source: ClientSource,
         connect_timeout: Duration,
@@ -245,23 +255,23 @@ impl Connection {
         self.timeouts.request
     }
 
-    /// Whether a message of a stream is one of the session's cluster.
+    /// Returns `true` if a stream message comes from the session's cluster.
     pub(crate) fn matches_cluster(&self, message: Option<&ResponseHeader>) -> bool {
         endpoint::matches_or_sets_cluster(&self.cluster, message)
     }
 
-    /// Shows the chosen connection, and when it changes.
+    /// Subscribes to failovers.
     pub(crate) fn watch_active(&self) -> watch::Receiver<Arc<ActiveServer>> {
         self.active.subscribe()
     }
 
-    /// Says that the caller waits for what the streams tell, as long as the answer exists.
+    /// Enables health checks until the guard is dropped. For callers that wait for watch events.
     pub(crate) fn register_listener(&self) -> ListenerGuard<'_> {
         self.listeners.fetch_add(1, Ordering::Relaxed);
         ListenerGuard(self)
     }
 
-    /// Finds out that the chosen endpoint is silent while callers listen.
+    /// Detects a silent endpoint while callers listen.
     pub(crate) async fn run_health_checks(&self) -> Infallible {
         loop {
             sleep(HEALTH_CHECK_INTERVAL).await;
@@ -270,13 +280,13 @@ impl Connection {
                     let mut maintenance = server.maintenance();
                     async move { maintenance.status().await }
                 });
-                // What matters is what the `Connection` does if there is no answer.
+                // The request only serves to trigger a failover.
                 let _ = in_flight.await;
             }
         }
     }
 
-    /// Makes a request, within the request time-out.
+    /// Sends a request and waits up to the request timeout.
     pub(crate) async fn call<T, F>(
         &self,
         what: &str,
@@ -290,8 +300,11 @@ impl Connection {
         self.exchange(self.timeouts.request, None, what, effect, request).await
     }
 
-    /// Makes a read that may take longer than others. Meanwhile it is made again after each request time-out, and each third of the limit: an answer may be lost, and a
-    /// member that has passed the read on to a dead leader waits longer than the others need for a new leader.
+    /// Sends a read with the timeout `limit`.
+    ///
+    /// Resends the read after each request timeout or third of `limit`, whichever is shorter. A
+    /// reply can be lost, and a member that forwarded the read to a dead leader waits longer than a
+    /// leader election takes.
     pub(crate) async fn call_within<T, F>(
         &self,
         limit: Duration,
@@ -306,9 +319,10 @@ impl Connection {
         self.exchange(limit, Some(resend_after), what, Idempotency::ReadOnly, request).await
     }
 
-    /// Makes a read within `limit`. Without an answer after `hedge_after`, it also asks one other endpoint, chosen at random.
+    /// Sends a read with the timeout `limit`. Without a reply after `hedge_after`, also sends the
+    /// read to a second, random endpoint.
     ///
-    /// The first answer counts. An error of the other endpoint is ignored.
+    /// The first reply wins. An error from the second endpoint is ignored.
     pub(crate) async fn call_hedged<T, F>(
         &self,
         limit: Duration,
@@ -352,12 +366,12 @@ impl Connection {
         match timeout(limit, self.request_with_failover(effect, resend_after, &request)).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(Some(failed))) => Err(backend_error(what, &self.endpoint, failed, effect)),
-            Ok(Err(None)) => unanswered("was given up before it answered".to_owned()),
+            Ok(Err(None)) => unanswered("did not answer before a failover".to_owned()),
             Err(_) => unanswered(format!("did not answer within {limit:?}")),
         }
     }
 
-    /// Without an error, the endpoint was given up while it owed the answer.
+    /// Returns `Err(None)` if a failover abandoned the pending request.
     async fn request_with_failover<T, F>(
         &self,
         effect: Idempotency,
@@ -377,14 +391,14 @@ impl Connection {
             let failed = {
                 let mut failover = pin!(self.fail_over_when_silent(&active));
                 let mut due_again = pin!(sleep(resend_after.unwrap_or_default()));
-                // How many requests are open over the chosen connection.
+                // The number of pending requests on the active connection.
                 let mut open = 1;
                 loop {
                     tokio::select! {
                         biased;
                         Some((by, response)) = in_flight.next() => match response {
                             Ok(response) => return Ok(response),
-                            // The request was made again over the chosen connection.
+                            // The request was already resent on the active connection.
                             Err(_) if by.generation != active.generation => {}
                             Err(failed) => {
                                 open -= 1;
@@ -406,7 +420,7 @@ impl Connection {
                     }
                 }
             };
-            // The look has ended here. It may have held the lock that `fail_over` takes.
+            // The failover check is dropped by now. It may have held the lock `fail_over` needs.
             let Some(failed) = failed else { continue };
             let may_be_repeated = match failed.class {
                 ErrorClass::NotSent | ErrorClass::WrongServer => {
@@ -422,7 +436,8 @@ impl Connection {
         }
     }
 
-    /// Chooses another endpoint that serves, unless another one has been chosen since. Answers whether there is one.
+    /// Fails over to a serving endpoint, unless `refused` was already replaced. Returns `false` if
+    /// no alternative serves.
     pub(crate) async fn fail_over(&self, refused: &ActiveServer) -> bool {
         let _one = self.last_check.lock().await;
         if !self.is_active(refused) {
@@ -441,7 +456,7 @@ impl Connection {
         false
     }
 
-    /// Chooses another connection when this one is silent and the other one answers. Otherwise this goes on.
+    /// Fails over when `active` is silent and another connection replies. Never returns.
     pub(crate) async fn fail_over_when_silent(&self, active: &ActiveServer) -> Infallible {
         let check_delay = FAILOVER_CHECK_DELAY.min(self.timeouts.request / 4);
         loop {
@@ -452,7 +467,7 @@ impl Connection {
         }
     }
 
-    /// Looks once; answers whether this connection is still the chosen one.
+    /// Runs a failover check. Returns `true` if `active` is still the active connection.
     async fn check_active(&self, active: &ActiveServer) -> bool {
         let mut last_check = self.last_check.lock().await;
         if !self.is_active(active) {
@@ -499,7 +514,7 @@ impl Connection {
         (0..self.endpoints.len()).filter(move |index| *index != active.index)
     }
 
-    /// A new connection to an endpoint, if it passes a test.
+    /// Returns a new connection to an endpoint if `test` passes.
     async fn connect_and_probe(
         &self,
         index: usize,

@@ -1,4 +1,4 @@
-//! Connections by TLS: what the client is told, and why it could not connect.
+//! TLS options for the client, and diagnosis of TLS failures.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use leasehold_tls::{Tls, TlsClient};
 
 use crate::config::host_and_port;
 
-/// How a client of HTTP/2 begins, with settings that change nothing. The server answers with its own.
+/// The HTTP/2 client preface with empty settings. The server replies with its own settings.
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// The settings, checked.
+/// Validated TLS settings.
 #[derive(Clone)]
 pub(crate) struct TlsSettings {
     tls_client: TlsClient,
@@ -21,7 +21,7 @@ pub(crate) struct TlsSettings {
 impl TlsSettings {
     pub(crate) fn new(tls: &Tls) -> Result<Self, BackendError> {
         let tls_client = TlsClient::new(tls, &["h2"])?;
-        // The client leaves out in silence what it cannot read of authorities, so it is given what was read.
+        // The client silently skips invalid CA certificates, so pass the parsed certificates.
         let mut options = TlsOptions::new().trust_anchors(tls_client.authorities().iter().cloned());
         if let Some((certificates, key)) = tls.client_identity() {
             options = options.identity(Identity::from_pem(certificates, key));
@@ -36,7 +36,7 @@ impl TlsSettings {
         self.options.clone()
     }
 
-    /// Why no connection could be made, if it is for a reason of TLS: the client does not tell in all cases.
+    /// Returns the TLS cause of a failed connection, which the client does not always report.
     pub(crate) async fn diagnose(
         &self,
         what: &str,

@@ -1,26 +1,34 @@
-//! Transactions of many queues in one request.
+//! Batching of transactions on different queues into a single request.
 //!
-//! **What it gives.** Side by side on a machine with two cores, a session takes and releases 100 locks at once 2.5 times as fast as with a request each, and
-//! 10,000 locks 7 times as fast. Measured on 2026-12-23 by `leasehold-bench run etcd --locks 100,10000`.
+//! **Benefit.** On a machine with two cores, batching makes a session 2.5 times as fast at
+//! acquiring and releasing 100 locks concurrently, and 7 times as fast for 10,000 locks. Measured
+//! on 2026-12-23 with `leasehold-bench run etcd --locks 100,10000`.
 //!
 //! # Implementation
 //!
-//! A transaction goes by itself, at once, as long as few of the session's are under way ([`MAX_IN_FLIGHT`]). Beyond that it waits until one of them is
-//! answered, and goes then with all others that wait: one request, one entry of the servers' log. Each is nested in it with its own
-//! conditions, which decide about it alone, and with its own answer.
+//! 1. A transaction is sent immediately while fewer than [`MAX_IN_FLIGHT`] requests are pending.
+//!    Otherwise it waits until a request completes.
+//! 2. The waiting transactions are then nested in a single request, which becomes a single Raft log
+//!    entry. Each keeps its own conditions and gets its own reply.
+//! 3. A batch has at most one transaction per queue. etcd evaluates all conditions before any
+//!    write, and gives all writes the same revision. So two transactions on the same queue would
+//!    not see each other, and two entries would get the same order.
+//! 4. A second transaction on the same queue is sent immediately, so a contended lock never delays
+//!    itself.
+//! 5. A transaction depends only on its own queue, so batching has the same outcome as sequential
+//!    execution. Register writes can depend on a queue, and are never batched.
+//! 6. Dropping an [`InFlight`] spawns a task that sends the next batch. A transaction waits only if
+//!    requests are pending, which is checked under the same mutex. So every waiting transaction is
+//!    eventually sent.
 //!
-//! **What goes together.** etcd evaluates all conditions of a transaction before it does anything, and everything in it has one revision. So there
-//! are no two of one queue: neither would see the other, and two entries would have the same place. One whose queue is among those that wait goes by
-//! itself at once, so that the queue of a contended lock is never kept waiting by itself. A transaction depends on no queue but its own, so all have the same outcome as one after the other. Those of registers, which may depend on a queue, do not wait.
+//! **Cancellation.** A transaction cancelled before its batch is formed is not sent. If cancelled
+//! later, it may be applied, like any cancelled request. No caller can cancel the task of a batch.
+//! If the runtime shuts down, the reply channels close and the outcome is unknown.
 //!
-//! **Who sends.** [`InFlight`] counts what was sent, and whoever drops the last or one of the last starts a task that sends those that wait. Nobody
-//! waits unless so many are under way, which is looked at under one lock, so each that waits is sent by the end of another.
-//!
-//! **At each await.** Who is dropped while he waits is not sent, if that shows in time; later it may be applied, as any request that was
-//! dropped. A request with many in it is a task's, which nobody's drop ends. If the runtime ends, the answers' channels close, which is an answer in doubt.
-//!
-//! **Errors.** A refusal may be due to one of them: then each is sent by itself. Whatever else happens to the request happened to all. The servers look at
-//! a user's rights over the keys of the outer transaction only; a session whose user has lost them ends as without this, by its renewals.
+//! **Errors.** A single transaction can cause the rejection of a batch, so each is then resent
+//! separately. Any other error applies to the whole batch. etcd checks permissions only for the
+//! keys of the outer transaction. If the user loses its permissions, the session still ends,
+//! because its renewals fail.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -36,10 +44,10 @@ use tokio::time::timeout;
 use crate::connection::Connection;
 use crate::error::{Idempotency, corrupt};
 
-/// So many requests are under way before others wait to go together.
+/// The number of pending requests at which batching starts.
 const MAX_IN_FLIGHT: usize = 8;
 
-/// How many go together at most: with what each has in it, etcd's limit of 128 operations is kept.
+/// Keeps a batch, including its nested operations, within etcd's limit of 128 operations.
 const MAX_BATCH_SIZE: usize = 64;
 
 const WHAT: &str = "transactions of several queues";
@@ -55,7 +63,7 @@ pub(crate) struct TxnBatcher {
 struct BatcherState {
     in_flight: usize,
     queued: VecDeque<QueuedTxn>,
-    /// Of those that wait.
+    /// The queues of the transactions in `queued`.
     queues: HashSet<String>,
 }
 
@@ -67,19 +75,19 @@ struct QueuedTxn {
 }
 
 impl TxnBatcher {
-    /// Within the runtime that the session lives on.
+    /// Must be called on the session's runtime.
     pub(crate) fn new(connection: Arc<Connection>) -> Arc<Self> {
         Arc::new(Self { connection, runtime: Handle::current(), state: Mutex::default() })
     }
 
-    /// Carries out a transaction that concerns this queue alone; without a queue it goes by itself.
+    /// Runs a transaction that touches only `queue`. `None` disables batching.
     pub(crate) async fn transact(
         self: &Arc<Self>,
         what: &'static str,
         queue: Option<&str>,
         txn: Txn,
     ) -> Result<TxnOutcome, BackendError> {
-        // Queues are written to until there is an answer, by attempts that the service knows.
+        // Queue writes carry an attempt ID, and callers retry them until a reply arrives.
         let effect = if queue.is_some() { Idempotency::Idempotent } else { Idempotency::AtMostOnce };
         let response = match self.submit(what, queue, txn) {
             Dispatch::Immediate(txn, _in_flight) => {
@@ -113,7 +121,7 @@ impl TxnBatcher {
         }
     }
 
-    /// A request has ended; answers those that go in the next one.
+    /// Records the end of a request and returns the next batch.
     fn on_complete(&self) -> Vec<QueuedTxn> {
         let mut state = self.state.lock();
         let mut next = Vec::new();
@@ -135,13 +143,13 @@ impl TxnBatcher {
         let alone = if batch.len() > 1 { self.send_as_one_txn(batch).await } else { batch };
         let sent = alone.into_iter().map(async |one| {
             let response = transact(&self.connection, one.what, Idempotency::Idempotent, &one.txn).await;
-            // Whoever asked may have gone.
+            // The caller may have cancelled.
             let _ = one.response.send(response);
         });
         join_all(sent).await;
     }
 
-    /// Gives them back if the request was refused for what one of them is.
+    /// Returns the batch if a single transaction may have caused its rejection.
     async fn send_as_one_txn(&self, batch: Vec<QueuedTxn>) -> Vec<QueuedTxn> {
         let nested: Vec<_> = batch.iter().map(|one| TxnOp::txn(one.txn.clone())).collect();
         match transact(&self.connection, WHAT, Idempotency::Idempotent, &Txn::new().and_then(nested)).await {
@@ -168,13 +176,12 @@ impl TxnBatcher {
     }
 }
 
-/// When a transaction is sent.
 enum Dispatch {
     Immediate(Txn, InFlight),
     Queued(oneshot::Receiver<Result<TxnOutcome, BackendError>>),
 }
 
-/// A request that is under way; when it ends, those that wait go.
+/// A guard for a pending request. Sends the next batch when dropped.
 struct InFlight(Arc<TxnBatcher>);
 
 impl Drop for InFlight {
@@ -190,23 +197,22 @@ impl Drop for InFlight {
     }
 }
 
-/// What came of a transaction.
 pub(crate) struct TxnOutcome {
-    /// Its conditions held.
+    /// `true` if the conditions held.
     pub(crate) succeeded: bool,
-    /// That of what it wrote; or the newest, if it wrote nothing.
+    /// The revision of the writes, or the current revision if nothing was written.
     pub(crate) revision: i64,
     pub(crate) responses: Vec<TxnOpResponse>,
 }
 
 impl TxnOutcome {
-    /// One that was nested in a transaction has the revision of that.
+    /// Converts a nested reply. `revision` is the revision of the outer transaction.
     pub(crate) fn nested(response: &TxnResponse, revision: i64) -> Self {
         Self { succeeded: response.succeeded(), revision, responses: response.op_responses() }
     }
 }
 
-/// Makes the request, as [`Connection::call`].
+/// Sends a transaction with [`Connection::call`].
 pub(crate) async fn transact(
     connection: &Connection,
     what: &str,

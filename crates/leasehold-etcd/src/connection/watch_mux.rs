@@ -1,26 +1,29 @@
-//! All watches of a session over one stream.
+//! Multiplexing of a session's watches over a single stream.
 //!
 //! # Implementation
 //!
-//! One task a session runs [`WatchTask::run`]; it owns the stream, and a table of the watches that somebody wants. Others talk to it
-//! over an unbounded channel of commands, and each has a [`WatchSubscription`], an unbounded channel of its own for what its
-//! watch tells. The task never waits for a reader.
+//! One task per session runs [`WatchTask::run`], and owns the stream and the table of watches.
+//! Subscribers send commands over an unbounded channel. Each [`WatchSubscription`] receives events
+//! over its own unbounded channel, so the task never waits for a subscriber.
 //!
-//! A watch is *wanted*, then *asked for*, then *open*:
+//! A watch is first *queued*, then *pending*, then *open*.
 //!
-//! - Creations are made one after another: etcd answers a creation that failed without the watch's number, and its gRPC proxy answers each with
-//!   a number of its own. So the next answer to a creation is the one to the last.
-//! - A watch begins at the time of its creation, never in the past: etcd serves watches that lag only every 100 ms. So
-//!   what was before is to be listed by the owner of the subscription whenever it reads [`WatchEvent::Resync`].
-//! - The stream breaks (error, end, another connection chosen): all watches become wanted again, and a new
-//!   stream is opened, with a backoff if the last one was short-lived. Compaction does that to one watch.
-//! - A silent server breaks no stream. The [`Connection`] finds it and chooses another connection.
-//! - A token is fixed in the stream's headers, and may be over when a watch is created. So whether a refusal is meant, the user that
-//!   may not read these keys, is told by reading them: what is permitted is the same, and a request gets a new token by itself.
-//!   If it is meant, it is the owner's to know: [`WatchEvent::Denied`]. If not, a new stream is opened, at once, while the token is new.
+//! 1. Watches are created sequentially, so a creation reply always belongs to the last request.
+//!    Watch IDs cannot match replies to requests: etcd omits the ID after a failure, and its gRPC
+//!    proxy assigns its own IDs.
+//! 2. A watch starts at the current revision, because etcd serves lagging watches only every 100
+//!    ms. So the subscriber must read the current state after each [`WatchEvent::Resync`].
+//! 3. If the stream fails or ends, or after a failover, all watches are queued again for a new
+//!    stream. The backoff grows while streams are short-lived. A compaction queues only the
+//!    affected watch again.
+//! 4. A silent member does not break the stream. The [`Connection`] detects this and fails over.
+//! 5. The auth token is fixed in the stream's headers, and may have expired when a watch is
+//!    created. So after an auth error, the task reads the watched keys. A read needs the same
+//!    permission, and refreshes the token. If the read is denied too, the subscriber gets
+//!    [`WatchEvent::Denied`]. Otherwise a new stream opens immediately, with the fresh token.
 //!
-//! Dropping a subscription cancels its watch. Dropping the task, or the last handle of the multiplexer, ends all subscriptions. Without any
-//! wanted watch no stream is opened; once opened it stays.
+//! Dropping a subscription cancels its watch. Dropping the task, or the last handle of the
+//! multiplexer, ends all subscriptions. The stream opens with the first watch and stays open.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
@@ -38,23 +41,23 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::connection::{ActiveServer, Connection};
 use crate::error::{ErrorClass, Idempotency, classify_watch_refusal};
 
-/// A stream that lived that long ends the backoff.
+/// The stream lifetime after which the backoff is reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(2);
 
 /// The keys of a watch.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyRange {
     pub(crate) from: String,
-    /// Exclusive; one key if there is none.
+    /// The exclusive end, or `None` for a single key.
     pub(crate) to: Option<String>,
-    /// Whether the events show what was before them, as far as etcd has that.
+    /// `true` if events include the previous value, where etcd still has it.
     pub(crate) with_previous: bool,
 }
 
-/// What a watch tells: changes, in the order of their revisions.
+/// An event of a watch. Changes arrive in revision order.
 type WatchEvent = leasehold_core::replica::WatchEvent<WatchResponse>;
 
-/// What comes of one watch.
+/// The event stream of a watch.
 #[derive(Debug)]
 pub(crate) struct WatchSubscription {
     id: u64,
@@ -62,7 +65,7 @@ pub(crate) struct WatchSubscription {
     commands: mpsc::UnboundedSender<Command>,
 }
 
-/// It ends once the multiplexer is gone.
+/// Ends when the multiplexer stops.
 impl Stream for WatchSubscription {
     type Item = WatchEvent;
 
@@ -92,7 +95,7 @@ pub(crate) struct WatchMux {
 }
 
 impl WatchMux {
-    /// The handle, and the task to be run.
+    /// Returns the handle and the task, which the caller must run.
     pub(crate) fn new(connection: Arc<Connection>) -> (Self, WatchTask) {
         let (commands, received) = mpsc::unbounded_channel();
         let task = WatchTask {
@@ -106,11 +109,10 @@ impl WatchMux {
         (Self { commands, next_id: Arc::default() }, task)
     }
 
-    /// Watches `range`.
     pub(crate) fn watch(&self, range: KeyRange) -> WatchSubscription {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, events) = mpsc::unbounded_channel();
-        // Without a multiplexer the subscription's sender is dropped here, and the subscription ends.
+        // If the multiplexer has stopped, this drops the sender and ends the subscription.
         let _ = self.commands.send(Command::Subscribe { range, events: sender, id });
         WatchSubscription { id, events, commands: self.commands.clone() }
     }
@@ -119,26 +121,26 @@ impl WatchMux {
 struct Watch {
     range: KeyRange,
     events: mpsc::UnboundedSender<WatchEvent>,
-    /// The server's number of it, while it is open.
+    /// The ID assigned by etcd, while the watch is open.
     server_id: Option<i64>,
 }
 
-/// The creation that is under way.
+/// A watch creation awaiting its reply.
 struct PendingWatch {
     id: u64,
-    /// Never, where no clock reaches it.
+    /// `None` if the deadline overflows the clock.
     deadline: Option<Instant>,
 }
 
-/// Why a stream is given up.
+/// The reason to abandon a stream.
 enum StreamEnd {
-    /// Open another one.
+    /// A new stream is needed.
     Reopen,
-    /// Open another one at another endpoint.
+    /// A new stream to another endpoint is needed.
     SwitchServer,
-    /// This watch was refused, for its user or for the token.
+    /// This watch was rejected with an auth error.
     Refused(u64),
-    /// Nobody is left who could want anything.
+    /// All handles and subscriptions were dropped.
     MuxDropped,
 }
 
@@ -177,7 +179,7 @@ impl WatchTask {
             let opened_at = Instant::now();
             let stream_end = tokio::select! {
                 stream_end = self.open_and_serve(&active) => stream_end,
-                // The `Connection` is the sender, and it is ours.
+                // Cannot fail: this task keeps the sender, the `Connection`, alive.
                 _ = choices.changed() => StreamEnd::Reopen,
                 never = connection.run_health_checks() => match never {},
             };
@@ -199,7 +201,7 @@ impl WatchTask {
         }
     }
 
-    /// Tells the owner of a watch that was refused if its keys may not be read.
+    /// Fails a rejected watch if reading its keys is denied too.
     async fn confirm_permission_denied(&mut self, id: u64) {
         let Some(Watch { range, .. }) = self.watches.get(&id) else { return };
         let read = self.connection.call("watch", Idempotency::ReadOnly, |server| {
@@ -255,7 +257,7 @@ impl WatchTask {
         }
     }
 
-    /// The next wanted watch, and what to ask for.
+    /// Marks the next queued watch as pending and returns its request.
     fn next_create_request(&mut self) -> Option<(u64, String, WatchOptions)> {
         loop {
             let id = self.to_create.pop_front()?;
@@ -280,7 +282,7 @@ impl WatchTask {
         }
     }
 
-    /// Opens a stream with the first wanted watch.
+    /// Opens a stream with the first queued watch.
     async fn open(
         &mut self,
         active: &ActiveServer,
@@ -327,7 +329,7 @@ impl WatchTask {
                 command = self.commands.recv() => match command {
                     Some(Command::Unsubscribe(id)) => {
                         let server_id = self.watches.remove(&id).and_then(|watch| watch.server_id);
-                        // One that is still being created is cancelled when that is done.
+                        // A pending watch is cancelled after its creation.
                         if let Some(server_id) = server_id && self.cancel(server_id, requests).await.is_err() {
                             return StreamEnd::Reopen;
                         }
@@ -355,7 +357,7 @@ impl WatchTask {
         }
         let server_id = response.watch_id();
         if response.canceled() {
-            // Without an owner it is the answer to our own cancellation.
+            // An unknown ID means that this task cancelled the watch.
             let Some(id) = self.by_server_id.remove(&server_id) else { return Ok(()) };
             let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
             watch.server_id = None;
@@ -369,13 +371,13 @@ impl WatchTask {
         if let Some(watch) = watch
             && !response.events().is_empty()
         {
-            // A subscription that was just dropped has a command under way.
+            // If the subscription was just dropped, `Unsubscribe` follows.
             let _ = watch.events.send(WatchEvent::Changed(response));
         }
         Ok(())
     }
 
-    /// The answer to the creation that is under way.
+    /// Handles the reply to the pending creation.
     async fn handle_created(
         &mut self,
         response: WatchResponse,
@@ -402,7 +404,7 @@ impl WatchTask {
         }
         watch.server_id = Some(server_id);
         self.by_server_id.insert(server_id, pending.id);
-        // A subscription that was just dropped has a command under way.
+        // If the subscription was just dropped, `Unsubscribe` follows.
         let _ = watch.events.send(WatchEvent::Resync);
         Ok(())
     }

@@ -1,13 +1,16 @@
-//! The removal of an entry.
+//! Deletion of an entry, with notification of its successor.
 //!
-//! Whoever leaves the head of a queue in which others wait for their turn alone ([`head_notify`](crate::queue::head_notify)) tells the one who comes next, in the
-//! transaction that removes his own entry. Who that is he knows from the turn that he was told himself, or he lists the queue.
-//!
-//! Where nobody waits so, which the queue's mark tells, a removal is one transaction, and the copies show it. Whoever waits at the end of
-//! such a queue from then on puts the mark first and looks at the queue after that, so either he sees the removal or the mark is seen here.
-//! The mark goes when a look shows nobody who waits so.
-//!
-//! What is not told, because somebody comes or goes between the looks and the transactions too often, is found out by those it concerns.
+//! 1. In a flagged queue, waiters expect a notification
+//!    ([`head_notify`](crate::queue::head_notify)). The transaction that deletes the head also
+//!    notifies the successor. The head knows its successor from its own notification, or lists the
+//!    queue.
+//! 2. In an unflagged queue, a deletion is a single transaction, and waiters see the result in
+//!    their replicas.
+//! 3. A new waiter that expects a notification sets the flag before reading the queue. So either
+//!    the waiter sees the deletion, or the deletion sees the flag.
+//! 4. The flag is cleared when no listed waiter expects a notification.
+//! 5. If the queue changes too often between the listing and the transaction, no notification is
+//!    sent. The waiters then detect the deletion themselves.
 
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse};
 use leasehold_core::{AttemptId, BackendError, BackendErrorKind};
@@ -20,16 +23,16 @@ use crate::queue::{EntryKey, EtcdQueue, keys};
 
 pub(crate) const WHAT: &str = "withdrawal of an entry";
 
-/// How often the queue is looked at anew that changed between the look and the transaction.
+/// The maximum number of tries if the queue changes between the listing and the transaction.
 const MAX_ROUNDS: usize = 3;
 
-/// How many entries are looked at, the own one among them.
+/// The maximum number of listed entries, including the entry to delete.
 const HEAD_LISTING_LIMIT: i64 = 18;
 
-/// Whether the entry was there, and the revision of its removal.
+/// `true` if the entry existed, and the revision of the deletion.
 pub(crate) type DeleteOutcome = (bool, Option<u64>);
 
-/// Removes an entry, which may be anywhere in the queue, and does what else is to be done if that is done.
+/// Deletes an entry at any position, and applies `extra_ops` in the same transaction.
 pub(crate) async fn delete_entry(
     queue: &EtcdQueue,
     attempt: AttemptId,
@@ -40,14 +43,15 @@ pub(crate) async fn delete_entry(
     if queue.layout().is_foreign() {
         return deletion.delete().await;
     }
-    // A server without space refuses to tell and to bury, and still removes. So the entry goes first, and the caller asks again for the rest.
+    // A full database rejects notifications and tombstones, but accepts deletions. So after a
+    // failure, only delete the entry. The caller retries for `extra_ops`.
     if queue.head_waiters.take_delete_failed() {
         deletion.extra_ops = &[];
         let removed = deletion.delete().await?;
         if extra_ops.is_empty() {
             return Ok(removed);
         }
-        let message = format!("{WHAT}: its enqueue may still come");
+        let message = format!("{WHAT}: the enqueue request may still arrive");
         return Err(BackendError::new(BackendErrorKind::Indeterminate, message));
     }
     let removed = deletion.delete_with_handoff().await;
@@ -68,15 +72,15 @@ struct EntryDeletion<'a> {
 struct HeadListing {
     entries: Vec<EntryRef>,
     revision: i64,
-    /// There are no others.
+    /// `true` if the queue has no further entries.
     is_complete: bool,
 }
 
 impl EntryDeletion<'_> {
-    /// Tells the one that comes next, if the entry is at the head and others wait for their turn alone.
+    /// Deletes the entry. The head of a flagged queue also notifies its successor.
     async fn delete_with_handoff(&self) -> Result<DeleteOutcome, BackendError> {
         match self.queue.head_waiters.position(self.attempt) {
-            // It is nobody's turn by that.
+            // The head does not change.
             QueuePosition::Waiting => return self.delete().await,
             QueuePosition::Head(behind) => {
                 if let Some((next, behind)) = behind.split_first()
@@ -96,19 +100,19 @@ impl EntryDeletion<'_> {
         self.delete_after_listing().await
     }
 
-    /// Without telling anybody.
+    /// Deletes the entry without a notification.
     async fn delete(&self) -> Result<DeleteOutcome, BackendError> {
         Ok(self.transact(Vec::new(), Vec::new()).await?.map_or((false, None), |(removed, _)| removed))
     }
 
-    /// `None` if the queue is marked.
+    /// Returns `None` if the queue is flagged.
     async fn delete_if_unflagged(&self) -> Result<Option<DeleteOutcome>, BackendError> {
         let flag = self.queue.layout().notify_flag_key();
         let unflagged = Compare::create_revision(flag, CompareOp::Equal, 0);
         Ok(self.transact(vec![unflagged], Vec::new()).await?.map(|(removed, _)| removed))
     }
 
-    /// `None` if `next` is not there any more. By a look, the mark may go too.
+    /// Returns `None` if `next` no longer exists. With a complete listing, may also clear the flag.
     async fn delete_and_notify(
         &self,
         next: EntryRef,
@@ -138,7 +142,7 @@ impl EntryDeletion<'_> {
                     Some((next, behind)) => self.delete_and_notify(*next, behind, Some(&listing)).await?,
                     None => self.delete_and_clear_flag(&listing).await?,
                 },
-                // Others are ahead, or it is gone.
+                // The entry is not the head, or is already deleted.
                 _ => return self.delete().await,
             };
             if let Some(removed) = removed {
@@ -148,7 +152,7 @@ impl EntryDeletion<'_> {
         self.delete().await
     }
 
-    /// With the mark, where nobody is behind; `None` if somebody has come since the look.
+    /// Deletes the only entry and the flag. Returns `None` if an entry was added since the listing.
     async fn delete_and_clear_flag(
         &self,
         listing: &HeadListing,
@@ -161,7 +165,7 @@ impl EntryDeletion<'_> {
         Ok(removed.map(|(removed, _)| removed))
     }
 
-    /// Removes the mark, if none of those who are there waits for his turn alone.
+    /// Returns an operation that clears the flag if no remaining waiter expects a notification.
     fn clear_flag_op(&self, listing: &HeadListing) -> TxnOp {
         let layout = self.queue.layout();
         let others = listing.entries.iter().filter(|entry| entry.attempt != self.attempt);
@@ -200,7 +204,8 @@ impl EntryDeletion<'_> {
         Ok(HeadListing { entries: entries.collect(), revision, is_complete: !response.more() })
     }
 
-    /// `None` if the conditions do not hold; else also whether the last operation, if it is a transaction, was done.
+    /// Returns `None` if the conditions fail. The extra `bool` is `true` if the last operation is a
+    /// nested transaction that succeeded.
     async fn transact(
         &self,
         mut conditions: Vec<Compare>,
@@ -216,7 +221,7 @@ impl EntryDeletion<'_> {
     }
 }
 
-/// What an answer says of the removal that came first; `None` if the conditions did not hold.
+/// Returns the outcome of the first operation, the deletion, or `None` if the conditions failed.
 fn delete_outcome(response: &TxnOutcome) -> Result<Option<DeleteOutcome>, BackendError> {
     if !response.succeeded {
         return Ok(None);

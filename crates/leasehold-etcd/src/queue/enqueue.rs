@@ -1,11 +1,13 @@
-//! The creation of an entry.
+//! Creation of an entry.
 //!
-//! Everything is decided in one transaction: it creates the entry only if the attempt has neither an entry (else this is a
-//! repetition, and the answer is the same place) nor a tombstone (else it was withdrawn meanwhile). It also counts the keys of
-//! the queue: if the new entry is the only one, no further look is needed.
+//! A single transaction creates the entry only if the attempt has neither an entry nor a tombstone.
+//! An existing entry means a retry, which returns the same order. A tombstone means that the
+//! attempt was withdrawn. The transaction also counts the queue's keys: if the new entry is alone,
+//! no further read is needed.
 //!
-//! With `only_if_free` the transaction also says that nobody is there. Exclusive contenders can say so at once. The others, and
-//! whoever meets keys that are not of our making, list the queue first, and say that nothing was added or changed since.
+//! With `only_if_free`, an exclusive contender also requires an empty queue. For other modes, or if
+//! the queue has keys not created by leasehold, the contender lists the queue first. The
+//! transaction then requires that no key was added or changed since the listing.
 
 use etcd_client::{
     Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
@@ -24,17 +26,18 @@ use crate::queue::keys::{self, MAX_VALUE_BYTES};
 
 const WHAT: &str = "creation of an entry";
 
-/// How many entries of a queue that is not free are looked at, for one of our making.
+/// The number of keys read from a non-empty queue to find a valid entry.
 const SAMPLE_SIZE: i64 = 8;
 
-/// How often a queue is listed anew that changed between the listing and the transaction.
+/// The maximum number of tries if the queue changes between the listing and the transaction.
 const MAX_ROUNDS: usize = 16;
 
-/// What the transaction demands of the queue.
+/// The transaction's condition on the queue.
 enum QueueCondition {
     Nothing,
     Empty,
-    /// Nothing was added or changed after this revision, at which it had these contenders and so many keys.
+    /// No key was added or changed after `revision`. `contenders` and the count `keys` describe the
+    /// queue at this revision.
     UnchangedSince {
         revision: i64,
         contenders: Contenders,
@@ -42,18 +45,17 @@ enum QueueCondition {
     },
 }
 
-/// What came of a transaction.
 struct CreateResponse {
     outcome: CreateOutcome,
-    /// How many keys the queue has.
+    /// The number of keys in the queue.
     keys: usize,
-    /// It made the entry, which was not there before.
+    /// `true` if this transaction created the entry.
     is_new: bool,
 }
 
 enum CreateOutcome {
     Placed(EnqueueOutcome),
-    /// The condition was not met; some keys of the queue.
+    /// The condition failed. Contains a sample of the queue's keys.
     ConditionFailed(GetResponse),
 }
 
@@ -63,9 +65,10 @@ pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<Enqueu
     let enqueued = if entry.only_if_free {
         queue.use_replica();
         let limit = queue.context.connection.request_timeout();
-        // Whatever was under way may have been applied.
-        let late =
-            || BackendError::new(BackendErrorKind::Indeterminate, format!("{WHAT}: not within {limit:?}"));
+        // A pending request may have been applied.
+        let late = || {
+            BackendError::new(BackendErrorKind::Indeterminate, format!("{WHAT}: no reply within {limit:?}"))
+        };
         timeout(limit, enqueue_if_free(queue, &entry)).await.unwrap_or_else(|_| Err(late()))
     } else {
         enqueue_to_wait(queue, &entry).await
@@ -109,11 +112,11 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
             return Ok(placed);
         }
     }
-    let message = format!("{WHAT}: the queue changed {MAX_ROUNDS} times between a look and the entry");
+    let message = format!("{WHAT}: the queue changed {MAX_ROUNDS} times between the read and the write");
     Err(BackendError::new(BackendErrorKind::Unavailable, message))
 }
 
-/// Where the queue is long, the entry will wait for its turn alone.
+/// Creates a waiter's entry. In a long queue, also registers the waiter for a notification.
 async fn enqueue_to_wait(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueOutcome, BackendError> {
     let (head_waiters, limit, since) =
         (&queue.head_waiters, queue.context.connection.request_timeout(), Instant::now());
@@ -139,7 +142,7 @@ async fn enqueue_to_wait(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
             }
             Ok::<_, BackendError>(joins)
         };
-        // The entry is there all the same, within the time of one request.
+        // The entry exists even if this fails. Stay within the request timeout.
         let left = limit.saturating_sub(since.elapsed());
         if !matches!(timeout(left, joined).await, Ok(Ok(true))) {
             queue.use_replica();
@@ -148,7 +151,7 @@ async fn enqueue_to_wait(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
     Ok(enqueued)
 }
 
-/// What came of a transaction without a condition.
+/// Unwraps the outcome of a transaction without a queue condition.
 fn require_placed(outcome: CreateOutcome) -> Result<EnqueueOutcome, BackendError> {
     match outcome {
         CreateOutcome::Placed(placed) => Ok(placed),
@@ -156,7 +159,8 @@ fn require_placed(outcome: CreateOutcome) -> Result<EnqueueOutcome, BackendError
     }
 }
 
-/// Whether the queue is long now that it has so many keys. Those that are no entries are looked for before it is taken for one.
+/// Records and returns whether a queue with `keys` keys is long. Before marking the queue as long,
+/// lists it to exclude keys that are not entries.
 async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendError> {
     let (head_waiters, layout) = (&queue.head_waiters, queue.layout());
     if head_waiters.exceeds_replica_limit(keys, queue.replica_limit()) && !head_waiters.is_long() {
@@ -168,7 +172,7 @@ async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendE
     Ok(is_long)
 }
 
-/// What an entry that waits for its turn alone has beside it.
+/// Returns the operations that create the flag and, if needed, the notification key.
 fn notification_ops(queue: &EtcdQueue, entry: AttemptId, needs_key: bool) -> impl Iterator<Item = TxnOp> {
     let (layout, lease) = (queue.layout(), PutOptions::new().with_lease(queue.context.lease.id));
     let mark = layout.notify_flag_key();
@@ -179,7 +183,7 @@ fn notification_ops(queue: &EtcdQueue, entry: AttemptId, needs_key: bool) -> imp
     std::iter::once(mark).chain(key)
 }
 
-/// An entry that was just made will wait for its turn alone.
+/// Registers an existing entry for a notification.
 async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Result<(), BackendError> {
     let slot = queue.context.key_pool.allocate(entry);
     let pending = queue.head_waiters.begin_enqueue(entry, slot);
@@ -189,7 +193,7 @@ async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Res
     if response.succeeded {
         pending.confirm(response.revision, order, false, None);
     }
-    // Else it is gone already, which every look shows.
+    // Otherwise the entry is already deleted, which the next read shows.
     Ok(())
 }
 
@@ -246,7 +250,8 @@ async fn try_create_entry(
         queue.replica_task.replica().require_revision(order);
         let contenders = match condition {
             _ if count == 1 => Some(single_contender(entry.attempt, order, entry.mode)),
-            // Nothing was added; if there are as many as then, nothing was removed either. A server that was restored since may have had others.
+            // No key was added, so an unchanged count means that none was deleted. The revision
+            // check excludes a restored server, which may have different keys.
             QueueCondition::UnchangedSince { revision: seen, mut contenders, keys }
                 if count == keys.saturating_add(1) && revision > seen =>
             {
@@ -286,7 +291,8 @@ async fn try_create_entry(
     Ok(CreateResponse { outcome, keys: usize::try_from(sample.count()).unwrap_or_default(), is_new: false })
 }
 
-/// What stands for an exclusive contender of whom only the key is known; `None` if it is no entry's.
+/// Returns an exclusive placeholder contender for a key without its value, or `None` if the key is
+/// not an entry key.
 fn contender_from_key(prefix: &str, kv: &KeyValue) -> Option<Contender> {
     keys::slot_of(prefix, kv.key())?;
     let position = keys::revision(kv.create_revision())?;
@@ -297,7 +303,6 @@ fn contender_from_key(prefix: &str, kv: &KeyValue) -> Option<Contender> {
     })
 }
 
-/// What an enqueue found that was alone in its queue.
 fn single_contender(attempt: AttemptId, order: u64, mode: Mode) -> Contenders {
     let mut contenders = Contenders::default();
     contenders.insert(Contender { attempt, position: order, mode });

@@ -1,9 +1,9 @@
-//! A watch over one entry by itself.
+//! A watch on a single entry.
 //!
 //! # Implementation
 //!
-//! Whenever the watch is open, anew or again, the key is read; from then on the events tell. Dropped at any await, it takes the watch
-//! along.
+//! The key is read each time the watch opens, and events report all later changes. Dropping the
+//! future cancels the watch.
 
 use std::time::Duration;
 
@@ -19,12 +19,12 @@ use crate::error::Idempotency;
 use crate::queue::keys;
 use crate::queue::replica_source::ReplicaContext;
 
-const WHAT: &str = "watch over an entry";
+const WHAT: &str = "watch on an entry";
 
-/// Tells the version of an entry, by its key and its order, as often as it may have changed, and resolves when it is gone.
+/// Waits until the entry is deleted. Calls `on_version` whenever its version may have changed.
 ///
 /// # Errors
-/// The session is over, or the service refuses.
+/// Fails if the session has ended or the service rejects a request.
 pub(crate) async fn wait_deleted(
     replica_context: &ReplicaContext,
     key: &str,
@@ -58,7 +58,7 @@ pub(crate) async fn wait_deleted(
     }
 }
 
-/// `None` if it is a removal, which shows the key alone, or the key is another entry's by now.
+/// Returns `None` for a deletion event, which has only the key, or if another entry reuses the key.
 fn version_of(kv: &KeyValue, order: u64) -> Option<u64> {
     let is_it = kv.version() > 0 && keys::revision(kv.create_revision()) == Some(order);
     keys::revision(kv.mod_revision()).filter(|_| is_it)

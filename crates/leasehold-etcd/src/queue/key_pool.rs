@@ -1,15 +1,16 @@
-//! Which key each entry of a session has: one that the session has used before, wherever that can be.
+//! A pool of reusable entry keys.
 //!
-//! etcd keeps a key that was removed in its index until the history is compacted, and goes through all of these whenever a range is read
-//! that they lie in. Were there a new key for each entry, a lock would become slower with every acquisition.
+//! A deleted key stays in etcd's index until compaction, and range reads scan all such keys. With a
+//! new key for each entry, every acquisition would make the lock slower.
 //!
 //! # Implementation
 //!
-//! The keys of a session are numbered. An entry has the least number that no other one of the session has, in whatever queue,
-//! and keeps it until it is gone. Then the number is free, unless a request about the entry went unanswered: that one may still be on its
-//! way, and would create or remove whatever has the key by then. Such a number is never used again.
-//!
-//! What others ask of an entry (its removal, its turn) they ask on condition of its create revision, and so does what is written under a lock.
+//! 1. A session numbers its keys across all queues. An entry gets the lowest free number, and frees
+//!    the number when deleted.
+//! 2. If a request for the entry got no reply, the number is never reused. The request may still
+//!    arrive, and would create or delete the key of another entry.
+//! 3. Deletions by other sessions, notifications and writes under a lock compare the entry's create
+//!    revision, so they never match a reused key.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -19,7 +20,7 @@ use std::str::FromStr;
 use leasehold_core::sync::Mutex;
 use leasehold_core::{AttemptId, BackendError, BackendErrorKind};
 
-/// What tells an entry's key from the others of its queue: `<session>-<number>`, in hexadecimal digits.
+/// The suffix of an entry key: `<session>-<number>`, in hexadecimal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeySlot {
     /// The [revision](crate::session::key::SessionKey::revision) of the session's key.
@@ -33,7 +34,7 @@ impl fmt::Display for KeySlot {
     }
 }
 
-/// The text is not that of a [`KeySlot`].
+/// The error for an invalid [`KeySlot`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ParseSlotError;
 
@@ -44,7 +45,7 @@ impl FromStr for KeySlot {
         let (session, number) = text.split_once('-').ok_or(ParseSlotError)?;
         let number_of = |digits| u64::from_str_radix(digits, 16).map_err(|_| ParseSlotError);
         let slot = Self { session: number_of(session)?, number: number_of(number)? };
-        // As it is written, and no other way.
+        // Accept only the canonical form.
         if slot.to_string() == text { Ok(slot) } else { Err(ParseSlotError) }
     }
 }
@@ -64,9 +65,9 @@ struct PoolState {
 
 struct Allocation {
     slot: KeySlot,
-    /// The entry's, once it is known.
+    /// The entry's order, once known.
     order: Option<u64>,
-    /// Requests that were not answered, or not yet.
+    /// The number of requests without a reply so far.
     unanswered: usize,
 }
 
@@ -75,7 +76,7 @@ impl KeyPool {
         Self { session, state: Mutex::default() }
     }
 
-    /// The slot of an attempt, which gets one if it has none.
+    /// Returns the attempt's slot, and allocates it if necessary.
     pub(crate) fn allocate(&self, attempt: AttemptId) -> KeySlot {
         let mut state = self.state.lock();
         let PoolState { allocated, free, next } = &mut *state;
@@ -93,33 +94,32 @@ impl KeyPool {
         allocated.slot
     }
 
-    /// The slot of an attempt that has one, with its entry's order if that is known.
+    /// Returns the attempt's slot and, if known, its entry's order.
     pub(crate) fn get(&self, attempt: AttemptId) -> Option<(KeySlot, Option<u64>)> {
         let state = self.state.lock();
         state.allocated.get(&attempt).map(|allocated| (allocated.slot, allocated.order))
     }
 
-    /// Its entry was made.
     pub(crate) fn set_order(&self, attempt: AttemptId, order: u64) {
         if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt) {
             allocated.order = Some(order);
         }
     }
 
-    /// Makes a request that may create or remove the attempt's entry.
+    /// Runs a request that may create or delete the attempt's entry.
     pub(crate) async fn track_request<T>(
         &self,
         attempt: AttemptId,
         request: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
-        // Dropped from here on, it was not answered.
+        // Count first, so a cancelled request stays unanswered.
         let slot = self.state.lock().allocated.get_mut(&attempt).map(|allocated| {
             allocated.unanswered += 1;
             allocated.slot
         });
         let outcome = request.await;
         let is_answered = !matches!(&outcome, Err(error) if error.kind() == BackendErrorKind::Indeterminate);
-        // Another request may have ended the attempt meanwhile, and it may have begun again, with another slot.
+        // Meanwhile, the attempt may have released its slot and allocated a new slot.
         if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt)
             && is_answered
             && Some(allocated.slot) == slot
@@ -129,7 +129,8 @@ impl KeyPool {
         outcome
     }
 
-    /// The service says that there is no entry; one may come if a request went unanswered.
+    /// Releases the slot of an attempt without an entry, unless an unanswered request may still
+    /// create the entry.
     pub(crate) fn release_if_unused(&self, attempt: AttemptId) {
         let is_certain =
             self.state.lock().allocated.get(&attempt).is_some_and(|allocated| allocated.unanswered == 0);
@@ -138,7 +139,7 @@ impl KeyPool {
         }
     }
 
-    /// There is no entry, and there will be none.
+    /// Releases the slot. The entry must not exist, now or later.
     pub(crate) fn release(&self, attempt: AttemptId) {
         let mut state = self.state.lock();
         if let Some(allocated) = state.allocated.remove(&attempt)
@@ -173,10 +174,10 @@ mod tests {
         assert_eq!((number(c), key_pool.get(a)), (0, None));
         key_pool.track_request(c, async { error(BackendErrorKind::Indeterminate) }).await.unwrap_err();
         key_pool.release_if_unused(c);
-        assert_eq!(number(c), 0, "it may have an entry yet");
+        assert_eq!(number(c), 0, "the entry may still be created");
         key_pool.release(c);
         assert_eq!(number(ids.next()), 2);
-        // As when its caller goes.
+        // Simulate a cancelled caller.
         drop(
             tokio::time::timeout(
                 Duration::ZERO,
@@ -199,13 +200,13 @@ mod tests {
         }));
         assert!(tokio::time::timeout(Duration::ZERO, &mut early).await.is_err());
         key_pool.release(attempt);
-        assert_eq!(key_pool.allocate(attempt).number, 1, "what was asked may still arrive");
+        assert_eq!(key_pool.allocate(attempt).number, 1, "the first request may still arrive");
         let late = key_pool.track_request(attempt, std::future::pending::<Result<(), _>>());
         assert!(tokio::time::timeout(Duration::ZERO, late).await.is_err());
         response.send(()).unwrap();
         early.await.unwrap();
         key_pool.release(attempt);
-        assert_eq!(key_pool.allocate(attempt).number, 2, "nor was the second one answered by that");
+        assert_eq!(key_pool.allocate(attempt).number, 2, "the second request is still unanswered");
     }
 
     #[test]

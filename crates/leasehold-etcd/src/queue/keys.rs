@@ -1,18 +1,23 @@
 //! The layout of keys and values.
 //!
-//! The entries of one queue are laid out as ours, or as etcd's own client in Go does it.
+//! In the native layout:
 //!
-//! | | ours | [`EtcdV3`](leasehold_core::ClientLayout::EtcdV3) |
-//! |---|---|---|
-//! | an entry | `<path>/<slot>`, a key that its session [uses again](crate::queue::key_pool) | `<path>/<lease>-<attempt>`, the lease in hexadecimal digits |
-//! | its value | the attempt and the mode, a line feed, the value | the value |
-//! | what else counts as one | nothing | every key below the path, exclusive |
-//! | a tombstone | `<path>!<attempt>` | `<namespace>/!withdrawn/<attempt>` |
+//! - An entry is `<path>/<slot>`, a key that the session [reuses](crate::queue::key_pool).
+//! - Its value is the attempt, the mode, a line feed and the caller's value.
+//! - All other keys below the path are ignored.
+//! - A tombstone is `<path>!<attempt>`.
 //!
-//! The client in Go makes one key a session, `<path>/<lease>`, and so do `etcdctl` and the server's lock and election calls. All of them order what lies below
-//! the path by its create revision and look at no name. So an attempt of ours can have a key of its own, which says whose it is, and two
-//! tasks of one session exclude each other. These keys are not used again, so such a lock costs the server more with every acquisition of ours until its
-//! history is compacted.
+//! In the foreign layout [`EtcdV3`](leasehold_core::ClientLayout::EtcdV3) of etcd's Go client:
+//!
+//! - An entry is `<path>/<lease>-<attempt>`, with the lease in hexadecimal.
+//! - Its value is the caller's value.
+//! - Every key below the path counts as an exclusive entry.
+//! - A tombstone is `<namespace>/!withdrawn/<attempt>`.
+//!
+//! The Go client, `etcdctl` and the server's lock and election APIs create one key per session,
+//! `<path>/<lease>`. They sort keys by create revision and ignore the names. So leasehold can name
+//! a key after each attempt, and two tasks of the same session exclude each other. These keys are
+//! not reused, so each acquisition makes the lock more expensive until compaction.
 
 use etcd_client::KeyValue;
 use leasehold_core::{AttemptId, KeyPath, Kind, Mode, Namespace};
@@ -20,35 +25,34 @@ use leasehold_core::{AttemptId, KeyPath, Kind, Mode, Namespace};
 use crate::connection::listing::Listing;
 use crate::queue::key_pool::KeySlot;
 
-/// etcd's default limit for a request is 1.5 MiB; what else there is in one takes little.
+/// etcd's default request limit of 1.5 MiB, minus room for the rest of the request.
 pub(crate) const MAX_VALUE_BYTES: usize = 1_500_000;
 
-/// What all entries of a queue begin with.
 pub(crate) fn entry_prefix(queue: &KeyPath) -> String {
     format!("{queue}/")
 }
 
-/// The key of an entry in a queue whose entries begin with `prefix`.
 pub(crate) fn entry_key(prefix: &str, slot: KeySlot) -> String {
     format!("{prefix}{slot}")
 }
 
-/// What the tombstones of a queue begin with. `!` occurs in no [`KeyPath`] of ours, so none is another queue's key.
+/// Returns the prefix of a queue's tombstones. No native [`KeyPath`] contains `!`, so a tombstone
+/// cannot collide with a key of another queue.
 pub(crate) fn tombstone_prefix(queue: &KeyPath) -> String {
     format!("{queue}!")
 }
 
-/// What the tombstones of all queues in other clients' layouts begin with.
+/// Returns the tombstone prefix shared by all queues in foreign layouts.
 pub(crate) fn foreign_tombstone_prefix(namespace: &Namespace) -> String {
     format!("{}/!withdrawn/", namespace.as_str())
 }
 
-/// What tells that somebody waits in a queue for its turn alone, given what the queue's tombstones begin with.
+/// Returns the key of a queue's flag, given the tombstone prefix.
 pub(crate) fn notify_flag_key(tombstones: &str) -> String {
     format!("{tombstones}near")
 }
 
-/// What tells the session of that nonce that it is the turn of one of its entries, given the same.
+/// Returns a session's notification key, given the tombstone prefix.
 pub(crate) fn notification_key(tombstones: &str, nonce: u64) -> String {
     format!("{tombstones}turn-{nonce:016x}")
 }
@@ -58,49 +62,48 @@ pub(crate) fn session_key(namespace: &Namespace, lease: i64) -> String {
     format!("{}/!sessions/{lease:x}", namespace.as_str())
 }
 
-/// The end of the range of keys that begin with `prefix`, which ends with a slash.
+/// Returns the exclusive end of the key range under `prefix`, which ends with a slash.
 pub(crate) fn prefix_end(prefix: &str) -> String {
     let mut end = prefix.strip_suffix('/').unwrap_or(prefix).to_owned();
     end.push('0'); // what comes after '/'
     end
 }
 
-/// The slot that `key` has below `prefix`, if an entry can have that key.
+/// Returns the slot if `key` is an entry key under `prefix`.
 pub(crate) fn slot_of(prefix: &str, key: &[u8]) -> Option<KeySlot> {
     std::str::from_utf8(key.strip_prefix(prefix.as_bytes())?).ok()?.parse().ok()
 }
 
-/// The queue that `key` lies below, if it lies below one of this kind.
+/// Returns the queue of this kind that contains `key`, if any.
 pub(crate) fn queue_of(namespace: &Namespace, kind: Kind, key: &[u8]) -> Option<KeyPath> {
     let rest = key.strip_prefix(KeyPath::prefix(namespace, kind).as_bytes())?;
     let (name, _) = std::str::from_utf8(rest).ok()?.split_once('/')?;
     KeyPath::from_listing(namespace, kind, name)
 }
 
-/// The value of an entry's key.
+/// Encodes the stored value of an entry.
 pub(crate) fn encode(attempt: AttemptId, mode: Mode, value: &[u8]) -> Vec<u8> {
     let mut encoded = format!("{attempt} {mode}\n").into_bytes();
     encoded.extend_from_slice(value);
     encoded
 }
 
-/// Reads back what [`encode`] made.
+/// Decodes the output of [`encode`].
 pub(crate) fn decode(encoded: &[u8]) -> Option<(AttemptId, Mode, &[u8])> {
     let end = encoded.iter().position(|b| *b == b'\n')?;
     let (attempt, mode) = std::str::from_utf8(&encoded[..end]).ok()?.split_once(' ')?;
     Some((attempt.parse().ok()?, mode.parse().ok()?, &encoded[end + 1..]))
 }
 
-/// A revision as the contract counts them. etcd's are positive; anything else is not of a stored key.
+/// Converts a revision to the contract's type. A stored key always has a positive revision.
 pub(crate) fn revision(revision: i64) -> Option<u64> {
     u64::try_from(revision).ok().filter(|revision| *revision > 0)
 }
 
-/// An entry as it is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StoredEntry<'a> {
     pub(crate) attempt: AttemptId,
-    /// `None` in other clients' layouts.
+    /// `None` in foreign layouts.
     pub(crate) slot: Option<KeySlot>,
     pub(crate) mode: Mode,
     pub(crate) created: u64,
@@ -111,7 +114,7 @@ pub(crate) struct StoredEntry<'a> {
 /// The keys and values of one queue.
 #[derive(Debug, Clone)]
 pub(crate) struct Layout {
-    /// What all keys of the queue begin with.
+    /// The prefix of the entry keys.
     prefix: String,
     tombstone_prefix: String,
     is_foreign: bool,
@@ -120,7 +123,7 @@ pub(crate) struct Layout {
 impl Layout {
     pub(crate) fn of(namespace: &Namespace, queue: &KeyPath) -> Self {
         let is_foreign = queue.foreign_layout().is_some();
-        // An attempt withdraws from one queue alone, so that they can lie together.
+        // An attempt belongs to a single queue, so queues can share a tombstone prefix.
         let tombstones =
             if is_foreign { foreign_tombstone_prefix(namespace) } else { tombstone_prefix(queue) };
         Self { prefix: entry_prefix(queue), tombstone_prefix: tombstones, is_foreign }
@@ -134,12 +137,11 @@ impl Layout {
         &self.prefix
     }
 
-    /// The key of the entry that has this slot.
     pub(crate) fn entry_key(&self, slot: KeySlot) -> String {
         entry_key(&self.prefix, slot)
     }
 
-    /// In the other clients' layout, the key of an attempt of the session with this lease.
+    /// Returns an attempt's entry key in the foreign layout.
     pub(crate) fn foreign_entry_key(&self, lease: i64, attempt: AttemptId) -> String {
         format!("{}{lease:x}-{attempt}", self.prefix)
     }
@@ -148,7 +150,7 @@ impl Layout {
         format!("{}{attempt}", self.tombstone_prefix)
     }
 
-    /// See [`notify_flag_key`]. Other clients tell nobody, so there is none in their layouts.
+    /// See [`notify_flag_key`]. Unused in foreign layouts: other clients send no notifications.
     pub(crate) fn notify_flag_key(&self) -> String {
         notify_flag_key(&self.tombstone_prefix)
     }
@@ -158,12 +160,12 @@ impl Layout {
         notification_key(&self.tombstone_prefix, nonce)
     }
 
-    /// The value of an entry's key.
+    /// Encodes the stored value of an entry.
     pub(crate) fn encode(&self, attempt: AttemptId, mode: Mode, value: &[u8]) -> Vec<u8> {
         if self.is_foreign { value.to_vec() } else { encode(attempt, mode, value) }
     }
 
-    /// The attempt whose entry a key is; `None` for keys that are none's. A removed key has to be given as it was.
+    /// Returns the attempt if `kv` is an entry. For a deleted key, pass the previous value.
     pub(crate) fn attempt_of(&self, kv: &KeyValue) -> Option<AttemptId> {
         if self.is_foreign {
             self.foreign_attempt(kv.key(), kv.create_revision())
@@ -177,21 +179,21 @@ impl Layout {
         let own = || {
             let (lease, attempt) = std::str::from_utf8(below).ok()?.split_once('-')?;
             let number = i64::from_str_radix(lease, 16).ok()?;
-            // By its name alone, so that it stays the same whatever somebody else puts into it.
+            // Use only the name, because another client may overwrite the value.
             if format!("{number:x}") == lease { attempt.parse().ok() } else { None }
         };
         let created = revision(created)?;
         Some(own().unwrap_or_else(|| AttemptId::for_foreign_entry(key, created)))
     }
 
-    /// The entries of a listing, in order.
+    /// Returns the entries of a listing, in queue order.
     pub(crate) fn entries<'a>(&self, listing: &'a Listing) -> Vec<StoredEntry<'a>> {
         let mut entries: Vec<_> = listing.kvs.iter().filter_map(|kv| self.read(kv)).collect();
         entries.sort_by_key(|entry| (entry.created, entry.attempt));
         entries
     }
 
-    /// `None` for keys that are no entries.
+    /// Returns `None` if the key is not an entry.
     pub(crate) fn read<'a>(&self, kv: &'a KeyValue) -> Option<StoredEntry<'a>> {
         let (slot, (attempt, mode, value)) = if self.is_foreign {
             let attempt = self.foreign_attempt(kv.key(), kv.create_revision())?;
@@ -254,7 +256,7 @@ mod tests {
             !within(&entry_key(&entry_prefix(&path("a0")), SLOT))
                 && !within(&entry_key(&entry_prefix(&path("a-")), SLOT))
         );
-        assert_eq!(prefix_end("a//"), "a/0", "of a path that ends with a slash itself");
+        assert_eq!(prefix_end("a//"), "a/0", "the path itself ends with a slash");
     }
 
     #[test]
@@ -286,7 +288,8 @@ mod tests {
         let odd = [format!("/app/lock/7F-{attempt}"), format!("/app/lock/07f-{attempt}"), format!("{own}/x")];
         let others = ["/app/lock/7f", "/app/lock/", "/app/lock/a/b", "/app/lock/7f-"].into_iter();
         let others: Vec<&str> = others.chain(odd.iter().map(String::as_str)).collect();
-        let seen: HashSet<_> = others.iter().map(|key| read(key, 5).expect("it counts")).collect();
+        let seen: HashSet<_> =
+            others.iter().map(|key| read(key, 5).expect("every key is an entry")).collect();
         assert!(seen.len() == others.len() && !seen.contains(&attempt));
         assert_ne!(read("/app/lock/7f", 5), read("/app/lock/7f", 9), "another lock of one session");
         assert_eq!(read("/app/locks/7f", 5), None);

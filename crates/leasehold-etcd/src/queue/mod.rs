@@ -31,17 +31,17 @@ use crate::session::SessionContext;
 
 pub(crate) struct EtcdQueue {
     pub(crate) context: Arc<SessionContext>,
-    /// All handles of the queue share it, and the next one.
+    /// Shared by all handles of the queue, like `head_waiters`.
     pub(crate) replica_task: Arc<QueueReplicaTask>,
     pub(crate) head_waiters: Arc<HeadWaiters>,
     wait_mode: Mutex<WaitMode>,
     _handle: Arc<()>,
 }
 
-/// Where an entry is.
+/// The location of an entry.
 pub(crate) struct EntryKey {
     pub(crate) key: Vec<u8>,
-    /// The entry's order, if the key can be another one's.
+    /// The entry's order, if another entry may reuse the key.
     pub(crate) created: Option<u64>,
 }
 
@@ -50,7 +50,7 @@ impl EntryKey {
         Self { key: kv.key().to_vec(), created: keys::revision(kv.create_revision()) }
     }
 
-    /// Says that the entry is there.
+    /// Returns the condition that the entry exists.
     pub(crate) fn exists(&self) -> Compare {
         match self.created {
             Some(created) => notification::created_at(self.key.as_slice(), created),
@@ -58,20 +58,20 @@ impl EntryKey {
         }
     }
 
-    /// Whether that is the entry, by what was found under its key.
+    /// Returns `true` if `found`, read from this key, is the same entry.
     pub(crate) fn matches(&self, found: &KeyValue) -> bool {
         self.created.is_none() || self.created == keys::revision(found.create_revision())
     }
 }
 
-/// What a handle has made entries of. One has one entry in its life, but for tests.
+/// The way a handle's entries wait. Outside of tests, a handle creates only one entry.
 #[derive(Debug, Clone, Copy, Default)]
 enum WaitMode {
     #[default]
     Undecided,
-    /// One, which waits for its turn alone.
+    /// The handle's only entry waits for a notification.
     Notification(AttemptId),
-    /// Others, which are seen in the copy.
+    /// The entries use the replica.
     Replica,
 }
 
@@ -94,7 +94,7 @@ impl EtcdQueue {
         self.replica_task.source().layout()
     }
 
-    /// The key of an attempt, given that this session makes its entry.
+    /// Returns the key for an entry of this session, and allocates a slot if necessary.
     pub(crate) fn new_key(&self, attempt: AttemptId) -> String {
         match self.layout().is_foreign() {
             true => self.layout().foreign_entry_key(self.context.lease.id, attempt),
@@ -102,7 +102,7 @@ impl EtcdQueue {
         }
     }
 
-    /// Whether an entry of that attempt can wait for its turn alone.
+    /// Selects the wait mode. Returns `true` if the attempt can wait for a notification.
     pub(crate) fn try_use_notification(&self, attempt: AttemptId, mode: Mode) -> bool {
         let mut wait_mode = self.wait_mode.lock();
         let may_wait = match *wait_mode {
@@ -115,14 +115,13 @@ impl EtcdQueue {
         may_wait
     }
 
-    /// Its entry does not wait for its turn alone.
     pub(crate) fn use_replica(&self) {
         *self.wait_mode.lock() = WaitMode::Replica;
     }
 
-    /// How many entries of the queue are copied rather than waited in.
+    /// Returns the maximum queue length for using a replica.
     pub(crate) fn replica_limit(&self) -> usize {
-        // All handles of this session share the copy.
+        // All handles of this session share the replica.
         self.context.replica_limit.saturating_mul(self.head_waiters.handle_count())
     }
 
@@ -144,13 +143,13 @@ impl EtcdQueue {
         self.context.txn(what, Some(self.layout().prefix()), conditions, then, otherwise).await
     }
 
-    /// The error of what was to be done to an entry that is not there.
+    /// Removes the entry from the replica and returns a `NoEntry` error.
     fn on_missing_entry(&self, what: &str, attempt: AttemptId) -> BackendError {
         self.replica_task.replica().remove_entry(attempt);
-        BackendError::new(BackendErrorKind::NoEntry, format!("{what}: there is none"))
+        BackendError::new(BackendErrorKind::NoEntry, format!("{what}: the entry does not exist"))
     }
 
-    /// A look, within the time that a request has.
+    /// Applies the request timeout to a read.
     async fn read_with_timeout(
         &self,
         look: impl Future<Output = Result<(), BackendError>>,
@@ -158,15 +157,14 @@ impl EtcdQueue {
         let limit = self.context.connection.request_timeout();
         timeout(limit, look).await.unwrap_or_else(|_| {
             let endpoint = self.context.connection.endpoint();
-            let message = format!("look at a queue: etcd at {endpoint} did not show it within {limit:?}");
+            let message = format!("read of a queue: etcd at {endpoint} did not answer within {limit:?}");
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })
     }
 
-    /// Removes the entry.
     async fn delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
         if let Some(own) = own_entry_key(&self.context, self.layout(), attempt) {
-            // As long as the attempt is known, the key is its alone.
+            // The key is not reused while the attempt has its slot.
             let own = EntryKey { created: None, ..own };
             let removed = delete_entry::delete_entry(self, attempt, own, &[]).await?;
             if removed.0 || !self.layout().is_foreign() {
@@ -176,7 +174,7 @@ impl EtcdQueue {
         self.find_and_delete(attempt).await
     }
 
-    /// Removes an entry that this session did not make.
+    /// Deletes an entry of another session.
     async fn find_and_delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
         match find_entry(&self.context, self.layout(), WITHDRAW, attempt).await? {
             Some(other) => delete_entry::delete_entry(self, attempt, EntryKey::of(&other), &[]).await,
@@ -184,8 +182,8 @@ impl EtcdQueue {
         }
     }
 
-    /// Removes the entry and leaves a tombstone that the attempt's enqueue looks for. If the lease is gone, etcd refuses the
-    /// transaction, and the enqueue too.
+    /// Deletes the entry and writes a tombstone, which blocks a late enqueue. If the lease has
+    /// ended, etcd rejects both this transaction and the enqueue.
     async fn delete_with_tombstone(
         &self,
         attempt: AttemptId,
@@ -199,7 +197,8 @@ impl EtcdQueue {
     }
 }
 
-/// Where the entry of an attempt is, if this session made it; in other clients' layouts, if it did.
+/// Returns the entry's key if the attempt belongs to this session. In foreign layouts, ownership is
+/// assumed.
 fn own_entry_key(context: &SessionContext, layout: &Layout, attempt: AttemptId) -> Option<EntryKey> {
     if layout.is_foreign() {
         return Some(EntryKey {
@@ -211,7 +210,7 @@ fn own_entry_key(context: &SessionContext, layout: &Layout, attempt: AttemptId) 
     Some(EntryKey { key: layout.entry_key(slot).into(), created })
 }
 
-/// The entry of an attempt, by a look at the queue.
+/// Lists the queue to find an attempt's entry.
 async fn find_entry(
     context: &SessionContext,
     layout: &Layout,
@@ -222,7 +221,7 @@ async fn find_entry(
     Ok(listing.kvs.into_iter().find(|kv| layout.attempt_of(kv) == Some(attempt)))
 }
 
-/// Where the entry of an attempt is; `None` if there is none.
+/// Returns the key of an attempt's entry, or `None` if there is no entry.
 pub(crate) async fn locate_entry(
     context: &SessionContext,
     layout: &Layout,
@@ -256,7 +255,7 @@ impl Queue for EtcdQueue {
     }
 
     async fn changed(&self, interest: WatchTarget) -> Result<(), BackendError> {
-        // A holder that watches its own entry can hear of its end later.
+        // A holder that watches its own entry tolerates a late event, and needs no health checks.
         let is_own = matches!(interest, WatchTarget::Entry { attempt, .. } if self.context.key_pool.get(attempt).is_some());
         let _listening = (!is_own).then(|| self.context.connection.register_listener());
         self.replica_task.handle().changed(interest).await
@@ -287,7 +286,7 @@ impl Queue for EtcdQueue {
         let limit = self.context.connection.request_timeout();
         let is_own = own_entry_key(&self.context, self.layout(), attempt).is_some();
         if certainty == EnqueueStatus::Unknown {
-            // Whose enqueue may come yet has a key by now.
+            // The enqueue may still arrive, so make sure that the attempt has a key.
             self.new_key(attempt);
         }
         let removed = timeout(limit, async {
@@ -296,9 +295,12 @@ impl Queue for EtcdQueue {
                 EnqueueStatus::Unknown => self.delete_with_tombstone(attempt, is_own).await,
             }
         });
-        // Whatever was under way may have been applied.
+        // A pending request may have been applied.
         let late = || {
-            BackendError::new(BackendErrorKind::Indeterminate, format!("{WITHDRAW}: not within {limit:?}"))
+            BackendError::new(
+                BackendErrorKind::Indeterminate,
+                format!("{WITHDRAW}: no reply within {limit:?}"),
+            )
         };
         let removed = async { removed.await.unwrap_or_else(|_| Err(late())) };
         let (deleted, revision) = self.context.key_pool.track_request(attempt, removed).await?;
@@ -321,7 +323,7 @@ impl Queue for EtcdQueue {
         };
         let mut conditions = vec![key.exists()];
         if let Some(version) = change.if_version {
-            // A version beyond etcd's numbers is no entry's.
+            // A version outside etcd's range matches no entry.
             let version = i64::try_from(version).unwrap_or(-1);
             conditions.push(Compare::mod_revision(key.key.as_slice(), CompareOp::Equal, version));
         }
@@ -343,7 +345,8 @@ impl Queue for EtcdQueue {
                 if layout.is_foreign()
                     && find_entry(&self.context, layout, WHAT, change.attempt).await?.is_some()
                 {
-                    let message = format!("{WHAT}: in another client's layout only its maker changes it");
+                    let message =
+                        format!("{WHAT}: in another client's layout only the owner can change an entry");
                     return Err(BackendError::new(BackendErrorKind::Unsupported, message));
                 }
                 Err(self.on_missing_entry(WHAT, change.attempt))

@@ -1,4 +1,4 @@
-//! Where the copies of queues and registers come from: watches over their keys, and listings.
+//! The watches and listings that feed the replicas of queues and registers.
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ use crate::queue::keys::{self, Layout, StoredEntry};
 pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
 pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 
-/// What all copies of a session come over.
+/// The resources shared by all replicas of a session.
 #[derive(Clone)]
 pub(crate) struct ReplicaContext {
     pub(crate) connection: Arc<Connection>,
     pub(crate) watch_mux: WatchMux,
-    /// The session closes.
+    /// Cancelled when the session closes.
     pub(crate) closing: CancellationToken,
 }
 
@@ -34,7 +34,7 @@ impl ReplicaContext {
         ReplicaTask::new(entries, self.closing.clone())
     }
 
-    /// The replica of a register, or of a session's key.
+    /// Creates the replica of a register or of the session key.
     pub(crate) fn register(&self, key: &str) -> RegisterReplicaTask {
         let register = RegisterSource { replica_context: self.clone(), key: key.to_owned() };
         ReplicaTask::new(register, self.closing.clone())
@@ -48,13 +48,12 @@ pub(crate) struct QueueSource {
 }
 
 impl QueueSource {
-    /// How the queue is laid out.
     pub(crate) fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// The changes of these events. Where a key was removed and nobody knows any more whose it was, because the history was compacted
-    /// meanwhile, they are as good as a gap, after which the queue is listed anew.
+    /// Converts events to entry changes. Returns `Resync` if a compaction has removed the previous
+    /// value of a deleted key, because the attempt is then unknown.
     fn changes(&self, events: &[Event]) -> WatchEvent<Vec<EntryChange>> {
         let mut changes = Vec::new();
         for event in events {
@@ -66,7 +65,7 @@ impl QueueSource {
         WatchEvent::Changed(changes)
     }
 
-    /// `None` if it is none of an entry.
+    /// Returns `None` if the event does not affect an entry.
     fn change(&self, event: &Event) -> Result<Option<EntryChange>, KeyHistoryLost> {
         let Some(kv) = event.kv() else { return Ok(None) };
         if event.event_type() == EventType::Put
@@ -74,10 +73,10 @@ impl QueueSource {
         {
             return Ok(Some(EntryChange::Put(entry.into())));
         }
-        // A removal, which shows the key alone, or an entry that is not of our making any more.
+        // The key was deleted or has an invalid value. Only the previous value names the attempt.
         let gone = match event.prev_kv() {
             Some(before) => before,
-            // Somebody else's, that was not there before.
+            // A new key, not created by leasehold.
             None if kv.version() == 1 => return Ok(None),
             None => return Err(KeyHistoryLost),
         };
@@ -86,7 +85,7 @@ impl QueueSource {
     }
 }
 
-/// A removal of which nothing is left but the key.
+/// The error for an event without the key's previous value.
 struct KeyHistoryLost;
 
 impl ReplicaSource for QueueSource {
@@ -156,7 +155,7 @@ impl ReplicaSource for RegisterSource {
 fn register_change(event: &Event) -> Option<RegisterState> {
     let kv = event.kv()?;
     let revision = keys::revision(kv.mod_revision())?;
-    // A removal shows the key alone.
+    // A deletion event has only the key.
     let version = if kv.version() > 0 { revision } else { 0 };
     Some(RegisterState { version, revision })
 }

@@ -1,9 +1,11 @@
 //! The key of a session, which shows whether its lease exists.
 //!
-//! Every session has a key of its own, attached to its lease. etcd can acknowledge the renewal of a lease that was revoked (issue
-//! 20590), so each renewal also reads this key. A watch over it tells the session of its end.
+//! The key is attached to the session's lease. etcd can confirm the renewal of a revoked lease
+//! (issue 20590), so each renewal also reads this key. A watch on the key detects the end of the
+//! session.
 //!
-//! The revision of its creation is the session's number in the keys of its entries ([`slots`](crate::queue::key_pool)): no two sessions share it.
+//! The key's create revision is unique, and identifies the session in its entry keys
+//! ([`key_pool`](crate::queue::key_pool)).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,12 +36,12 @@ impl SessionKey {
     ) -> Result<Self, BackendError> {
         const WHAT: &str = "opening of a session";
         let key = keys::session_key(namespace, lease);
-        // Created once, also if the request is repeated.
+        // The condition makes retries idempotent.
         let txn = Txn::new()
             .when([Compare::create_revision(key.as_str(), CompareOp::Equal, 0)])
             .and_then([TxnOp::put(key.as_str(), "", Some(PutOptions::new().with_lease(lease)))])
             .or_else([TxnOp::get(key.as_str(), None)]);
-        // A key whose creation went unanswered ends with the lease.
+        // If the reply is lost, the key expires with the lease.
         let response = connection
             .call_within(limit, WHAT, |server| {
                 let (mut kv, txn) = (server.kv.clone(), txn.clone());
@@ -63,7 +65,7 @@ impl SessionKey {
         self.revision
     }
 
-    /// Reads the key; the answer has none if the session has ended.
+    /// Reads the key. The reply is empty if the session has ended.
     pub(crate) async fn read(&self, server: &ServerConnection) -> Result<GetResponse, Error> {
         server.kv.clone().get(&*self.key, Some(GetOptions::new().with_keys_only())).await
     }

@@ -1,32 +1,37 @@
-//! A session: a lease and what is tied to it.
+//! Sessions, implemented as leases.
 //!
 //! # Implementation
 //!
-//! [`EtcdSession`] owns three [tasks](SessionTasks): the renewals of the lease, the watch over the session's key, and the watch multiplexer. They end when the session is
-//! closed, dropped or lost. Then each waiter gets an error. Queues and registers hold what they need of the session in a [`SessionContext`], not the session: a
-//! handle that outlives it neither renews it nor keeps its tasks. Each queue and each watched register has one copy, found by
-//! its path as long as somebody holds it.
-//!
-//! `close` ends the liveness first, so that nobody believes in a lock that the revocation is about to give away,
-//! and then revokes the lease. If it is dropped meanwhile, the lease ends by itself.
+//! 1. [`EtcdSession`] owns three [tasks](SessionTasks): the renewal loop, the watch on the session
+//!    key, and the watch multiplexer. They end when the session is closed, dropped or lost. Each
+//!    waiter then gets an error.
+//! 2. Queues and registers use a [`SessionContext`] instead of the session. So a handle that
+//!    outlives the session keeps neither the lease nor the tasks alive.
+//! 3. Each queue and each watched register has a single replica, cached by path while in use.
+//! 4. `close` ends the liveness before revoking the lease, so no holder considers a revoked lock
+//!    held. If `close` is cancelled, the lease expires.
 //!
 //! # Renewals
 //!
 //! One task per session runs the core's [`keep_renewed`] loop.
 //!
-//! 1. A renewal is a keep-alive and a read of the [session's key](key), over the same connection. It counts when both are answered.
-//! 2. If etcd does not know the lease or the key, the session is over.
-//! 3. When the [`Connection`] moves to another endpoint, a renewal is due at once.
-//! 4. A leader renews a lease only if it applies its committed entries within a second (`waitAppliedIndex` in etcd's source). With a slow
-//!    disk, it does so only at short moments. So an unanswered renewal is [sent again often](Lease::resend_interval).
-//! 5. Such a leader refuses its own clients earlier than the clients of its followers, and it still answers reads. A failover would take too long.
-//!    So a slow renewal [also goes to another endpoint](Connection::call_hedged), if the configuration names one.
-//! 6. An answer ends all earlier renewals, with an error that the loop ignores. They could not extend the session, but could still cause a failover.
+//! 1. A renewal is a keep-alive and a read of the [session key](key), over the same connection.
+//!    Both must succeed.
+//! 2. If etcd does not know the lease or the key, the session has ended.
+//! 3. When the [`Connection`] fails over, a renewal is sent immediately.
+//! 4. A leader renews a lease only if it applies its committed entries within a second
+//!    (`waitAppliedIndex` in etcd's source). With a slow disk, this succeeds only during short
+//!    periods. So an unanswered renewal is [resent often](Lease::resend_interval).
+//! 5. Such a leader rejects its own clients earlier than the clients of its followers, but still
+//!    serves reads. A failover would take too long. So a slow renewal [also goes to another
+//!    endpoint](Connection::call_hedged), if several are configured.
+//! 6. A reply ends all earlier renewals, with an error that the loop ignores. They could not extend
+//!    the session, but could still cause a failover.
 //!
-//! Every renewal has a stream to itself, so that an answer belongs to the request whose time it is counted from.
+//! Each renewal has its own stream, so a reply is always matched with the right send time.
 //!
-//! The task is dropped with the session's other tasks. A renewal that was on its way then may still prolong the lease
-//! by its TTL, unless it was revoked.
+//! After the task is dropped, a pending renewal may still extend the lease by its TTL, unless the
+//! lease was revoked.
 
 pub(crate) mod key;
 
@@ -56,7 +61,7 @@ use crate::queue::keys::{self, Layout};
 use crate::queue::replica_source::{QueueReplicaTask, RegisterReplicaTask, ReplicaContext};
 use crate::register;
 
-/// What the queues of a session share.
+/// The state shared by a session's queues.
 pub(crate) struct SessionContext {
     pub(crate) connection: Arc<Connection>,
     pub(crate) batcher: Arc<TxnBatcher>,
@@ -65,15 +70,16 @@ pub(crate) struct SessionContext {
     pub(crate) key: SessionKey,
     pub(crate) key_pool: KeyPool,
     pub(crate) namespace: Namespace,
-    /// How many entries for each of the session's own a queue may have to be copied; beyond that its entries wait for their turn alone.
+    /// The maximum queue length for using a replica, per entry of this session.
     pub(crate) replica_limit: usize,
 }
 
 impl SessionContext {
-    /// Carries out a transaction that concerns this queue alone, or a register.
+    /// Runs a transaction on a single queue, or on a register if `queue` is `None`.
     ///
     /// # Errors
-    /// `SessionLost` if it writes a key of the session's lease, which etcd does not know any more.
+    /// `SessionLost` if the transaction attaches a key to the session's lease, and the lease has
+    /// ended.
     pub(crate) async fn txn(
         &self,
         what: &'static str,
@@ -86,7 +92,7 @@ impl SessionContext {
         self.end_session_if_lost(self.batcher.transact(what, queue, txn).await)
     }
 
-    /// An operation's outcome; that the service does not know the session any more is told to everybody.
+    /// Ends the liveness if `outcome` is a `SessionLost` error.
     pub(crate) fn end_session_if_lost<T>(&self, outcome: Result<T, BackendError>) -> Result<T, BackendError> {
         if let Err(error) = &outcome
             && error.kind() == BackendErrorKind::SessionLost
@@ -107,7 +113,7 @@ pub(crate) struct EtcdSession {
 }
 
 impl EtcdSession {
-    /// Starts the tasks of a session whose lease was granted.
+    /// Starts the session's tasks after the lease was granted.
     pub(crate) fn start(context: SessionContext) -> Self {
         let SessionContext { connection, lease, liveness, key, .. } = &context;
         let tasks = SessionTasks::new(liveness);
@@ -129,11 +135,11 @@ impl EtcdSession {
     }
 }
 
-/// Ends the liveness once the session's key is gone.
+/// Ends the liveness when the session key is deleted.
 async fn watch_session_key(key: Arc<RegisterReplicaTask>, revision: u64, liveness: Arc<LivenessCell>) {
     match key.handle().changed(revision).await {
         Ok(0) => liveness.end(LossReason::SessionEnded),
-        // Written by hand, or not to be watched: the renewals find out.
+        // The key was overwritten manually, or the watch failed. Rely on the renewals.
         _ => std::future::pending().await,
     }
 }
@@ -174,7 +180,7 @@ impl Session for EtcdSession {
                 paths.push(path);
             }
         }
-        // By keys, `a/…` comes after `a-/…`; by their text, `a` comes first.
+        // Key order differs from path order: `a/…` sorts after `a-/…`, but `a` before `a-`.
         paths.sort();
         paths.dedup();
         Ok(paths)
@@ -204,7 +210,7 @@ impl Session for EtcdSession {
         self.context.liveness.end(LossReason::ShutDown);
         self.tasks.closing().cancel();
         let limit = self.context.connection.request_timeout();
-        // What is not revoked within it ends by itself.
+        // After a timeout, the lease is left to expire.
         let _ = timeout(limit, self.context.lease.revoke(&self.context.connection)).await;
     }
 }
@@ -217,7 +223,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// Asks for a lease of `ttl`, rounded up to whole seconds. The service may grant a longer one.
+    /// Requests a lease of `ttl`, rounded up to whole seconds. etcd may grant a longer TTL.
     pub(crate) async fn grant(
         connection: &Connection,
         ttl: Duration,
@@ -226,7 +232,7 @@ impl Lease {
     ) -> Result<(Self, Arc<LivenessCell>), BackendError> {
         let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)).max(1);
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
-        // A lease whose grant went unanswered ends by itself.
+        // If the reply is lost, the unused lease expires.
         let (sent_at, granted) = connection
             .call_within(limit, "opening of a session", |server| {
                 let mut client = server.lease.clone();
@@ -277,7 +283,8 @@ impl Lease {
         }
     }
 
-    /// Returns 500 ms at the default TTL, as in etcd's Go client. It grows with the TTL, which limits the number of open renewals.
+    /// Returns 500 ms at the default TTL, as in etcd's Go client. The interval grows with the TTL,
+    /// which limits the number of pending renewals.
     fn resend_interval(&self) -> Duration {
         (self.ttl / 30).max(Duration::from_millis(500)).min(renewal_timeout(self.ttl))
     }
@@ -290,7 +297,7 @@ impl Lease {
     ) -> Result<Option<LossReason>, BackendError> {
         // Long enough for the connection to leave a silent endpoint first.
         let hedge_after = (self.ttl / 15).max(Duration::from_secs(1));
-        // An answer that takes longer than the TTL cannot extend the session.
+        // A reply that takes longer than the TTL cannot extend the session.
         let renewal = connection.call_hedged(self.ttl, hedge_after, "renewal", |server| {
             let (server, mut leases) = (server.clone(), server.lease.clone());
             async move {
@@ -303,7 +310,7 @@ impl Lease {
         Ok((!is_alive).then_some(LossReason::SessionEnded))
     }
 
-    /// Ends the lease and everything tied to it. Tries until it is done, or the future is dropped.
+    /// Revokes the lease, which deletes its keys. Retries transient errors until cancelled.
     pub(crate) async fn revoke(self, connection: &Connection) {
         let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
         loop {
@@ -315,18 +322,18 @@ impl Lease {
                 .await;
             match revoked {
                 Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
-                // Revoked, or unknown, or we may not: nothing is left to do.
+                // The lease is revoked or unknown, or permission is denied.
                 _ => return,
             }
         }
     }
 }
 
-/// Whether there is such a lease, by the answer to a renewal.
+/// Returns `true` if the keep-alive reply shows that the lease exists.
 fn is_renewed<T>(response: Result<T, Error>) -> Result<bool, Error> {
     match response {
         Ok(_) => Ok(true),
-        // By this the client says that there is no such lease, and nothing else.
+        // The client returns this error only for an unknown lease.
         Err(Error::LeaseKeepAliveError(_)) => Ok(false),
         Err(error) => Err(error),
     }

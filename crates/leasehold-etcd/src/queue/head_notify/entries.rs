@@ -1,4 +1,4 @@
-//! What is known of the entries of one session that wait for their turn alone in one queue.
+//! The state of a session's entries that wait for a notification in a queue.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,36 +16,36 @@ pub(super) struct WaiterTable {
     pub(super) waiters: Waiters<AttemptId>,
     pub(super) running: bool,
     pub(super) last_used: Option<Instant>,
-    /// The newest revision of the session's key that is known; zero if there is none.
+    /// The newest known revision of the notification key, or zero if the key does not exist.
     pub(super) key_revision: i64,
     pub(super) failure: Option<BackendError>,
 }
 
-/// An entry of this session, or what may become one.
+/// An existing or pending entry of this session.
 pub(super) struct WaitingEntry {
     pub(super) slot: KeySlot,
-    /// Zero before the enqueue is answered.
+    /// Zero until the enqueue reply arrives.
     pub(super) order: u64,
     pub(super) version: u64,
     pub(super) mode: Mode,
     pub(super) predecessor: Predecessor,
-    /// A turn may have been missed since the enqueue was sent.
+    /// `true` if the watch opened or reopened while the enqueue was pending.
     pub(super) may_have_missed_notification: bool,
 }
 
 pub(super) enum Predecessor {
-    /// To be looked up.
+    /// A listing is needed.
     Unknown,
-    /// Somebody who was ahead; he may have left, and others may be between.
+    /// Some earlier entry. It may be deleted, and need not be the direct predecessor.
     Approximate(Contender),
-    /// The one next ahead, by a look, and its slot.
+    /// The direct predecessor according to a listing, and its slot.
     Exact(Contender, KeySlot),
-    /// Nobody any more, and who comes behind.
+    /// No predecessor is left. Contains the successors.
     AtHead(Vec<EntryRef>),
 }
 
 impl Predecessor {
-    /// Whether that one is believed to be ahead.
+    /// Returns `true` if `attempt` is the recorded predecessor.
     pub(super) fn is(&self, attempt: AttemptId) -> bool {
         match self {
             Self::Approximate(ahead) | Self::Exact(ahead, _) => ahead.attempt == attempt,
@@ -69,12 +69,12 @@ impl WaiterTable {
         }
     }
 
-    /// The revision of the newest entry of this session.
+    /// Returns the create revision of this session's newest entry.
     pub(super) fn newest_order(&self) -> u64 {
         self.entries.values().map(|own| own.order).max().unwrap_or_default()
     }
 
-    /// Takes over a look at the whole queue, as of a revision.
+    /// Applies a listing of the whole queue at `revision`.
     pub(super) fn apply_listing(
         &mut self,
         revision: u64,
@@ -109,7 +109,7 @@ impl WaiterTable {
         }
     }
 
-    /// Turns may have been missed.
+    /// Makes all waiters list the queue again, because notifications may have been missed.
     pub(super) fn invalidate_predecessors(&mut self, wake_list: &mut WakeList) {
         for (attempt, own) in &mut self.entries {
             own.may_have_missed_notification |= own.order == 0;
@@ -120,7 +120,7 @@ impl WaiterTable {
         }
     }
 
-    /// Whether it concerned an entry that is here.
+    /// Returns `true` if the notification is for an entry in this table.
     pub(super) fn apply_notification(
         &mut self,
         notification: HeadNotification,

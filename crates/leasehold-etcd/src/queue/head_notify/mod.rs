@@ -1,34 +1,56 @@
-//! Waiting in a long queue for one's turn alone.
+//! Direct notification of the waiter that reaches the head of a long queue.
 //!
-//! A copy of a queue hears of everything that happens in it. Where many sessions wait, each handoff then costs the service two events a
-//! session, of which one concerns somebody. So beyond [`EtcdConfig::copies_up_to`](crate::EtcdConfig) entries for each of its own a session does
-//! not copy the queue, and gives up a copy that it has. It has one key there, is told by it of its turn, and watches nothing else.
+//! A replica receives every change of its queue. So each handoff costs two events per waiting
+//! session, although only one waiter is affected. Above the limit
+//! [`EtcdConfig::copies_up_to`](crate::EtcdConfig), a session drops its replica and watches only
+//! its notification key.
 //!
-//! **What it gives.** Side by side on a machine with two cores, the lock changes hands 1.4 times as often among 8 sessions as with copies alone, 3.4 times
-//! among 32, and 11 times among 128. Measured on 2026-12-23 by `leasehold-bench run etcd`, the copies with `copies_up_to(1_000_000)`.
+//! **Benefit.** On a machine with two cores, handoffs are 1.4 times as frequent as with replicas
+//! for 8 sessions, 3.4 times for 32, and 11 times for 128. Measured on 2026-12-23 with
+//! `leasehold-bench run etcd`, using `copies_up_to(1_000_000)` for the replicas.
 //!
 //! # Implementation
 //!
-//! **Keys.** `<path>!turn-<nonce>` is a session's, by the nonce of its attempts. Whoever leaves the queue's head puts there, in the transaction
-//! that removes his entry, whose turn it is and who comes behind ([`HeadNotification`](crate::queue::head_notify::notification::HeadNotification)). `<path>!near` is the *mark*: it is there as long as somebody may wait so,
-//! and whoever leaves a queue without it need tell nobody ([`crate::queue::delete_entry`]). Both are attached to leases.
+//! **Keys.** Both keys are attached to leases.
 //!
-//! **What makes a turn true.** It says that at its revision the entry exists and nobody is ahead of it: the transaction compared its create revision,
-//! whoever sent it was at the head, which he left by the same transaction, and nobody was between the two, as a listing had
-//! shown, later than which nobody can come between. What was true once stays so as long as the entry does. So a turn is as good as
-//! a look at the whole queue; that the entry is removed later is told to its owner as it is to any.
+//! - `<path>!turn-<nonce>` is the *notification key* of the session with this nonce. The
+//!   transaction that deletes the head writes a
+//!   [`HeadNotification`](crate::queue::head_notify::notification::HeadNotification) to the key of
+//!   the successor's session.
+//! - `<path>!near` is the *flag*, which exists while any waiter may expect a notification. Without
+//!   the flag, a deletion sends no notification ([`crate::queue::delete_entry`]).
 //!
-//! **Who wakes whom.** A waiter knows of somebody who was ahead of it, and is woken by its turn. Whoever leaves the queue in another way
-//! (dead, removed by others, or giving up just when his turn comes) tells nobody. So a waiter that hears nothing for [`NOTIFICATION_TIMEOUT`] looks who is
-//! [next ahead](Predecessor::Exact), and if it hears nothing for as long again, watches that entry by itself; its own likewise. When the one ahead is gone, it
-//! looks who is ahead now ([`Predecessor::Unknown`]). A turn that comes when its entry has
-//! left is passed on. When the watch over the session's key was broken, turns may have been missed, and all look again.
+//! **Safety.** A notification proves that the entry is the head, just as a full listing would:
 //!
-//! **Order.** A turn may come before the answer to the enqueue. The attempt is known here before that is sent, and [`Predecessor::AtHead`] is never taken back. The watch
-//! may open later than the entry is made: all that was missed shows in the look that follows the opening.
+//! 1. The entry exists at the notification's revision, because the transaction compared its create
+//!    revision.
+//! 2. The sender was the head, and the same transaction deleted the sender's entry.
+//! 3. A listing showed no entry between the two, and new entries are only appended.
+//! 4. The entry stays the head until its deletion, which the owner detects in the usual way.
 //!
-//! **At each await.** [`HeadWaiters::visit_contenders`] and [`HeadWaiters::changed`] leave nothing behind; their registrations fall with them. The task that follows the key ends
-//! with the session, or some seconds after the last entry has gone ([`notification_key`]). `running` and its beginning and end change under the lock.
+//! **Liveness.** A waiter knows some earlier entry, and is normally woken by a notification.
+//!
+//! 1. A contender sends no notification if it crashes, if another client deletes its entry, or if
+//!    it withdraws just when reaching the head.
+//! 2. So after [`NOTIFICATION_TIMEOUT`], a waiter looks up its [direct
+//!    predecessor](Predecessor::Exact). After a second timeout, the waiter watches the
+//!    predecessor's entry. Its own entry is also watched after a timeout.
+//! 3. When the predecessor is deleted, the waiter lists the queue again ([`Predecessor::Unknown`]).
+//! 4. A notification for a withdrawn entry is forwarded to the new head.
+//! 5. When the watch on the notification key reopens, notifications may have been missed. All
+//!    waiters then list the queue again.
+//!
+//! **Races.**
+//!
+//! 1. A notification can arrive before the enqueue reply. So the attempt is registered before the
+//!    enqueue is sent, and [`Predecessor::AtHead`] is final.
+//! 2. The watch can open after the entry is created. The listing after the opening shows all missed
+//!    changes.
+//!
+//! **Cancellation.** [`HeadWaiters::visit_contenders`] and [`HeadWaiters::changed`] remove their
+//! registrations when dropped. The watch task ends with the session, or a few seconds after the
+//! last entry is deleted ([`notification_key`]). The task starts and stops under the mutex that
+//! guards `running`.
 
 mod entries;
 pub(crate) mod notification;
@@ -52,34 +74,34 @@ use crate::queue::key_pool::KeySlot;
 use crate::queue::keys::{self, Layout};
 use crate::queue::replica_source::ReplicaContext;
 
-const READ_QUEUE: &str = "look at a queue";
+const READ_QUEUE: &str = "read of a queue";
 
-/// How long a waiter relies on being told.
+/// The time a waiter relies on notifications alone.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long it is believed that a waiter is still told by whoever was seen to leave.
+/// The time to wait for a notification after seeing the predecessor's deletion.
 const NOTIFICATION_GRACE: Duration = Duration::from_millis(10);
 
-/// One queue as those of a session see it who wait for their turn alone.
+/// A session's waiters that expect a notification in a queue.
 pub(crate) struct HeadWaiters {
     replica_context: ReplicaContext,
     layout: Layout,
-    /// One for each handle of the queue.
+    /// Cloned by each handle of the queue, to count the handles.
     handles: Arc<()>,
-    /// Whether the queue was long when an entry was made.
+    /// `true` if the queue was long at the last enqueue.
     is_long: AtomicBool,
-    /// How many keys are no entries, as far as is known.
+    /// The last known number of keys that are not entries.
     foreign_keys: AtomicUsize,
-    /// Whether somebody may wait in it for his turn alone.
+    /// `true` if the queue's flag was set when last seen.
     is_flagged: AtomicBool,
-    /// Whether the latest removal that told the next one has failed.
+    /// `true` if the last deletion with a handoff failed.
     delete_failed: AtomicBool,
     state: Mutex<WaiterTable>,
-    /// Held by whoever lists, so that those who wait for the same need not.
+    /// Held during a listing, so concurrent waiters share the result.
     listing_lock: tokio::sync::Mutex<()>,
 }
 
-/// What somebody saw of an entry.
+/// An entry as the caller last saw it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ObservedEntry {
     pub(crate) attempt: AttemptId,
@@ -87,22 +109,22 @@ pub(crate) struct ObservedEntry {
     pub(crate) version: Option<u64>,
 }
 
-/// What a queue's head knows when it leaves.
+/// The locally known position of an entry.
 pub(crate) enum QueuePosition {
-    /// The entry is not one that waited for its turn.
+    /// The entry is not registered for a notification.
     Untracked,
-    /// It still waits.
+    /// The entry is still waiting.
     Waiting,
-    /// It is at the head, and these come behind.
+    /// The entry is the head, with these successors.
     Head(Vec<EntryRef>),
 }
 
-/// An enqueue that is under way; dropped before it has an outcome, it is forgotten.
+/// A guard for a pending enqueue. Unregisters the attempt if dropped before `confirm`.
 pub(crate) struct PendingEnqueue<'a> {
     head_waiters: &'a Arc<HeadWaiters>,
     attempt: AttemptId,
     confirmed: bool,
-    /// The session's key has to be created.
+    /// `true` if the notification key must be created.
     pub(crate) needs_key: bool,
 }
 
@@ -121,7 +143,7 @@ impl HeadWaiters {
         }
     }
 
-    /// To be held by a handle of the queue.
+    /// Returns the counter reference that each handle of the queue must keep.
     pub(crate) fn handle(&self) -> Arc<()> {
         self.handles.clone()
     }
@@ -130,7 +152,7 @@ impl HeadWaiters {
         Arc::strong_count(&self.handles) - 1
     }
 
-    /// Whether whoever enters now waits for his turn alone.
+    /// Returns `true` if new waiters should use notifications.
     pub(crate) fn is_long(&self) -> bool {
         self.is_long.load(Ordering::Relaxed)
     }
@@ -139,16 +161,15 @@ impl HeadWaiters {
         self.is_long.store(is_long, Ordering::Relaxed);
     }
 
-    /// Whether a queue of so many keys, a new entry's among them, is long, if so many entries may be copied.
+    /// Returns `true` if a queue with `keys` keys, including the new entry, is long.
     pub(crate) fn exceeds_replica_limit(&self, keys: usize, replica_limit: usize) -> bool {
-        // Strangers may have gone since they were counted.
+        // Foreign keys may have been deleted since they were counted.
         let most = keys.saturating_sub(1);
         let foreign_keys = self.foreign_keys.fetch_min(most, Ordering::Relaxed).min(most);
         let limit = if self.is_long() { replica_limit / 2 } else { replica_limit };
         keys - foreign_keys > limit
     }
 
-    /// So many of the queue's keys are no entries.
     pub(crate) fn set_foreign_keys(&self, keys: usize) {
         self.foreign_keys.store(keys, Ordering::Relaxed);
     }
@@ -157,7 +178,6 @@ impl HeadWaiters {
         self.delete_failed.store(true, Ordering::Relaxed);
     }
 
-    /// Answers it once.
     pub(crate) fn take_delete_failed(&self) -> bool {
         self.delete_failed.swap(false, Ordering::Relaxed)
     }
@@ -170,7 +190,7 @@ impl HeadWaiters {
         self.is_flagged.store(is_flagged, Ordering::Relaxed);
     }
 
-    /// An entry that will wait for its turn is about to be made.
+    /// Registers an attempt for a notification. Call this before sending the request.
     pub(crate) fn begin_enqueue(self: &Arc<Self>, attempt: AttemptId, slot: KeySlot) -> PendingEnqueue<'_> {
         let mut state = self.state.lock();
         state.entries.entry(attempt).or_insert(WaitingEntry {
@@ -188,12 +208,13 @@ impl HeadWaiters {
         PendingEnqueue { head_waiters: self, attempt, confirmed: false, needs_key: state.key_revision == 0 }
     }
 
-    /// The entry was withdrawn, or never made. Who asked knows; anybody else who waits for its end is told by the watch over it.
+    /// Unregisters an entry that was withdrawn or never created. Wakes no task: the caller already
+    /// knows, and other tasks are notified by the entry's watch.
     pub(crate) fn forget(&self, attempt: AttemptId) {
         self.state.lock().remove(attempt);
     }
 
-    /// The entry has another version, by this session's own doing.
+    /// Records an update made by this session.
     pub(crate) fn on_entry_updated(&self, attempt: AttemptId, version: u64, mode: Mode) {
         self.update_state(|state, wake_list| {
             if let Some(own) = state.entries.get_mut(&attempt) {
@@ -213,7 +234,7 @@ impl HeadWaiters {
         }
     }
 
-    /// Shows an entry of this session, and the one next ahead of it.
+    /// Visits an entry of this session and its predecessor.
     pub(crate) async fn visit_contenders(
         &self,
         attempt: AttemptId,
@@ -230,7 +251,7 @@ impl HeadWaiters {
                 let known = self.state.lock().newest_order();
                 let listing =
                     listing::list(&self.replica_context.connection, READ_QUEUE, self.layout.prefix()).await?;
-                // A server that was restored has an older revision, and yet shows all there is.
+                // A restored server has an older revision, but its listing is still complete.
                 let revision = keys::revision(listing.revision).unwrap_or_default().max(known);
                 let entries = self.layout.entries(&listing);
                 self.update_state(|state, wake_list| state.apply_listing(revision, &entries, wake_list));
@@ -238,7 +259,7 @@ impl HeadWaiters {
         }
     }
 
-    /// `None` if it is to be looked up.
+    /// Returns `None` if a listing is needed.
     fn cached_contenders(&self, attempt: AttemptId) -> Result<Option<Contenders>, BackendError> {
         let state = self.state.lock();
         let mut view = Contenders::default();
@@ -257,7 +278,7 @@ impl HeadWaiters {
         Ok(Some(view))
     }
 
-    /// Resolves once an entry of this session, or the one ahead of it, is no longer as it was seen.
+    /// Waits until the entry `own` or its predecessor differs from `seen`.
     pub(crate) async fn changed(&self, own: AttemptId, seen: ObservedEntry) -> Result<(), BackendError> {
         let notified = async {
             loop {
@@ -278,7 +299,8 @@ impl HeadWaiters {
                 self.on_version_seen(seen.attempt, version)
             })
             .await?;
-            // Whoever left the head has told of it in the same transaction; that this comes first means nothing.
+            // The same transaction may have written a notification, and the two events can arrive
+            // in either order.
             sleep(NOTIFICATION_GRACE).await;
             self.mark_deleted(own, seen.attempt);
             Ok(())
@@ -292,7 +314,7 @@ impl HeadWaiters {
         notified.await
     }
 
-    /// Where that entry is, the own one or the one next ahead of it, and its order; `None` if that is not known.
+    /// Returns the slot and order of `of`, if known. `of` is `own` or its direct predecessor.
     fn locate_entry(&self, own: AttemptId, of: AttemptId) -> Option<(KeySlot, u64)> {
         match self.state.lock().entries.get(&own)? {
             own_entry if own == of => Some((own_entry.slot, own_entry.order)),
@@ -303,7 +325,7 @@ impl HeadWaiters {
         }
     }
 
-    /// `None` if it is not as that any more.
+    /// Returns `None` if the entry already differs from `seen`.
     fn register_waiter(
         &self,
         attempt: AttemptId,
@@ -326,14 +348,14 @@ impl HeadWaiters {
         }))
     }
 
-    /// An own entry has a version that may be a newer one.
+    /// Records a version of this session's entry, if newer.
     fn on_version_seen(&self, attempt: AttemptId, version: u64) {
         self.update_state(|state, wake_list| {
             let Some(own) = state.entries.get_mut(&attempt).filter(|own| own.version < version) else {
                 return;
             };
             own.version = version;
-            // What it has become is to be looked up.
+            // Force a listing, to read the changed entry.
             if !matches!(own.predecessor, Predecessor::AtHead(_)) {
                 own.predecessor = Predecessor::Unknown;
             }
@@ -341,7 +363,7 @@ impl HeadWaiters {
         });
     }
 
-    /// An entry is gone, an own one or the one ahead of it.
+    /// Records the deletion of `own` or of its predecessor.
     fn mark_deleted(&self, own: AttemptId, deleted: AttemptId) {
         self.update_state(|state, wake_list| {
             if own == deleted {
@@ -351,12 +373,12 @@ impl HeadWaiters {
             {
                 waiter.predecessor = Predecessor::Unknown;
             }
-            // Also if the entry had been withdrawn here, of which nobody was told.
+            // Wake even if this session withdrew the entry, because `forget` wakes no task.
             state.waiters.mark_changed(&own, wake_list);
         });
     }
 
-    /// Changes the state, then wakes those whom it concerns.
+    /// Changes the state, then wakes the affected waiters.
     fn update_state(&self, change: impl FnOnce(&mut WaiterTable, &mut WakeList)) {
         let mut wake_list = WakeList::default();
         change(&mut self.state.lock(), &mut wake_list);
@@ -377,12 +399,13 @@ impl Drop for WaiterGuard<'_> {
 }
 
 impl PendingEnqueue<'_> {
-    /// The entry exists, at the end of a queue of which another entry may be known, and so does what is beside it, as of a revision.
+    /// Records that the entry, the flag and the notification key exist at `revision`. `other` is
+    /// another entry of the queue, if known.
     pub(crate) fn confirm(mut self, revision: i64, order: u64, is_alone: bool, other: Option<Contender>) {
         self.confirmed = true;
         let mut state = self.head_waiters.state.lock();
         if self.needs_key {
-            // It was put with the entry, or after it.
+            // The key was written together with the entry, or later.
             state.key_revision = state.key_revision.max(revision);
         }
         let Some(own) = state.entries.get_mut(&self.attempt) else { return };

@@ -1,4 +1,4 @@
-//! What a session is told when it is the turn of one of its entries: whose turn it is, and who comes after that.
+//! The notification format: the new head of a queue and its successors.
 
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use leasehold_core::AttemptId;
@@ -6,10 +6,10 @@ use leasehold_core::AttemptId;
 use crate::queue::key_pool::KeySlot;
 use crate::queue::keys::{Layout, StoredEntry};
 
-/// How many of those who come after it are told at most, so that it stays a small value.
+/// Keeps the notification small.
 const MAX_SUCCESSORS: usize = 16;
 
-/// An entry of a queue, as others know it.
+/// A reference to an entry of any session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EntryRef {
     pub(crate) attempt: AttemptId,
@@ -17,33 +17,34 @@ pub(crate) struct EntryRef {
     pub(crate) order: u64,
 }
 
-/// Nobody is ahead of an entry any more.
+/// The message that an entry has reached the head.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HeadNotification {
     pub(crate) head: EntryRef,
-    /// Who came right after it, in order and without a gap. Somebody may have left since, and others have come behind.
+    /// The next entries, in order and without gaps. Since the listing, some may have been deleted
+    /// and more appended.
     pub(crate) successors: Vec<EntryRef>,
 }
 
 impl EntryRef {
-    /// `None` in other clients' layouts, where nobody is told.
+    /// Returns `None` in foreign layouts, which have no notifications.
     pub(crate) fn of(entry: &StoredEntry<'_>) -> Option<Self> {
         Some(Self { attempt: entry.attempt, slot: entry.slot?, order: entry.created })
     }
 }
 
-/// Says that the entry is there.
+/// Returns the condition that the entry exists.
 pub(crate) fn entry_exists(layout: &Layout, entry: EntryRef) -> Compare {
     created_at(layout.entry_key(entry.slot), entry.order)
 }
 
-/// Says that the key was created at that revision, and not removed since.
+/// Returns the condition that the key exists with the create revision `order`.
 pub(crate) fn created_at(key: impl Into<Vec<u8>>, order: u64) -> Compare {
-    // A revision beyond etcd's numbers is no entry's.
+    // A revision outside etcd's range matches no entry.
     Compare::create_revision(key, CompareOp::Equal, i64::try_from(order).unwrap_or(-1))
 }
 
-/// Tells the session of that entry that it is its turn, if the session waits for turns.
+/// Returns an operation that notifies the session of `head`, if its notification key exists.
 pub(crate) fn notify_op(layout: &Layout, head: EntryRef, successors: &[EntryRef]) -> TxnOp {
     let key = layout.notification_key(head.attempt.session_nonce());
     let waits = Compare::create_revision(key.as_str(), CompareOp::Greater, 0);
@@ -51,7 +52,7 @@ pub(crate) fn notify_op(layout: &Layout, head: EntryRef, successors: &[EntryRef]
     TxnOp::txn(Txn::new().when([waits]).and_then([put]))
 }
 
-/// A line for each.
+/// Encodes one line per entry.
 pub(crate) fn encode(head: EntryRef, successors: &[EntryRef]) -> Vec<u8> {
     let mut text = String::new();
     for entry in std::iter::once(&head).chain(successors.iter().take(MAX_SUCCESSORS)) {
@@ -60,14 +61,14 @@ pub(crate) fn encode(head: EntryRef, successors: &[EntryRef]) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// Reads back what [`encode`] made.
+/// Decodes the output of [`encode`].
 pub(crate) fn decode(bytes: &[u8]) -> Option<HeadNotification> {
     let text = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
     let mut entries = text.split('\n').map(|line| {
         let (attempt, rest) = line.split_once(' ')?;
         let (slot, number) = rest.split_once(' ')?;
         let order: u64 = number.parse().ok()?;
-        // As it is written, and no other way.
+        // Accept only the canonical form.
         if order == 0 || order.to_string() != number {
             return None;
         }
@@ -98,7 +99,7 @@ mod tests {
                 HeadNotification { head: entries[0], successors: entries[1..=successors].to_vec() };
             assert_eq!(decode(&encode(notification.head, &notification.successors)), Some(notification));
         }
-        let long = decode(&encode(entries[0], &entries[1..])).expect("what is too much is left out");
+        let long = decode(&encode(entries[0], &entries[1..])).expect("extra successors are omitted");
         assert_eq!(long.successors, entries[1..=MAX_SUCCESSORS]);
         let attempt = entries[0].attempt;
         let falling = encode(entries[1], &entries[..1]);

@@ -1,4 +1,4 @@
-//! The key by which a session is told of its turns: followed as long as entries wait, and then removed.
+//! The task that watches a session's notification key while entries wait, then deletes the key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::error::Idempotency;
 use crate::queue::head_notify::notification::{self, EntryRef, HeadNotification};
 use crate::queue::keys;
 
-const FORWARD_NOTIFICATION: &str = "passing on a turn";
-const DELETE_KEY: &str = "end of the waits in a queue";
+const FORWARD_NOTIFICATION: &str = "forwarding of a notification";
+const DELETE_KEY: &str = "deletion of a notification key";
 
-/// How long the session's key is watched without an entry.
+/// The time the key stays watched after the last entry is deleted.
 const LINGER: Duration = Duration::from_secs(5);
 
 impl HeadWaiters {
@@ -36,7 +36,7 @@ impl HeadWaiters {
         });
     }
 
-    /// Listens to what the session is told, until that is in vain.
+    /// Handles notifications until the watch fails permanently.
     async fn watch_notifications(&self, key: &str) -> BackendError {
         let range = KeyRange { from: key.to_owned(), to: None, with_previous: false };
         let mut subscription = self.replica_context.watch_mux.watch(range);
@@ -58,12 +58,11 @@ impl HeadWaiters {
         }
     }
 
-    /// The session's key has changed.
     fn update_key_revision(&self, event: EventType, revision: i64) {
         let mut state = self.state.lock();
         state.key_revision = match event {
             EventType::Put => state.key_revision.max(revision),
-            // One that was put since is another one.
+            // Ignore the deletion if the key was written again since.
             EventType::Delete if revision > state.key_revision => 0,
             EventType::Delete => state.key_revision,
         };
@@ -73,19 +72,21 @@ impl HeadWaiters {
         let (mut stray, of) = (false, notification.head.attempt);
         self.update_state(|state, wake_list| stray = !state.apply_notification(notification, wake_list));
         if stray {
-            // Who left in that moment has told nobody. If this fails, those behind find out by themselves.
+            // The entry was withdrawn without notifying its successor. If forwarding fails, the
+            // successors detect the deletion themselves.
             let _ = self.forward_notification(of).await;
         }
     }
 
-    /// Tells whoever is at the queue's head so, now that it is not the turn of `stray`. It is as true as any turn, whoever says it.
+    /// Notifies the current head instead of `stray`. The listing proves the head's position, so any
+    /// session may send this notification.
     async fn forward_notification(&self, stray: AttemptId) -> Result<(), BackendError> {
         let listing =
             listing::list(&self.replica_context.connection, FORWARD_NOTIFICATION, self.layout.prefix())
                 .await?;
         let entries = self.layout.entries(&listing);
         let Some((head, behind)) = entries.split_first() else { return Ok(()) };
-        // An entry of this session that does not wait to be told sees it in the copy; else there would be no end to this.
+        // An unregistered entry of this session uses the replica. Notifying it would loop forever.
         let is_own = head.attempt.session_nonce() == stray.session_nonce();
         if is_own && !self.state.lock().entries.contains_key(&head.attempt) {
             return Ok(());
@@ -98,7 +99,8 @@ impl HeadWaiters {
         self.request(FORWARD_NOTIFICATION, txn).await
     }
 
-    /// Removes the session's key, unless it was used since, and the mark, if nobody is left. If that fails, they go with their sessions.
+    /// Deletes the notification key unless written after `revision`, and also the flag if the queue
+    /// is empty. On failure, both keys expire with their sessions.
     async fn delete_notification_key(&self, key: &str, revision: i64) {
         if revision == 0 {
             return;
@@ -121,7 +123,8 @@ impl HeadWaiters {
         call.await.map(drop)
     }
 
-    /// Resolves when no entry has been here for a while, and then nothing is followed any more, with the revision of the session's key.
+    /// Waits until the table has been empty for `LINGER`, then marks the task as stopped. Returns
+    /// the revision of the notification key.
     async fn wait_until_idle(&self) -> i64 {
         loop {
             let until = {
@@ -130,7 +133,7 @@ impl HeadWaiters {
                 match until {
                     Some(until) if until <= Instant::now() => {
                         state.running = false;
-                        // Whoever comes from now on puts it again.
+                        // The next enqueue writes the key again.
                         return std::mem::take(&mut state.key_revision);
                     }
                     Some(until) => until,
