@@ -1,4 +1,4 @@
-//! The backend: opening sessions.
+//! The ZooKeeper backend, which opens sessions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,21 +23,22 @@ use crate::session::ZooKeeperSession;
 use crate::session::extra_client::Dialer;
 use crate::session::renewal;
 
-/// The largest value that is taken: the servers' default limit of a request (`jute.maxbuffer`, one byte less than a
-/// MiB), less room for paths and access rights. A server closes the connection on a larger one without a word.
+/// The default request limit (`jute.maxbuffer`, 1 MiB minus a byte), minus room for paths and ACLs.
+/// A server silently closes the connection on a larger request.
 pub(crate) const MAX_VALUE_BYTES: usize = 0xf_ffff - 8 * 1024;
 
-/// How long a server may be silent before the client tries another one: a fifth of the TTL, within these bounds. By itself, the client would wait for two fifths:
-/// one frozen server would cost a session with a long TTL most of it.
+/// The bounds of the silence timeout, a fifth of the TTL, after which the client tries another
+/// server. With the client's default of two fifths, a frozen server would use up most of a long
+/// TTL.
 const MIN_SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the servers are asked at most why no session was opened.
+/// The maximum time to diagnose a failure to open a session.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 
 const OPENING: &str = "opening a session";
 
-/// Locks in a ZooKeeper ensemble.
+/// The ZooKeeper backend.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_zookeeper as zookeeper; }
@@ -52,8 +53,8 @@ const OPENING: &str = "opening a session";
 /// # Ok(()) }
 /// ```
 ///
-/// Each session that it opens is a ZooKeeper session over one connection; the [crate's documentation](crate) says what is
-/// promised and what it looks like at the service.
+/// Each session is a ZooKeeper session with its own connection. The [crate documentation](crate)
+/// describes the guarantees and the stored nodes.
 #[derive(Clone)]
 pub struct ZooKeeperBackend {
     source: ClientSource,
@@ -66,7 +67,6 @@ enum ClientSource {
     Provided(Client),
 }
 
-/// A configuration that was checked.
 #[derive(Clone)]
 struct ValidatedConfig {
     config: ZooKeeperConfig,
@@ -75,11 +75,11 @@ struct ValidatedConfig {
 }
 
 impl ZooKeeperBackend {
-    /// A backend that connects by itself. Nothing is sent yet.
+    /// Creates a backend from a configuration. Performs no I/O.
     ///
     /// # Errors
-    /// `InvalidConfig` if a host, the chroot, the user, whom nodes are shared with, or the tick cannot be right, or the certificates, the key or a
-    /// name of the server for TLS.
+    /// `InvalidConfig` if a host, the chroot, a user, the tick, a TLS certificate or the TLS key is
+    /// invalid, or if a TLS server name is set.
     pub fn new(config: ZooKeeperConfig) -> Result<Self, BackendError> {
         config.validate()?;
         let tick = config.tick;
@@ -91,22 +91,24 @@ impl ZooKeeperBackend {
         Ok(Self { tick, source: ClientSource::Config(Box::new(settings)) })
     }
 
-    /// A backend over a client that the application has connected.
+    /// Creates a backend from an existing, connected client.
     ///
-    /// Its sessions share the client's ZooKeeper session, with its time-out and credentials, and never end it: closing one
-    /// removes what it created. Opening one takes about a [tick](ZooKeeperConfig::tick), to prove that the session
-    /// is alive. Once the client's session is over, none can be opened.
+    /// All sessions share the client's ZooKeeper session, including its timeout and credentials.
+    /// Closing a session deletes its entries and leaves the client's session open.
+    ///
+    /// Opening a session takes about a [tick](ZooKeeperConfig::tick), to prove that the client's
+    /// session is alive. Opening fails after the client's session has ended.
     pub fn from_client(client: Client) -> Self {
         Self { source: ClientSource::Provided(client), tick: None }
     }
 
-    /// The same with another belief in the servers' `tickTime`; see [`ZooKeeperConfig::tick`].
+    /// Sets the assumed `tickTime` of the servers. See [`ZooKeeperConfig::tick`].
     #[must_use]
     pub fn with_tick(self, tick: Duration) -> Self {
         Self { tick: Some(tick), ..self }
     }
 
-    /// Connects, or takes the application's client; and proves since when its session is alive.
+    /// Returns a connected client and the time of its last proven renewal.
     async fn connect(&self, options: &SessionOptions) -> Result<ConnectedClient, BackendError> {
         match &self.source {
             ClientSource::Config(settings) => self.connect_new_client(settings, options).await,
@@ -160,7 +162,7 @@ impl ZooKeeperBackend {
 
     fn not_connected_error(&self, error: Error) -> BackendError {
         match error {
-            // What the client gives up with after it has tried every host.
+            // The client returns these errors after trying every host.
             Error::NoHosts | Error::Timeout | Error::ConnectionLoss => self.unavailable().with_source(error),
             error => error::backend_error(OPENING, Idempotency::ReadOnly, error),
         }
@@ -185,7 +187,7 @@ fn open_error(error: Error) -> BackendError {
     error::backend_error(OPENING, Idempotency::ReadOnly, error)
 }
 
-/// How long a server may be silent before the client gives it up. A single server may take its time.
+/// Returns the time after which the client leaves a silent server. A single server gets more time.
 fn silence_timeout(settings: &ValidatedConfig, timeout: Duration) -> Duration {
     let longest = timeout * 2 / 5;
     match settings.config.hosts.len() {
@@ -194,7 +196,7 @@ fn silence_timeout(settings: &ValidatedConfig, timeout: Duration) -> Duration {
     }
 }
 
-/// How to connect with a session of that time-out.
+/// Returns a connector for the session timeout `timeout`.
 fn connector(settings: &ValidatedConfig, timeout: Duration) -> Connector {
     let connector = Client::connector()
         .with_session_timeout(timeout)
@@ -210,8 +212,9 @@ fn connector(settings: &ValidatedConfig, timeout: Duration) -> Connector {
         AuthMethod::Digest => {
             connector.with_fail_eagerly().with_auth("digest", format!("{user}:{password}").as_bytes())
         }
-        // This login takes several messages, and the client sends a ping that may come between them: a server that insists on a login
-        // before anything else ends the connection then. So every server may have to be tried again.
+        // A SASL login takes several messages, and the client may send a ping between them. A
+        // server that requires a login then closes the connection. So allow retries on every
+        // server.
         #[cfg(feature = "sasl")]
         AuthMethod::Sasl => {
             connector.with_sasl(zookeeper_client::SaslOptions::digest_md5(user.clone(), password.to_owned()))
@@ -219,20 +222,20 @@ fn connector(settings: &ValidatedConfig, timeout: Duration) -> Connector {
     }
 }
 
-/// Whose the nodes are that a session of that configuration creates.
+/// Returns the ACL policy for a configured session.
 async fn acl_for_config(config: &ZooKeeperConfig, client: &Client) -> Result<AclPolicy, Error> {
     match &config.sharing {
         Sharing::WithEverybody => Ok(AclPolicy::open()),
         Sharing::With(others) if config.login.is_some() => Ok(AclPolicy::creator_and(others)),
-        // It may have shown a certificate.
+        // The client may be authenticated by a certificate.
         sharing => acl_for_client(client, sharing).await,
     }
 }
 
-/// Whose the nodes are that a client creates: its user's, where it is one.
+/// Returns the ACL policy for a client: restricted if authenticated, otherwise open.
 async fn acl_for_client(client: &Client, sharing: &Sharing) -> Result<AclPolicy, Error> {
     let users = match client.list_auth_users().await {
-        // Servers before 3.7 do not tell.
+        // Servers before 3.7 do not support this request.
         Err(Error::Unimplemented) => Vec::new(),
         users => users?,
     };
@@ -243,7 +246,7 @@ async fn acl_for_client(client: &Client, sharing: &Sharing) -> Result<AclPolicy,
     })
 }
 
-/// Creates the root of the namespace, which also shows whether we may do anything at all here.
+/// Creates the namespace's root node if missing. This also detects missing permissions early.
 async fn create_namespace(
     client: &Client,
     namespace: &Namespace,
@@ -264,7 +267,7 @@ async fn create_namespace(
     }
     let own = CreateMode::Persistent.with_acls(acl.for_namespace());
     let mut created = client.create(&path, &[], &own).await;
-    // Only what is missing: the user may have no right to create above what is there.
+    // Create only missing ancestors: the user may lack permission higher up.
     if let (Err(Error::NoNode), Some(above @ 1..)) = (&created, path.rfind('/')) {
         let options = CreateMode::Persistent.with_acls(acl.for_ancestors());
         client.mkdir(&path[..above], &options).await.map_err(refused)?;
@@ -276,14 +279,14 @@ async fn create_namespace(
     }
 }
 
-/// Creates an ephemeral node for the session. It shows that the session can have entries in this namespace, and tells administrators which
-/// sessions there are.
+/// Creates an ephemeral node for the session. This verifies that the session can create entries in
+/// the namespace, and lets administrators list the sessions.
 async fn create_session_node(client: &Client, namespace: &Namespace, acl: &AclPolicy) -> Result<(), Error> {
     let directory = format!("/{}/!sessions", namespace.as_str());
     let path = format!("{directory}/{:x}", client.session_id().0);
     loop {
         match client.create(&path, &[], &CreateMode::Ephemeral.with_acls(acl.for_namespace())).await {
-            // The directory is not there yet, or was removed after it had been empty for a while.
+            // The directory was never created, or the server deleted the empty container.
             Err(Error::NoNode) => {
                 match client
                     .create(&directory, &[], &CreateMode::Container.with_acls(acl.for_namespace()))
@@ -314,14 +317,14 @@ impl LockBackend for ZooKeeperBackend {
     }
 
     fn capabilities(&self) -> Capabilities {
-        // The servers' smallest TTL is two of their ticks, which nobody tells beforehand.
+        // The minimum TTL is two ticks, but the tick is unknown before connecting.
         let mut capabilities = Capabilities::full(Duration::ZERO, MAX_VALUE_BYTES);
         capabilities.direct_requests = false;
         capabilities.client_layouts = layout::SUPPORTED_LAYOUTS;
         capabilities
     }
 
-    /// Of an application's client nothing is known, since it does not tell where its servers are.
+    /// Returns no reports for the application's client, which does not expose its servers.
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         Ok(match &self.source {
             #[cfg(feature = "tls")]
@@ -357,7 +360,8 @@ impl LockBackend for ZooKeeperBackend {
 }
 
 impl ZooKeeperBackend {
-    /// A session counts as renewed a tick late, so one whose TTL is no longer than that is lost as soon as it begins.
+    /// Rejects a tick that is too long for the TTL. A renewal counts only a tick later, so the
+    /// session would be lost at once.
     fn check_tick(&self, ttl: Duration) -> Result<(), BackendError> {
         let tick = config::effective_tick(self.tick, ttl);
         if tick < renewal::max_tick(ttl) {
@@ -367,7 +371,7 @@ impl ZooKeeperBackend {
         Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
     }
 
-    /// The error of an opening; where no server was reached, why, which the client does not tell.
+    /// Adds the reason why no server was reached, which the client does not report.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
     async fn diagnose(&self, error: BackendError, limit: Duration, remaining: Duration) -> BackendError {
         let ClientSource::Config(settings) = &self.source else { return error };
@@ -418,7 +422,7 @@ impl fmt::Debug for ZooKeeperBackend {
         let mut debug = f.debug_struct("ZooKeeperBackend");
         match &self.source {
             ClientSource::Config(settings) => debug.field("config", &settings.config),
-            // The client's own Debug is not ours to vouch for.
+            // The client's own `Debug` output might contain secrets.
             ClientSource::Provided(client) => debug.field("client_session", &client.session_id()),
         };
         debug.field("tick", &self.tick).finish()

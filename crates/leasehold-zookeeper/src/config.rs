@@ -1,4 +1,4 @@
-//! Where the ensemble is and who we are there.
+//! Connection settings.
 
 use std::fmt::{self, Display};
 use std::time::Duration;
@@ -7,10 +7,11 @@ use leasehold_core::{BackendError, BackendErrorKind, Secret};
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
 
-/// The tick that is assumed where none is configured: ZooKeeper's own sample configuration has 2 s, its documentation 3 s.
+/// The upper bound of the default tick. ZooKeeper's sample configuration uses 2 s, and its
+/// documentation 3 s.
 const MAX_ASSUMED_TICK: Duration = Duration::from_secs(3);
 
-/// How to reach a ZooKeeper ensemble.
+/// The servers, credentials and options of a ZooKeeper backend.
 ///
 /// ```
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_zookeeper as zookeeper; }
@@ -33,7 +34,6 @@ pub struct ZooKeeperConfig {
     pub(crate) tls: Option<Tls>,
 }
 
-/// Who we are, and how it is said.
 #[derive(Clone)]
 pub(crate) struct Login {
     pub(crate) method: AuthMethod,
@@ -41,7 +41,6 @@ pub(crate) struct Login {
     pub(crate) password: Secret,
 }
 
-/// How a user is authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AuthMethod {
     Digest,
@@ -49,16 +48,17 @@ pub(crate) enum AuthMethod {
     Sasl,
 }
 
-/// Whose the nodes are, besides their creator.
+/// The users with access to new nodes, besides the creator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Sharing {
-    /// These users', each a scheme and an id.
+    /// A list of users, each as scheme and ID.
     With(Vec<(String, String)>),
     WithEverybody,
 }
 
 impl ZooKeeperConfig {
-    /// The servers of the ensemble as `host:port`; without a port, 2181.
+    /// Creates a configuration from the ensemble's servers, each as `host:port`. The default port
+    /// is 2181.
     pub fn new(hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             hosts: hosts.into_iter().map(Into::into).collect(),
@@ -71,25 +71,26 @@ impl ZooKeeperConfig {
         }
     }
 
-    /// Puts everything below this node, which has to exist already.
+    /// Stores all nodes below `path`, which must already exist.
     #[must_use]
     pub fn chroot(mut self, path: impl Into<String>) -> Self {
         self.chroot = Some(path.into());
         self
     }
 
-    /// Authenticates by the digest scheme. All nodes that are created then belong to this user alone.
+    /// Authenticates with the digest scheme, and restricts new nodes to this user.
     ///
-    /// The servers know no users of that scheme: whoever shows another password is another user, to whom the nodes of the first are
-    /// closed. The password goes over the network as it is.
+    /// The servers have no user list for this scheme. A different password counts as a different
+    /// user, without access to these nodes. Without TLS, the password is sent in plain text.
     #[must_use]
     pub fn digest(self, user: impl Into<String>, password: impl Into<Secret>) -> Self {
         let (method, user, password) = (AuthMethod::Digest, user.into(), password.into());
         Self { login: Some(Login { method, user, password }), ..self }
     }
 
-    /// Authenticates by SASL, with the mechanism DIGEST-MD5; the servers' JAAS file names the users. All nodes that are created then belong
-    /// to this user alone. The password itself is not sent.
+    /// Authenticates with SASL DIGEST-MD5, and restricts new nodes to this user.
+    ///
+    /// The servers' JAAS file defines the users. The password is never sent.
     #[cfg(feature = "sasl")]
     #[must_use]
     pub fn sasl(self, user: impl Into<String>, password: impl Into<Secret>) -> Self {
@@ -97,9 +98,13 @@ impl ZooKeeperConfig {
         Self { login: Some(Login { method, user, password }), ..self }
     }
 
-    /// Has all connections secured by TLS. A server that asks for a certificate takes its subject for a user of the scheme `x509`;
-    /// then all nodes that are created belong to this user, so programs that show different certificates have to
-    /// [share](Self::share_with) them. The servers are known by their hosts: a [`Tls::server_name`] is refused.
+    /// Enables TLS for all connections.
+    ///
+    /// If the server requires a client certificate, the certificate's subject becomes an `x509`
+    /// user, and new nodes are restricted to this user. Programs with different certificates must
+    /// then [share](Self::share_with) their nodes.
+    ///
+    /// Server certificates are verified against the host names. [`Tls::server_name`] is rejected.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
@@ -107,8 +112,10 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Gives the nodes that are created from now on to one more user, by ZooKeeper's name for it: its scheme and its id, as
-    /// `x509` and `CN=worker-2`, or `sasl` and `locks`. It has no effect on a session that does not say who it is.
+    /// Gives another user full access to new nodes.
+    ///
+    /// Examples of `scheme` and `id` are `x509` and `CN=worker-2`, or `sasl` and `locks`. Has no
+    /// effect on an unauthenticated session.
     #[must_use]
     pub fn share_with(mut self, scheme: impl Into<String>, id: impl Into<String>) -> Self {
         if let Sharing::With(others) = &mut self.sharing {
@@ -117,35 +124,37 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Gives the nodes that are created from now on to everybody, although we say who we are.
+    /// Gives all clients full access to new nodes, even if the session is authenticated.
     #[must_use]
     pub fn share_with_everybody(mut self) -> Self {
         self.sharing = Sharing::WithEverybody;
         self
     }
 
-    /// The servers' `tickTime`, or anything longer.
+    /// Sets the assumed `tickTime` of the servers. A value below the real `tickTime` is **unsafe**.
     ///
-    /// A session counts as renewed from about a tick before the last proof, so a shorter tick leaves more of the TTL to
-    /// bridge an outage with; one that is shorter than the servers' is **unsafe**. Without it, the smaller of
-    /// 3 s and half the granted TTL is assumed, which holds unless the servers' `minSessionTimeout` or `tickTime` was changed
-    /// against the defaults (a server grants no TTL below two ticks). A tick that leaves nothing of the granted TTL is refused when a session is
-    /// opened.
+    /// The deadline counts from about a tick before the last confirmed renewal. So a shorter tick
+    /// leaves more of the TTL to survive an outage.
+    ///
+    /// The default is 3 s or half the granted TTL, whichever is shorter. This is safe with the
+    /// default `minSessionTimeout` and `tickTime`, because a server grants a TTL of at least two
+    /// ticks. Opening a session fails if the tick is too long for the granted TTL.
     #[must_use]
     pub fn tick(mut self, tick: Duration) -> Self {
         self.tick = Some(tick);
         self
     }
 
-    /// The servers, for messages.
+    /// Returns the servers for display.
     pub(crate) fn endpoint(&self) -> String {
         self.join_hosts("", &self.hosts)
     }
 
     /// Returns the connect string of the client crate.
     ///
-    /// The client tries each server of the string, and then pauses for about as long as the outage has lasted. A single try can fail by chance: a [renewal](crate::session::renewal)
-    /// that connects at the same moment takes the session over. So a single server stands there three times.
+    /// The client tries each listed server, then pauses for about as long as the outage has lasted.
+    /// A try can fail because a concurrent [renewal](crate::session::renewal) takes over the
+    /// session. So a single server is listed three times.
     pub(crate) fn connect_string(&self) -> String {
         #[cfg(feature = "tls")]
         let prefix = if self.tls.is_some() { "tcp+tls://" } else { "" };
@@ -165,7 +174,7 @@ impl ZooKeeperConfig {
     pub(crate) fn validate(&self) -> Result<(), BackendError> {
         let bad = |why: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
         if self.hosts.is_empty() {
-            return bad("a ZooKeeper ensemble has at least one host".into());
+            return bad("a ZooKeeper ensemble needs at least one host".into());
         }
         if let Some(host) = self.hosts.iter().find(|host| !is_host(host)) {
             return bad(format!("{host:?} is not a ZooKeeper server: expected host:port"));
@@ -184,7 +193,7 @@ impl ZooKeeperConfig {
         if let Sharing::With(others) = &self.sharing
             && let Some((scheme, id)) = others.iter().find(|(scheme, id)| scheme.is_empty() || id.is_empty())
         {
-            return bad(format!("{scheme:?} and {id:?} are no scheme and id of a ZooKeeper user"));
+            return bad(format!("invalid ZooKeeper user: scheme {scheme:?} and id {id:?} must not be empty"));
         }
         if self.tick.is_some_and(|tick| tick.is_zero()) {
             return bad("the tick is zero".into());
@@ -202,9 +211,7 @@ impl Login {
             AuthMethod::Sasl => self.user.contains(['"', '\\', ',']) || self.user.contains(char::is_control),
         };
         if self.user.is_empty() || unsound {
-            return Err(invalid(
-                "the name of ZooKeeper's user is empty, or holds what it cannot hold".into(),
-            ));
+            return Err(invalid("the ZooKeeper user name is empty or contains an invalid character".into()));
         }
         Ok(())
     }
@@ -214,7 +221,7 @@ pub(crate) fn invalid(why: String) -> BackendError {
     BackendError::new(BackendErrorKind::InvalidConfig, why)
 }
 
-/// The parts of a host that was checked, the address without brackets.
+/// Splits a validated host into the address, without brackets, and the port.
 pub(crate) fn host_and_port(host: &str) -> (&str, u16) {
     let (name, port) = match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, port)) => (address, port),
@@ -226,7 +233,7 @@ pub(crate) fn host_and_port(host: &str) -> (&str, u16) {
 const DEFAULT_PORT: u16 = 2181;
 
 fn is_host(text: &str) -> bool {
-    // An IPv6 address stands in brackets, so a colon outside them begins the port.
+    // An IPv6 address is in brackets, so a colon outside them starts the port.
     let (host, port) = match text.strip_prefix('[').map(|rest| rest.split_once(']')) {
         Some(Some((address, port))) => (address, port),
         Some(None) => return false,
@@ -238,7 +245,6 @@ fn is_host(text: &str) -> bool {
     !host.is_empty() && !host.contains(foreign) && port_is_sound
 }
 
-/// The tick to count with.
 pub(crate) fn effective_tick(configured: Option<Duration>, ttl: Duration) -> Duration {
     configured.unwrap_or_else(|| MAX_ASSUMED_TICK.min(ttl / 2))
 }

@@ -1,5 +1,6 @@
-//! What the servers of an ensemble say of themselves: the answers to the four-letter words `srvr`, which servers allow by default, and `mntr`,
-//! which is asked only for what `srvr` does not tell.
+//! Status reports of the ensemble's servers.
+//!
+//! Uses the four-letter word `srvr`, which servers allow by default, and `mntr` for extra details.
 
 use std::time::Duration;
 use std::{fmt, io};
@@ -14,13 +15,13 @@ use crate::config::host_and_port;
 #[cfg(feature = "tls")]
 use crate::connection::tls::TlsSettings;
 
-/// An answer is some lines; whatever sends more is no server of ours.
+/// A real ZooKeeper server sends much less.
 const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
 
 #[cfg(feature = "tls")]
-const WHAT: &str = "look at a server";
+const WHAT: &str = "check of a server";
 
-/// How often a server found its tree to be another one than that of whoever it got it from; since 3.6.
+/// Counts how often a server's data differed from its leader or log. Available since 3.6.
 const DIGEST_MISMATCH_METRIC: &str = "zk_digest_mismatches_count";
 
 pub(crate) async fn server_reports(
@@ -36,7 +37,6 @@ pub(crate) async fn server_reports(
     join_all(servers.map(|server| server.server_report(limit))).await
 }
 
-/// One server, and how it is reached.
 struct Server<'a> {
     host: &'a str,
     #[cfg(feature = "tls")]
@@ -47,12 +47,12 @@ impl Server<'_> {
     async fn server_report(self, limit: Duration) -> ServerReport {
         let mut report = ServerReport::new(self.host);
         let answered = timeout(limit, self.send_command("srvr")).await;
-        match answered.unwrap_or_else(|_| Err(no_response_error(format!("not within {limit:?}")))) {
+        match answered.unwrap_or_else(|_| Err(no_response_error(format!("timed out after {limit:?}")))) {
             Ok(response) => read_srvr(&response, &mut report),
             Err(error) => report.findings.push(Finding::from_error(error)),
         }
         if report.version.is_some() {
-            // It may not be allowed, which takes nothing from the report.
+            // `mntr` may be disabled. The report is valid without it.
             if let Ok(Ok(response)) = timeout(limit, self.send_command("mntr")).await {
                 report.findings.extend(read_mntr(&response));
             }
@@ -75,7 +75,7 @@ impl Server<'_> {
             });
         }
         match exchange(socket, command).await {
-            // It may have ended the connection before it was asked.
+            // The server may close the connection before reading the command.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) =>
             {
@@ -87,7 +87,7 @@ impl Server<'_> {
 }
 
 fn no_response_error(why: impl fmt::Display) -> BackendError {
-    BackendError::new(BackendErrorKind::Unavailable, format!("it does not answer: {why}"))
+    BackendError::new(BackendErrorKind::Unavailable, format!("the server does not answer: {why}"))
 }
 
 async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, command: &str) -> io::Result<String> {
@@ -108,20 +108,20 @@ fn read_srvr(response: &str, report: &mut ServerReport) {
     if response.contains("not currently serving requests") {
         report.findings.push(Finding::new(
             Severity::Problem,
-            "it serves no requests: it is starting, or belongs to no majority",
-            "if this lasts, bring back a majority of the servers, and the network between them",
+            "the server serves no requests: it is starting, or belongs to no majority",
+            "if this continues, restore a majority of the servers and the network between them",
         ));
     } else if response.is_empty() {
         report.findings.push(Finding::new(
             Severity::Problem,
-            "it closes the connection without an answer",
-            "see which program answers at this port; ZooKeeper does so beyond maxClientCnxns connections from one host",
+            "the server closes the connection without an answer",
+            "check which program listens on this port; ZooKeeper does this when a host exceeds maxClientCnxns connections",
         ));
     } else if report.version.is_none() {
         report.findings.push(Finding::new(
             Severity::Note,
-            "it does not say what it is: the four-letter word srvr is not allowed",
-            "allow it by 4lw.commands.whitelist=srvr, if its version shall be seen",
+            "the server's version is unknown: the four-letter word srvr is not allowed",
+            "set 4lw.commands.whitelist=srvr to see the version",
         ));
     }
 }
@@ -131,10 +131,8 @@ fn read_mntr(response: &str) -> Option<Finding> {
     let times = text.trim().parse::<u64>().ok().filter(|times| *times > 0)?;
     Some(Finding::new(
         Severity::Problem,
-        format!(
-            "its data differ from what its leader or its own log says ({DIGEST_MISMATCH_METRIC} {times})"
-        ),
-        "stop it, empty its data directory but for the file myid, and let it copy the data of the others; it counts from zero then",
+        format!("the server's data differ from its leader or its own log ({DIGEST_MISMATCH_METRIC} {times})"),
+        "stop the server, empty its data directory except for the file myid, and restart it to copy the ensemble's data; this resets the counter",
     ))
 }
 

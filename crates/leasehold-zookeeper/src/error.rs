@@ -1,4 +1,4 @@
-//! What the client crate's errors mean for the contract.
+//! Conversion of client errors to the contract's errors.
 
 pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
@@ -7,10 +7,11 @@ use zookeeper_client::{Error, MultiWriteError};
 /// The code of `EphemeralOnLocalSession`, which the client crate does not know.
 const LOCAL_SESSION: i32 = -120;
 
-/// What an error of the client crate means.
+/// Classifies a client error.
 ///
-/// The client reports a connection that was closed in an orderly way as `ConnectionLoss`; a reset, a failed write and an
-/// idle time-out come as `Custom`. All of these leave a write in doubt, even one that was never sent.
+/// The client reports an orderly disconnection as `ConnectionLoss`. A reset, a failed socket write
+/// and an idle timeout are `Custom`. All of these make a write indeterminate, even if it was never
+/// sent.
 pub(crate) fn kind_of(error: &Error, effect: Idempotency) -> BackendErrorKind {
     let unanswered = |otherwise| match effect {
         Idempotency::ReadOnly => otherwise,
@@ -22,23 +23,23 @@ pub(crate) fn kind_of(error: &Error, effect: Idempotency) -> BackendErrorKind {
         Error::ConnectionLoss | Error::Custom(_) | Error::Timeout => {
             unanswered(BackendErrorKind::Unavailable)
         }
-        // There was a reply, but it cannot be read; or the client ended without giving one.
+        // The reply is unreadable, or the client ended without a reply.
         Error::UnmarshalError { .. } | Error::UnexpectedError(_) | Error::UnexpectedErrorCode(_) => {
             unanswered(BackendErrorKind::Corrupt)
         }
-        // Refused before anything was done, and it may work later or on another server.
+        // Rejected without effect. A retry may succeed later or on another server.
         Error::NoHosts | Error::SessionMoved | Error::NotReadOnly | Error::Throttled => {
             BackendErrorKind::Unavailable
         }
-        // The session is over, and every request after its end is refused.
+        // The session has ended, so all further requests are rejected.
         Error::SessionExpired | Error::ClientClosed => BackendErrorKind::SessionLost,
         Error::AuthFailed => BackendErrorKind::Unauthenticated,
         Error::NoAuth => BackendErrorKind::PermissionDenied,
         Error::InvalidAcl | Error::BadArguments(_) => BackendErrorKind::InvalidConfig,
         Error::QuotaExceeded => BackendErrorKind::TooLarge,
         Error::Unimplemented | Error::ReconfigDisabled => BackendErrorKind::Unsupported,
-        // Answers about the state of nodes that the operations handle where they can mean something; elsewhere
-        // the tree is not as this backend makes it.
+        // Operations handle these errors where they are expected. Anywhere else, they mean that the
+        // nodes do not match this backend's layout.
         Error::NoNode
         | Error::BadVersion
         | Error::NoChildrenForEphemerals
@@ -47,23 +48,23 @@ pub(crate) fn kind_of(error: &Error, effect: Idempotency) -> BackendErrorKind {
         | Error::NoWatcher
         | Error::MarshallingError
         | Error::RuntimeInconsistent => BackendErrorKind::Corrupt,
-        // The client's list of errors is open: a new one is not known to leave a write unapplied.
+        // The enum is non-exhaustive. After an unknown error, a write may have been applied.
         _ => unanswered(BackendErrorKind::Corrupt),
     }
 }
 
-/// Whether the server has decided: nothing of the request will happen any more.
+/// Returns `true` if the request certainly has no further effect.
 pub(crate) fn is_definite(error: &Error) -> bool {
     kind_of(error, Idempotency::AtMostOnce) != BackendErrorKind::Indeterminate
 }
 
-/// The contract's error for an error of the client crate.
+/// Converts a client error of the operation `what`.
 pub(crate) fn backend_error(what: &str, effect: Idempotency, error: Error) -> BackendError {
     let kind = kind_of(&error, effect);
     let message = match kind {
         BackendErrorKind::InvalidConfig if error == Error::InvalidAcl => {
             format!(
-                "{what}: ZooKeeper knows us as no user, or not the scheme of one whom the nodes are given to; a server without SASL knows nobody by auth=sasl"
+                "{what}: ZooKeeper rejects the ACL: the session is not authenticated, or a shared user has an unknown scheme; a server without SASL ignores auth=sasl"
             )
         }
         BackendErrorKind::InvalidConfig if error == Error::UnexpectedErrorCode(LOCAL_SESSION) => {
@@ -86,7 +87,7 @@ pub(crate) fn backend_error(what: &str, effect: Idempotency, error: Error) -> Ba
     BackendError::new(kind, message).with_source(error)
 }
 
-/// Which operation of a transaction failed, or why the whole did.
+/// Returns the index of the failed operation, if any, and the error.
 pub(crate) fn split_txn_error(error: MultiWriteError) -> (Option<usize>, Error) {
     match error {
         MultiWriteError::OperationFailed { index, source } => (Some(index), source),

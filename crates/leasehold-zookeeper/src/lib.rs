@@ -1,113 +1,149 @@
 //! The ZooKeeper backend of leasehold: ephemeral sequential nodes.
 //!
-//! Applications use the crate `leasehold`, by a URL such as `zookeeper://zk1:2181,zk2:2181/prod`. This crate is for who
-//! composes a backend by hand, from a [`ZooKeeperConfig`] or over
-//! [a client of its own](ZooKeeperBackend::from_client).
+//! Most applications use the crate `leasehold` with a URL such as
+//! `zookeeper://zk1:2181,zk2:2181/prod`. Use this crate to create a backend from a
+//! [`ZooKeeperConfig`] or from [an existing client](ZooKeeperBackend::from_client).
 //!
-//! # What it looks like at the service
+//! # Nodes
 //!
-//! | what | node |
-//! |---|---|
-//! | a queue | `/<namespace>/<kind>/<name>`, a container: the server removes it some time after it has become empty |
-//! | an entry | `<queue>/<attempt>-<mode>-<sequence>`, ephemeral and sequential; its data is the value |
-//! | the same after a change of mode | `<queue>/<attempt>-<mode>-<first zxid>-<sequence>`, ephemeral |
-//! | a register | `/<namespace>/<kind>/<name>`, persistent; its data is the value |
-//! | a session | `/<namespace>/!sessions/<id>`, ephemeral and empty |
+//! | object | path | node type |
+//! |---|---|---|
+//! | queue | `/<namespace>/<kind>/<name>` | container |
+//! | entry | `<queue>/<attempt>-<mode>-<sequence>` | ephemeral, sequential |
+//! | entry after a mode change | `<queue>/<attempt>-<mode>-<first zxid>-<sequence>` | ephemeral |
+//! | register | `/<namespace>/<kind>/<name>` | persistent |
+//! | session | `/<namespace>/!sessions/<id>` | ephemeral, empty |
 //!
-//! Above these stand persistent nodes. Other children of such a queue are ignored. Over a
-//! [client of the application's](ZooKeeperBackend::from_client) there is nothing below `!sessions`.
+//! Entries and registers store their value as the node's data. The server deletes an empty
+//! container after some time. The ancestors of queues and registers are persistent. Unknown
+//! children of a queue are ignored. Sessions on [an existing client](ZooKeeperBackend::from_client)
+//! have no node below `!sessions`.
 //!
-//! # Whose the nodes are
+//! # Access control
 //!
-//! Where the session says who it is (a user of the digest scheme or of SASL, or the certificate that it shows over TLS) every node is
-//! created for that user alone, and for those that it is [shared with](ZooKeeperConfig::share_with); otherwise for everybody. What is missing *above* the namespace, or above a lock at a path of
-//! another program, everybody may list and create in, so that `team/prod` does not lock others out of `team`; only its creator
-//! may change it or remove nodes from it.
+//! A session can authenticate with the digest scheme, SASL or a TLS client certificate. Its nodes
+//! are then restricted to its user and the users it [shares with](ZooKeeperConfig::share_with). The
+//! nodes of an unauthenticated session are open to all clients.
 //!
-//! Another user can neither list, read, release nor forge what is there. Three things ZooKeeper's access rights do not prevent. Whoever can
-//! connect sees whether a node exists, and whose session it is of. And the servers make the password of a session from its number
-//! alone, so whoever knows ZooKeeper's source can move a session to a connection of his own, and end it: the holder is told that its lock is
-//! lost. And over SASL's DIGEST-MD5 the servers (3.8 was looked at) remember the name that logs in for all connections together, so that a name
-//! which their JAAS file does not have gets in with the password of whoever logged in last, as a user of that name, to whom our nodes are
-//! closed. Let nobody connect who is not to be trusted that far: by `ssl.clientAuth=need`, or `enforce.auth.enabled`.
+//! Missing nodes *above* the namespace, or above a lock shared with another program, get a wider
+//! ACL: any client may list and create children. So `team/prod` does not block access to `team`.
+//! Changing such a node or deleting its children stays restricted.
 //!
-//! The digest scheme knows no wrong password: another password is another user. Over connections without TLS it is sent as it is; SASL
-//! does not send it.
+//! Other users cannot list, read, release or forge restricted locks. But ZooKeeper's ACLs leave
+//! three gaps:
 //!
-//! With the feature `tls` of this crate, [`ZooKeeperConfig::tls`] has all connections secured. The client crate takes the process's provider of
-//! cryptography (`rustls`), so a process without one gets that of the crate `ring` installed when it first connects. A server is known by
-//! its host, since the client crate can ask for no other name. With a log at the level `debug`, the client crate (`zookeeper_client`) writes the
-//! passwords of *sessions*, never those of users; whoever reads it can end them.
+//! 1. Any client can see whether a node exists, and which session owns the node.
+//! 2. The servers derive a session's password from the session ID alone. So an attacker can take
+//!    over a session and close it. The holder is notified that its lock is lost.
+//! 3. With SASL DIGEST-MD5, a server keeps a single login name for all connections (checked in
+//!    3.8). So a name missing from the JAAS file can log in with the password of the previous
+//!    login. This new user has no access to restricted nodes.
+//!
+//! Keep untrusted clients from connecting, with `ssl.clientAuth=need` or `enforce.auth.enabled`.
+//!
+//! The digest scheme never rejects a password: a different password is a different user. Without
+//! TLS, the digest password is sent in plain text. SASL never sends the password.
+//!
+//! With the feature `tls`, [`ZooKeeperConfig::tls`] enables TLS for all connections. The client
+//! crate uses the process-wide crypto provider of `rustls`. If there is none, the first connection
+//! installs the `ring` provider. Server certificates are verified against the host names, because
+//! the client crate supports no separate server name.
+//!
+//! At log level `debug`, the client crate (`zookeeper_client`) logs *session* passwords, but never
+//! user passwords. A reader of this log can close the sessions.
 //!
 //! # Locks shared with Curator and kazoo
 //!
-//! By [`Coordinator::at`](leasehold_core::Coordinator::at) a lock lies where programs with another client have it, in its layout:
+//! [`Coordinator::at`](leasehold_core::Coordinator::at) places a lock at another client's path, in
+//! the client's layout. The node names below are relative to this path.
 //!
-//! | client layout | recipe | the other client's | node |
+//! | client | recipe | class | node |
 //! |---|---|---|---|
-//! | Curator | mutex | `InterProcessMutex` | `<path>/_c_<uuid>-lock-<sequence>` |
-//! | Curator | read/write lock | `InterProcessReadWriteLock` | the same with `__READ__` or `__WRIT__` for `lock-` |
-//! | Curator | semaphore | `InterProcessSemaphoreV2` | `<path>/leases/_c_<uuid>-lease-<sequence>`, made under a mutex in `<path>/locks` |
-//! | Curator | election | `LeaderLatch` | `<path>/_c_<uuid>-latch-<sequence>` |
-//! | kazoo | mutex | `Lock` | `<path>/<uuid>__lock__<sequence>` |
-//! | kazoo | read/write lock | `ReadLock`, `WriteLock` | the same, with `__rlock__` for readers |
-//! | kazoo | election | `Election` | as the mutex |
+//! | Curator | mutex | `InterProcessMutex` | `_c_<uuid>-lock-<sequence>` |
+//! | Curator | read lock | `InterProcessReadWriteLock` | `_c_<uuid>-__READ__<sequence>` |
+//! | Curator | write lock | `InterProcessReadWriteLock` | `_c_<uuid>-__WRIT__<sequence>` |
+//! | Curator | semaphore | `InterProcessSemaphoreV2` | `leases/_c_<uuid>-lease-<sequence>` |
+//! | Curator | election | `LeaderLatch` | `_c_<uuid>-latch-<sequence>` |
+//! | kazoo | mutex | `Lock` | `<uuid>__lock__<sequence>` |
+//! | kazoo | read lock | `ReadLock` | `<uuid>__rlock__<sequence>` |
+//! | kazoo | write lock | `WriteLock` | `<uuid>__lock__<sequence>` |
+//! | kazoo | election | `Election` | `<uuid>__lock__<sequence>` |
 //!
-//! Kazoo's directories are persistent, as kazoo makes them. Everything said here of tokens, order and liveness holds of our side; each
-//! program believes as long as its own client does. Refused, with what was asked or found in the error, are:
+//! Directories in kazoo's layout are persistent, as in kazoo. The guarantees below apply only to
+//! leasehold's contenders. Each client decides for itself how long a lock counts as held.
 //!
-//! * a directory in which the clients would not exclude each other: with nodes of another client or recipe, or any other in Curator's, to which
-//!   every child is a contender. It is looked at before and after the creation of an entry and at every look that may grant; what comes
-//!   while the lock is held is for the directory's keeper to prevent. Kazoo's `extra_lock_patterns` are no way out: Curator puts kazoo's
-//!   nodes where it likes;
-//! * a directory whose sequence has run out, for then the other clients' order, which is that of the text, is not that of the creations,
-//!   and two of kazoo's hold at once. It is refused from 16,777,216 numbers before the end on, so that it does not run out behind a node of
-//!   ours. Nodes of theirs that have such numbers are waited for. A new directory begins at zero;
-//! * downgrading, which would need a name that the other client does not make;
-//! * proclaiming anew in Curator's election: its latch stops listening to the participant ahead when that one's data changes;
-//! * more than one permit at once of Curator's semaphore, which takes them one by one and so can stand there with half of them; and
-//!   kazoo's semaphore.
+//! The following cases fail with an error that names the cause:
 //!
-//! Who waits for a permit of Curator's semaphore waits in `locks`, and has no node in `leases` until it is granted: Curator's own
-//! contender, which waits with one, counts every other as a permit in use. The fencing token is of the node in `leases`. Curator's
-//! semaphore may also have its limit from a `SharedCount`; ours has the one that it is given.
+//! * A directory in which the clients would not exclude each other, because it has nodes of another
+//!   client or recipe. In Curator's layout, any unknown node fails, because Curator treats every
+//!   child as a contender. The directory is checked before and after creating an entry, and on
+//!   every read that may grant the lock. You must prevent such nodes while the lock is held.
+//!   Kazoo's `extra_lock_patterns` does not help, because Curator does not sort kazoo's nodes by
+//!   sequence.
+//! * A directory with fewer than 16,777,216 sequence numbers left. The other clients sort sequences
+//!   as text. After the counter runs out, this is no longer the creation order, and two kazoo
+//!   contenders can hold the lock together. The margin keeps the counter from running out while a
+//!   leasehold entry exists. leasehold still waits for foreign nodes with such numbers. A new
+//!   directory starts at zero.
+//! * A downgrade, which needs a node name that the other client never creates.
+//! * Proclaiming a new value in Curator's election. `LeaderLatch` stops watching its predecessor
+//!   when the predecessor's data changes.
+//! * Acquiring several permits of Curator's semaphore at once. This recipe acquires permits
+//!   individually, and can get stuck with only some of them.
+//! * Kazoo's semaphore.
 //!
-//! # What is promised
+//! In Curator's semaphore, a mutex in `locks` guards the creation of nodes in `leases`. A leasehold
+//! waiter stays in `locks`, and has no node in `leases` until the grant. The reason is that
+//! Curator's waiter, which does have such a node, counts all other nodes as used permits. The
+//! fencing token comes from the node in `leases`. Curator can read the limit from a `SharedCount`,
+//! but leasehold always uses the configured limit.
 //!
-//! * **Tokens.** The order in a fencing token is the zxid that created the entry: it rises over everything, also when the
-//!   queue's directory was removed in between. Only a restored backup takes it back (raise the epoch then).
-//! * **Order.** First come, first served, in the order in which the service took the creations; also at the end of the
-//!   sequence's 32 bits, where ZooKeeper's counter sticks. From there a look at the queue costs a request an entry,
-//!   until the directory has been empty for long enough to be removed.
-//! * **Liveness.** The local deadline counts from a `sync` that provably reached the leader, and never from pings, which a
-//!   follower answers although its leader has given up on it. It relies on the servers' tick being no longer than
-//!   [believed](ZooKeeperConfig::tick). Without an outage, a deadline is at most a tick and a sixth of the TTL nearer than the TTL.
-//! * **Registers.** A read is at least as new as all that anybody was answered before it began, but for the moment in which a leader
-//!   that was deposed does not know it yet.
-//! * **What is asked of the servers.** ZooKeeper 3.5 or later, with containers. They grant a TTL within `minSessionTimeout` and
-//!   `maxSessionTimeout`: two and twenty ticks by default.
+//! # Guarantees
 //!
-//! Not promised: a value is at most about 1 MB (the servers' `jute.maxbuffer`, if it was not lowered).
+//! * **Fencing tokens.** A token's order is the zxid that created the entry. The zxid increases
+//!   across the whole ensemble, even if the queue's directory is deleted. Only restoring a backup
+//!   lowers it: raise the epoch in this case.
+//! * **Order.** Locks are granted in the order in which the service created the entries. This also
+//!   holds when ZooKeeper's 32-bit sequence counter is stuck at its maximum. Reading the queue then
+//!   costs one request per entry, until the server deletes the empty directory.
+//! * **Liveness.** The local deadline counts from a `sync` that provably reached the leader. Pings
+//!   do not count, because a follower replies to them even after its leader has dropped it. The
+//!   servers' tick must not exceed the [assumed tick](ZooKeeperConfig::tick). Without an outage,
+//!   the time to the deadline is at least five sixths of the TTL minus a tick.
+//! * **Registers.** A read is at least as new as every earlier reply to any client. The exception
+//!   is the short time in which a deposed leader still acts as the leader.
 //!
-//! # What an operation costs
+//! # Requirements and limits
 //!
-//! Entering a queue is a creation that also counts who is there, by setting the data of the queue's directory, which has none; a
-//! listing follows if somebody else is. In another client's layout, and in a directory that the session may not write to, the listing is
-//! sent behind the creation without waiting. Leaving is a deletion. Who waits has one one-shot watch, on the entry that it waits for, shared with whoever waits for the same in this
-//! process. A handoff is the deletion and its event; the queue is listed again only if it was not listed within the last 50 ms.
-//! Reading a register is a `sync` and a read, sent in the same way.
-//! A session is one connection. It sends a `sync` in each tick, or in each half or smaller part of one where a sixth of the TTL is shorter. While the
-//! client has no connection, the session is renewed by short ones: one in the same time.
+//! * ZooKeeper 3.5 or later, with container nodes.
+//! * The servers grant a TTL between `minSessionTimeout` and `maxSessionTimeout`. The defaults are
+//!   2 ticks and 20 ticks.
+//! * A value is limited to about 1 MB, or less if the servers' `jute.maxbuffer` was lowered.
 //!
-//! The client crate does not switch off Nagle's algorithm. It polls its socket and its requests in no particular order, so
-//! that now and then two requests go out as two writes, and a listing that follows a creation is held back until the creation is
-//! answered. With the server's data on disk and two busy cores, the medians of 3,000 entries lay between 0.46 and 0.62 ms, and
-//! between 0.44 and 0.57 ms with the remedy, which is one line upstream, in `connect_endpoint` of
-//! `session/connection.rs` of zookeeper-client 0.11.2:
+//! # Cost
+//!
+//! * An enqueue is one transaction, which creates the entry and counts the entries by rewriting the
+//!   directory's empty data. A listing follows if there are other entries. In a foreign layout, or
+//!   without write permission on the directory, the listing is pipelined behind the creation.
+//! * A release is one deletion.
+//! * A waiter sets a one-shot watch on its predecessor. A session's waiters share watches on the
+//!   same entry.
+//! * A handoff is the deletion and its event. A listing from the last 50 ms can be reused.
+//! * A register read is a `sync` and a pipelined read.
+//! * A session uses one connection and sends a `sync` every tick. If a sixth of the TTL is shorter,
+//!   the interval is a half or a smaller fraction of a tick. While the client is disconnected,
+//!   short extra connections renew the session at the same interval.
+//!
+//! The client crate does not disable Nagle's algorithm, and polls its socket and requests in no
+//! fixed order. So pipelined requests sometimes become two socket writes, and the listing waits for
+//! the reply to the creation. With the server's data on disk and two busy cores, the median of
+//! 3,000 enqueues was 0.46 to 0.62 ms. It was 0.44 to 0.57 ms with this fix in `connect_endpoint`,
+//! in `session/connection.rs` of zookeeper-client 0.11.2:
 //!
 //! ```diff
-//! -        TcpStream::connect((endpoint.host, endpoint.port)).await.map(Connection::new_raw)
-//! +        TcpStream::connect((endpoint.host, endpoint.port)).await.and_then(|s| s.set_nodelay(true).map(|()| Connection::new_raw(s)))
+//! - TcpStream::connect((endpoint.host, endpoint.port)).await.map(Connection::new_raw)
+//! + TcpStream::connect((endpoint.host, endpoint.port)).await
+//! +     .and_then(|s| s.set_nodelay(true).map(|()| Connection::new_raw(s)))
 //! ```
 
 mod backend;

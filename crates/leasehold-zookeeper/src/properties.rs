@@ -1,6 +1,7 @@
-//! What must hold of whatever bytes a decoder is given: its properties.
+//! Property checks for the decoders.
 //!
-//! Each check takes any bytes, returns whether the decoder accepts them, and panics if it accepts what it should not.
+//! Each check takes arbitrary bytes and returns `true` if the decoder accepts them. A check panics
+//! if the decoder accepts invalid input.
 
 use std::collections::HashSet;
 
@@ -19,7 +20,7 @@ const LAYOUTS: [Layout; 8] = [
     Layout::Kazoo(Recipe::Election),
 ];
 
-/// The name of a node in a queue's directory, of whatever layout.
+/// Checks a node name in every layout.
 fn node_name(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     let mut clients = HashSet::new();
@@ -37,7 +38,7 @@ fn node_name(bytes: &[u8]) -> bool {
     !clients.is_empty()
 }
 
-/// The names in a queue's directory, a line each.
+/// Checks a directory listing with one name per line.
 fn directory(bytes: &[u8]) -> bool {
     let lines: Vec<String> = String::from_utf8_lossy(bytes).lines().map(str::to_owned).collect();
     LAYOUTS.map(|layout| directory_of(layout, &lines)).contains(&true)
@@ -52,14 +53,14 @@ fn directory_of(layout: Layout, lines: &[String]) -> bool {
     let listing = if saturated { children.by_creation(zxids) } else { children.by_sequence() };
     let listed: Vec<_> = listing.contenders.iter().map(|contender| contender.attempt).collect();
     assert_eq!(listed.iter().copied().collect::<HashSet<_>>(), attempts);
-    assert_eq!(listed.len(), attempts.len(), "each has one place");
+    assert_eq!(listed.len(), attempts.len(), "each attempt is listed once");
     assert!(listed.iter().all(|attempt| listing.name_of(*attempt).is_some()));
     let refused = listing.check_no_foreign_node(&Directory { path: "/".into(), layout }).is_err();
     assert_eq!(refused, lines.iter().any(|line| layout.parse_name(line) == Child::Foreign));
     !listed.is_empty()
 }
 
-/// Gives the bytes to each decoder.
+/// Runs all checks on the bytes.
 pub fn check(bytes: &[u8]) {
     for check in [node_name, directory] {
         check(bytes);
@@ -109,7 +110,7 @@ mod tests {
             }
         }
 
-        /// Any UUID, one that another client has made or a count of ours.
+        /// Covers both foreign UUIDs and leasehold's attempt IDs.
         #[test]
         fn names_of_other_clients_read_back(id: u128, sequence: i32, again: i32, shared: bool) {
             for layout in LAYOUTS.into_iter().filter(|layout| *layout != Layout::Native) {
@@ -126,18 +127,18 @@ mod tests {
                 prop_assert_eq!(layout.format_name(&entry), first);
                 let later = layout.parse_entry(&second).unwrap();
                 if id >> 63 & 1 == 0 {
-                    prop_assert_eq!((entry.attempt, later.attempt), (attempt(id), attempt(id)), "it may be ours");
+                    prop_assert_eq!((entry.attempt, later.attempt), (attempt(id), attempt(id)), "a native ID is unchanged");
                 } else if id >> 62 & 1 == 0 {
                     prop_assert_eq!(entry.attempt == later.attempt, sequence == again);
                 }
             }
         }
 
-        /// Any run of creations near the end of the counter, as the server numbers them: it sticks there, and beyond it
-        /// gives negative numbers to those that are in its pipeline at once. In whatever order they are listed, and
-        /// whoever of them has gone, the queue's order is that of the creations.
+        /// Simulates creations near the counter's maximum, where the counter sticks and pipelined
+        /// creations get negative numbers. The queue must be in creation order, for any listing
+        /// order and any deletions.
         #[test]
-        fn the_order_is_that_of_the_creations(
+        fn queue_order_is_creation_order(
             ids in hash_set(any::<u128>(), 1..24),
             before_end in 0_i64..32,
             pipelined in vec(0_i32..4, 24),
@@ -166,7 +167,7 @@ mod tests {
         fn versions_of_registers_rise_and_read_back(earlier: u32, later: u32) {
             let of = |version: u32| register_version::from_data_version(version.cast_signed());
             prop_assert_eq!(of(earlier).cmp(&of(later)), earlier.cmp(&later));
-            prop_assert!(of(earlier) > 0, "0 is for an absent one");
+            prop_assert!(of(earlier) > 0, "0 means an absent register");
             let asked = (earlier != u32::MAX).then_some(earlier.cast_signed());
             prop_assert_eq!(register_version::to_data_version(of(earlier)), asked);
         }

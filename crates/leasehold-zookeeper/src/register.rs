@@ -1,8 +1,8 @@
-//! Registers: persistent nodes, whose version is that of their data.
+//! Registers, stored as persistent nodes and versioned by their data version.
 //!
-//! A server answers reads from what it has, which may be behind what others were told. So a read has a `sync` ahead of it: sent one behind the
-//! other without waiting, the server answers the second from no older state than the first led it to. What is left is ZooKeeper's own limit: a
-//! leader that was deposed and does not know it yet answers a `sync` too.
+//! A server serves reads from its local state, which may be stale. So each read is pipelined behind
+//! a `sync`, and sees at least the synced state. A limit of ZooKeeper remains: a deposed leader
+//! also replies to `sync` until it notices the new leader.
 
 use leasehold_core::{AttemptId, BackendError, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue};
 use zookeeper_client::{CreateMode, Error, MultiWriteResult};
@@ -79,14 +79,14 @@ pub(crate) async fn changed(
     }
 }
 
-/// How a write is tried: what the node has to be like for it.
+/// The operation to try, depending on the expected state of the node.
 #[derive(Clone, Copy)]
 enum WriteMode {
     Create,
     Set { data_version: Option<i32> },
 }
 
-/// What the server decided about one try.
+/// The outcome of a single try.
 enum TryOutcome {
     Written { version: u64 },
     NotHeld,
@@ -125,7 +125,7 @@ impl RegisterWriter<'_> {
             };
             match (self.try_write(mode, holder.as_deref()).await?, mode) {
                 (TryOutcome::Written { version }, _) => return Ok(RegisterWriteOutcome::Written { version }),
-                // It is gone, or a change of mode has replaced it.
+                // The entry was deleted, or replaced by a mode change.
                 (TryOutcome::NotHeld, _) => stale_path = holder,
                 (TryOutcome::VersionDiffers, _)
                 | (TryOutcome::Absent, WriteMode::Set { data_version: Some(_) }) => {
@@ -141,7 +141,7 @@ impl RegisterWriter<'_> {
         }
     }
 
-    /// A version that no node can have: only whether the attempt holds is still open.
+    /// Returns the outcome for an impossible version, which depends only on `if_held`.
     async fn differs_unless_not_held(&self) -> Result<RegisterWriteOutcome, BackendError> {
         if let Some((queue, attempt)) = &self.write.if_held
             && self.listed_entry(queue, *attempt).await?.is_none()
@@ -151,7 +151,7 @@ impl RegisterWriter<'_> {
         Ok(RegisterWriteOutcome::VersionDiffers)
     }
 
-    /// The path of the attempt's node, as far as is known; `stale_path` is what it turned out not to be.
+    /// Returns the last known path of the attempt's node, but never `stale_path`.
     async fn find_entry(
         &self,
         queue: &KeyPath,
@@ -212,7 +212,8 @@ impl RegisterWriter<'_> {
         }
     }
 
-    /// In one transaction with a check that the holder's node exists. An error comes with the operation it is of.
+    /// Writes in a transaction that requires the holder's node to exist. An error includes the
+    /// index of the failed operation.
     async fn write_if_held(&self, mode: WriteMode, holder: &str) -> Result<u64, (Option<usize>, Error)> {
         let committed = commit(self.request.client(), |writer| {
             writer.add_check_version(holder, -1)?;

@@ -1,15 +1,15 @@
 //! Versions of registers.
 
-/// The version of a register from the version of its node's data, which starts at 0 and counts the writes.
+/// Converts a node's data version, which counts writes from 0, to a register version.
 ///
-/// A node's own counter wraps to negative numbers after 2³¹ writes; taken as unsigned it goes on rising until 2³².
+/// The data version becomes negative after 2³¹ writes. Read as unsigned, it increases until 2³².
 pub(crate) fn from_data_version(version: i32) -> u64 {
     u64::from(version.cast_unsigned()) + 1
 }
 
-/// The version that the node's data must have for a register to have `version`; `None` if none means it.
+/// Converts a register version to a data version. Returns `None` if there is no equivalent.
 ///
-/// The server takes −1 for "any", so the one version that would be sent as −1 cannot be asked for.
+/// The data version −1 is excluded, because the server treats −1 as "any version".
 pub(crate) fn to_data_version(version: u64) -> Option<i32> {
     let data = u32::try_from(version.checked_sub(1)?).ok()?.cast_signed();
     (data != -1).then_some(data)

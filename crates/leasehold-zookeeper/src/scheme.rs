@@ -7,9 +7,13 @@ use leasehold_core::{BackendError, LockBackend, Scheme, ServiceUrl};
 use crate::backend::ZooKeeperBackend;
 use crate::config::{ZooKeeperConfig, invalid};
 
-/// The scheme `zookeeper://USER:PASSWORD@HOST:PORT,HOST:PORT?tick=2s`; `tick` is the ensemble's tickTime. With `auth=sasl` the user is
-/// one of SASL (feature `sasl`) instead of the digest scheme; `share=everybody` and `share=SCHEME:ID`, which may stand several times, say whose
-/// the nodes are besides their creator's. With the feature `tls`, the same by TLS is `zookeepers`.
+/// The URL scheme `zookeeper://USER:PASSWORD@HOST:PORT,HOST:PORT?tick=2s`. The feature `tls` adds
+/// `zookeepers`.
+///
+/// - `tick` is the ensemble's `tickTime`.
+/// - `auth=sasl` uses SASL instead of the digest scheme (feature `sasl`).
+/// - `share=SCHEME:ID` gives another user access to new nodes, and can be repeated.
+///   `share=everybody` gives access to all clients.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ZooKeeperScheme;
 
@@ -29,7 +33,7 @@ impl Scheme for ZooKeeperScheme {
         config = match (auth.as_deref(), user) {
             (None, None) => config,
             (Some(_), None) => {
-                return Err(invalid("the URL's option auth takes a user, before the hosts".into()));
+                return Err(invalid("the URL's option auth needs a user before the hosts".into()));
             }
             (None | Some("digest"), Some((user, password))) => config.digest(user, password),
             #[cfg(feature = "sasl")]
@@ -37,16 +41,16 @@ impl Scheme for ZooKeeperScheme {
             #[cfg(not(feature = "sasl"))]
             (Some("sasl"), Some(_)) => {
                 return Err(invalid(
-                    "auth=sasl takes the feature zookeeper-sasl, which is not enabled".into(),
+                    "auth=sasl needs the feature zookeeper-sasl, which is not enabled".into(),
                 ));
             }
-            (Some(_), Some(_)) => return Err(invalid("the URL's option auth is digest or sasl".into())),
+            (Some(_), Some(_)) => return Err(invalid("the URL's option auth must be digest or sasl".into())),
         };
         while let Some(share) = url.take_option("share") {
             config = match share.split_once(':') {
                 Some((scheme, id)) => config.share_with(scheme, id),
                 None if share == "everybody" => config.share_with_everybody(),
-                None => return Err(invalid("the URL's option share is everybody, or SCHEME:ID".into())),
+                None => return Err(invalid("the URL's option share must be everybody or SCHEME:ID".into())),
             };
         }
         #[cfg(feature = "tls")]

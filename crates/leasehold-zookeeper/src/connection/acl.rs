@@ -1,11 +1,11 @@
-//! Who may do what with the nodes that are created.
+//! ACLs for new nodes.
 //!
-//! A node is its creator's alone where the session has said who it is, and everybody's otherwise. What is created *above* the
-//! namespace is nobody's in particular: everybody may list it and create beside us, and nobody but its creator may change or delete it.
+//! An authenticated session restricts its nodes to their creator. An unauthenticated session
+//! creates open nodes. In nodes *above* the namespace, any client may list and create children, but
+//! changes and deletions stay restricted.
 
 use zookeeper_client::{Acl, Acls, AuthId, Permission};
 
-/// Who may do what with the nodes that are created.
 #[derive(Debug, Clone)]
 pub(crate) struct AclPolicy {
     namespace: Vec<Acl>,
@@ -13,13 +13,13 @@ pub(crate) struct AclPolicy {
 }
 
 impl AclPolicy {
-    /// Everything to everybody.
+    /// Gives all permissions to all clients.
     pub(crate) fn open() -> Self {
         let everybody = Acl::new(Permission::ALL, AuthId::anyone());
         Self { namespace: vec![everybody.clone()], ancestors: vec![everybody] }
     }
 
-    /// Everything to the creator, and to these.
+    /// Gives all permissions to the creator and to `others`.
     pub(crate) fn creator_and(others: &[(String, String)]) -> Self {
         let all = |id| Acl::new(Permission::ALL, id);
         let others = others.iter().map(|(scheme, id)| all(AuthId::new(scheme, id)));
@@ -29,12 +29,12 @@ impl AclPolicy {
         Self { namespace: own, ancestors: above }
     }
 
-    /// Of the namespace and what is in it.
+    /// Returns the ACL for the namespace and its descendants.
     pub(crate) fn for_namespace(&self) -> Acls<'_> {
         Acls::new(&self.namespace)
     }
 
-    /// Of what is missing above.
+    /// Returns the ACL for missing ancestors of the namespace.
     pub(crate) fn for_ancestors(&self) -> Acls<'_> {
         Acls::new(&self.ancestors)
     }

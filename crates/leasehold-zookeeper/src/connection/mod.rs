@@ -1,18 +1,21 @@
-//! The client of one session, and how a request goes through it.
+//! A session's client and its requests.
 //!
 //! # Implementation
 //!
-//! The `Connection` owns the only lasting handle of the client; a request borrows it for as long as it runs. Taking the handle out
-//! ([`Connection::shut_down`]) and cancelling `closing` makes every request and every wait end at its next poll, the last borrowed
-//! handle falls, and the client closes the session at the service. A task that outlives the `Connection` waits
-//! for that (see [`extra_client`](crate::session::extra_client)): that is how entries of a session that was closed, dropped
-//! or lost go away there. A client that belongs to the application is not ended; there the
-//! session's own entries are removed one by one, by a task that goes on until they are gone or the client's session is.
-//!
-//! A request first waits for a connection. The client crate would take it at once and send it whenever it can,
-//! so a request that gave up before it was sent would still be applied later; this way it is certainly not applied.
-//! From the moment a write is handed to the client until the server's decision it is in doubt, and giving up then means
-//! [`Indeterminate`](BackendErrorKind::Indeterminate).
+//! 1. The `Connection` owns the only long-lived handle of the client. A request holds a clone while
+//!    it runs.
+//! 2. [`Connection::shut_down`] takes the handle and cancels `closing`, so every request and wait
+//!    ends at its next poll.
+//! 3. When the last handle is dropped, the client closes the session at the service. This deletes
+//!    the entries of a closed, dropped or lost session. A task that outlives the `Connection` waits
+//!    for the result (see [`extra_client`](crate::session::extra_client)).
+//! 4. The application's client is never closed. Instead, a task deletes the session's entries
+//!    individually, and retries until the client's session ends.
+//! 5. A request first waits for a connection. Otherwise the client would queue the request, and
+//!    could send it after the caller has given up.
+//! 6. The outcome of a write is unknown from the moment the client gets the request until the
+//!    server's reply. A timeout in this period is
+//!    [`Indeterminate`](BackendErrorKind::Indeterminate).
 
 pub(crate) mod acl;
 #[cfg(feature = "tls")]
@@ -38,22 +41,21 @@ use crate::queue::layout::{Directory, Layout};
 use crate::session::cleanup;
 use crate::session::extra_client::{self, Dialer, SessionCloser};
 
-/// Whose the client is.
 pub(crate) enum ClientOwnership {
-    /// The backend made it; it ends with the session.
+    /// Created by the backend, and closed with the session.
     Owned(Box<Dialer>),
-    /// The application's; it stays.
+    /// Provided by the application, and never closed.
     Provided,
 }
 
-/// What all parts of a session share.
+/// The state shared by all parts of a session.
 pub(crate) struct Connection {
     client: Mutex<Option<Arc<Client>>>,
     states: StateWatcher,
     closing: CancellationToken,
-    /// What the session had at the service is gone, or cannot be removed from here.
+    /// Cancelled when the cleanup at the service has finished or failed.
     closed: CancellationToken,
-    /// What a retirement could not do, because the service was not reached.
+    /// Set if `shut_down` could not reach the service to close the session.
     pending_close: Arc<Mutex<Option<SessionCloser>>>,
     ownership: ClientOwnership,
     request_timeout: Duration,
@@ -88,12 +90,10 @@ impl Connection {
         }
     }
 
-    /// The session's number at the service.
     pub(crate) fn session_id(&self) -> i64 {
         self.session_id
     }
 
-    /// Follows the states of the client.
     pub(crate) fn states(&self) -> StateWatcher {
         self.states.clone()
     }
@@ -102,18 +102,18 @@ impl Connection {
         self.request_timeout
     }
 
-    /// Resolves when the session has ended here.
+    /// Waits until the session has ended locally.
     pub(crate) async fn wait_shutdown(&self) {
         self.closing.cancelled().await;
     }
 
-    /// The client, while the session lives.
+    /// Returns the client if the session is alive.
     pub(crate) fn client(&self) -> Result<Arc<Client>, BackendError> {
         let client = self.client.lock().clone();
         client.filter(|_| self.liveness.is_alive()).ok_or_else(session_lost)
     }
 
-    /// Connects other clients to the session, if its own client is not the application's.
+    /// Returns the dialer for extra clients, or `None` for the application's client.
     pub(crate) fn dialer(&self) -> Option<&Dialer> {
         match &self.ownership {
             ClientOwnership::Owned(dialer) => Some(dialer),
@@ -121,7 +121,7 @@ impl Connection {
         }
     }
 
-    /// Begins a request about entries, which do not outlive the session.
+    /// Starts a request with no effect beyond the session's lifetime.
     pub(crate) fn request(&self, what: &'static str) -> Result<Request<'_>, BackendError> {
         Ok(Request {
             connection: self,
@@ -132,18 +132,17 @@ impl Connection {
         })
     }
 
-    /// Begins a request whose effect outlives the session.
+    /// Starts a request with an effect that outlives the session.
     pub(crate) fn persistent_request(&self, what: &'static str) -> Result<Request<'_>, BackendError> {
         Ok(Request { persistent: true, ..self.request(what)? })
     }
 
-    /// How nodes of a kind are created.
     pub(crate) fn create_options(&self, mode: CreateMode) -> CreateOptions<'_> {
         mode.with_acls(self.acl.for_namespace())
     }
 
-    /// Ends the session here. A task that is spawned ends it at the service too, or, where the client is the application's,
-    /// removes what it has there.
+    /// Ends the session locally, and spawns a task to close it at the service. With the
+    /// application's client, the task only deletes the session's entries.
     pub(crate) fn shut_down(&self, reason: LossReason) {
         self.liveness.end(reason);
         let client = self.client.lock().take();
@@ -151,7 +150,7 @@ impl Connection {
         self.closing.cancel();
         let Some(client) = client else { return };
         let ended = self.closed.clone().drop_guard();
-        // Without a runtime there is no driver either: what is left goes when the session expires, or with the client's.
+        // Without a runtime, the entries stay until the ZooKeeper session ends.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         match &self.ownership {
             ClientOwnership::Owned(dialer) => {
@@ -173,7 +172,7 @@ impl Connection {
         }
     }
 
-    /// Resolves after a retirement, when nothing is left to do at the service, or the service is not reached.
+    /// Waits for the cleanup after `shut_down`, and retries a failed close once.
     pub(crate) async fn finish_close(&self) {
         self.closed.cancelled().await;
         let unfinished = || self.pending_close.lock();
@@ -186,12 +185,10 @@ impl Connection {
     }
 }
 
-/// The error of whatever is asked of a session that has ended.
 pub(crate) fn session_lost() -> BackendError {
     BackendError::new(BackendErrorKind::SessionLost, "the ZooKeeper session has ended")
 }
 
-/// Resolves once the client is connected.
 pub(crate) async fn wait_connected(client: &Client) -> Result<(), Error> {
     if client.state() == SessionState::SyncConnected {
         return Ok(());
@@ -208,7 +205,7 @@ pub(crate) async fn wait_connected(client: &Client) -> Result<(), Error> {
     }
 }
 
-/// One operation of the contract under way, which may take several requests to the server.
+/// A running operation of the contract, which may send several requests to the server.
 pub(crate) struct Request<'a> {
     connection: &'a Connection,
     client: Arc<Client>,
@@ -222,11 +219,11 @@ impl Request<'_> {
         &self.client
     }
 
-    /// Runs `work` within the request time-out.
+    /// Runs `work` within the request timeout.
     ///
     /// # Errors
-    /// Those of `work`; `SessionLost` when the session ends meanwhile; after the time-out `Indeterminate` if a write
-    /// is in doubt, else `Unavailable`.
+    /// Any error of `work`. `SessionLost` if the session ends. After the timeout, `Indeterminate`
+    /// if the outcome of a write is unknown, otherwise `Unavailable`.
     pub(crate) async fn run<T>(
         &self,
         work: impl Future<Output = Result<T, BackendError>> + Send,
@@ -252,7 +249,7 @@ impl Request<'_> {
         }
     }
 
-    /// The reply to a read.
+    /// Waits for the reply to a read.
     pub(crate) async fn read<T>(
         &self,
         reply: impl Future<Output = Result<T, Error>>,
@@ -260,8 +257,8 @@ impl Request<'_> {
         reply.await.map_err(|error| self.read_error(error))
     }
 
-    /// The reply to a write; until the server has decided, the operation is in doubt. The client's error is
-    /// answered as it is, for the caller to make out the decisions that it expects.
+    /// Waits for the reply to a write. The operation is indeterminate until the server decides.
+    /// Returns the client's error unchanged, so the caller can match expected errors.
     pub(crate) async fn write<T>(&self, reply: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         self.set_indeterminate(true);
         let outcome = reply.await;
@@ -269,7 +266,6 @@ impl Request<'_> {
         outcome
     }
 
-    /// Notes whether a write is in doubt.
     pub(crate) fn set_indeterminate(&self, indeterminate: bool) {
         self.indeterminate.store(indeterminate, Ordering::Relaxed);
     }
@@ -278,20 +274,20 @@ impl Request<'_> {
         self.indeterminate.load(Ordering::Relaxed)
     }
 
-    /// The error of a read that failed, and that leaves what was written before in doubt if it was.
+    /// Converts the error of a read. If an earlier write is still indeterminate, treats the error
+    /// as a write error.
     pub(crate) fn read_error(&self, error: Error) -> BackendError {
         let effect = if self.is_indeterminate() { Idempotency::AtMostOnce } else { Idempotency::ReadOnly };
         error::backend_error(self.what, effect, error)
     }
 
-    /// The error of a write that failed.
     pub(crate) fn write_error(&self, error: Error) -> BackendError {
         error::backend_error(self.what, Idempotency::AtMostOnce, error)
     }
 
     /// Creates the directory of a queue.
     pub(crate) async fn create_queue_directory(&self, directory: &Directory) -> Result<(), BackendError> {
-        // Where other clients' locks are, what is above is not ours either.
+        // In a foreign layout, other clients also use the ancestors.
         let above = if directory.layout == Layout::Native {
             self.connection.acl.for_namespace()
         } else {
@@ -300,7 +296,7 @@ impl Request<'_> {
         self.create_directory(&directory.path, directory.layout.directory_mode(), above).await
     }
 
-    /// Creates what is missing above a node.
+    /// Creates the missing ancestors of a node.
     pub(crate) async fn create_parents(&self, path: &str) -> Result<(), BackendError> {
         match path.rfind('/') {
             None | Some(0) => Ok(()),
@@ -315,7 +311,7 @@ impl Request<'_> {
         }
     }
 
-    /// A directory that appears although its creation was in doubt does no harm, so this is never in doubt.
+    /// Never returns `Indeterminate`, because an unexpectedly created directory is harmless.
     async fn create_directory(
         &self,
         directory: &str,
@@ -328,7 +324,7 @@ impl Request<'_> {
                 Ok(_) | Err(Error::NodeExists) => return Ok(()),
                 Err(Error::NoNode) => {
                     let end = directory.rfind('/').unwrap_or(0);
-                    // What is missing above the first level is the chroot.
+                    // If a top-level node has no parent, the chroot is missing.
                     let parent =
                         directory.get(1..end).map(|_| &directory[..end]).ok_or_else(missing_chroot_error)?;
                     let options = CreateMode::Persistent.with_acls(above);
@@ -340,7 +336,6 @@ impl Request<'_> {
     }
 }
 
-/// The error of a chroot that does not exist.
 pub(crate) fn missing_chroot_error() -> BackendError {
     BackendError::new(BackendErrorKind::InvalidConfig, "the ZooKeeper chroot does not exist")
 }

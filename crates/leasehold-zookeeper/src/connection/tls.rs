@@ -1,4 +1,4 @@
-//! Connections by TLS: what the client is told, and why it could not connect.
+//! TLS options for the client, and diagnosis of TLS failures.
 
 use std::io;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use zookeeper_client::TlsOptions;
 
 use crate::config::{host_and_port, invalid};
 
-/// A question that every server answers, if only by saying that it is not allowed.
+/// A command that always gets a reply, even if the server does not allow the command.
 const GREETING: &[u8] = b"srvr";
 
-/// The settings, checked.
+/// Validated TLS settings.
 #[derive(Clone)]
 pub(crate) struct TlsSettings {
     tls_client: TlsClient,
@@ -27,12 +27,12 @@ impl TlsSettings {
         let tls_client = TlsClient::new(tls, &[])?;
         if tls.expected_server_name().is_some() {
             return Err(invalid(
-                "ZooKeeper's client knows servers by their hosts alone, so no other name can be asked for"
+                "a TLS server name is not supported: ZooKeeper's client verifies servers by their hosts alone"
                     .into(),
             ));
         }
         for host in hosts {
-            // The client panics where there is none.
+            // The client panics if the host is not a valid TLS name.
             tls_client.check_host(host_and_port(host).0)?;
         }
         let refused =
@@ -45,17 +45,17 @@ impl TlsSettings {
         Ok(Self { tls_client, options: Arc::new(options) })
     }
 
-    /// The client takes the provider of the process for its cryptography, and panics if there is none. So the process gets one, unless
-    /// it has chosen one.
+    /// Returns the client's options. Installs a process-wide crypto provider if necessary, because
+    /// the client panics without a provider.
     pub(crate) fn options(&self) -> TlsOptions {
         if CryptoProvider::get_default().is_none() {
-            // Somebody else may have been faster, which is as well.
+            // Another thread may have installed a provider first.
             let _ = ring::default_provider().install_default();
         }
         (*self.options).clone()
     }
 
-    /// The error of a connection that could not be made, or what is behind it, which the client does not tell.
+    /// Returns the TLS cause of a failed connection, which the client does not report.
     pub(crate) async fn diagnose(
         &self,
         what: &str,
@@ -75,7 +75,8 @@ impl TlsSettings {
         self.tls_client.connect(&server_label(what, host), host_and_port(host).0, socket).await
     }
 
-    /// The error of a connection that was secured, and that the server ended instead of answering: if it did not believe us, it says so here.
+    /// Converts an error after the handshake. A server reports a rejected client certificate at
+    /// this point, by closing the connection.
     pub(crate) fn handshake_error(&self, what: &str, host: &str, error: &io::Error) -> BackendError {
         self.tls_client.handshake_error(&server_label(what, host), error)
     }

@@ -1,4 +1,4 @@
-//! Waiting for a watch, through disconnections.
+//! Watch operations that retry across disconnections.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use crate::connection::watches::{NodeEvent, RegisteredWatch, WatchKind};
 use crate::connection::{Connection, session_lost, wait_connected};
 use crate::error::{self, Idempotency};
 
-/// How long to leave a server alone that is connected and refuses.
+/// The delay after a connected server has rejected a request.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 const WHAT: &str = "waiting for a change";
 
-/// Registers a watch, however long that takes while there is no connection.
+/// Registers a watch. Waits without a timeout while disconnected.
 ///
 /// # Errors
-/// `SessionLost` when the session ends, and what is in vain to try again.
+/// `SessionLost` if the session ends, and any permanent error.
 pub(crate) async fn register_watch(
     connection: &Connection,
     kind: WatchKind,
@@ -39,7 +39,7 @@ pub(crate) async fn register_watch(
     }
 }
 
-/// Resolves with the first change after the arming.
+/// Waits for the first change after the registration.
 ///
 /// # Errors
 /// `SessionLost` when the session ends.
@@ -50,7 +50,7 @@ pub(crate) async fn wait_fired(
     let WatchHandle { registered, _watch: _share, .. } = handle;
     tokio::select! {
         biased;
-        // First, since the end of a session also fires the watches on its entries.
+        // Checked first, because the end of a session also fires the watches on its entries.
         () = connection.wait_shutdown() => Err(session_lost()),
         fired = registered.wait_fired() => match fired {
             NodeEvent::SessionEnded => Err(session_lost()),
@@ -59,17 +59,18 @@ pub(crate) async fn wait_fired(
     }
 }
 
-/// Resolves when a read that failed is worth another try.
+/// Waits until a failed read can be retried.
 ///
 /// # Errors
-/// The error itself if it never is.
+/// Returns `error` if it is permanent.
 pub(crate) async fn wait_before_retry(connection: &Connection, error: Error) -> Result<(), BackendError> {
     if error::kind_of(&error, Idempotency::ReadOnly) != BackendErrorKind::Unavailable {
         return Err(error::backend_error(WHAT, Idempotency::ReadOnly, error));
     }
     let client = connection.client()?;
     let ready = async {
-        // The client's state says that a connection is broken before a request is told so; a refusal leaves it.
+        // After a disconnection, the client's state changes before the request fails, so
+        // `wait_connected` waits. After a rejection, the client is still connected.
         if error::is_definite(&error) {
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -82,7 +83,7 @@ pub(crate) async fn wait_before_retry(connection: &Connection, error: Error) -> 
     }
 }
 
-/// A share of a registered watch.
+/// A waiter's reference to a registered watch.
 pub(crate) struct WatchHandle {
     pub(crate) initial: crate::connection::watches::InitialState,
     registered: RegisteredWatch,

@@ -2,20 +2,21 @@
 //!
 //! # Implementation
 //!
-//! The watches of a session stand in one table, weakly: a watch lives as long as somebody waits for it. It is two shared
-//! futures, one behind the other, that any of its waiters drives: *armed* sends the request that registers the
-//! watch and brings what was seen there and then; *fired* resolves with the first change after that. A waiter that joins
-//! later compares what it knows with what was seen at the arming; it may find a difference that is
-//! itself old, and then looks again, but a change after the arming cannot escape it.
+//! 1. A session's table holds weak references, so a watch lives as long as its waiters.
+//! 2. A watch consists of two shared futures, which any waiter can poll. `registered` sends the
+//!    request and returns the initial state. `fired` returns the first later change.
+//! 3. A waiter that joins later compares its own view with the initial state. An outdated
+//!    difference causes an extra read, but no change after the registration is missed.
+//! 4. When the last waiter is dropped, the client removes the watch at the server, even if the
+//!    registration is still pending.
+//! 5. The client restores one-shot watches after a reconnect, and fires them when the session ends.
+//!    Persistent watches are not restored, so they are not used.
 //!
-//! When the client reconnects, it names the paths of all watches to the server. Beyond 128 KiB it needs several requests, and takes the answer to the
-//! second one for an error (`zookeeper-client` 0.11.2): the session never reconnects. So the watched paths of a session have a budget of [`MAX_PATH_BYTES`]. What
-//! is armed beyond it is not watched: it fires after [`POLL_INTERVAL`], and its waiters look again. It is not shared, since what it has seen grows old.
-//!
-//! Dropping a waiter drops its share. With the last share the client's watcher falls, and the client removes the watch at
-//! the server; also when that happens while the request is under way. The client restores one-shot watches when
-//! it reconnects, and tells them when the session ends for good. (Its persistent watches are not restored,
-//! so they are not used.)
+//! **Path budget.** On a reconnect, the client sends all watched paths to the server. Above 128 KiB
+//! this takes several requests. `zookeeper-client` 0.11.2 treats the second reply as an error, and
+//! the session never reconnects. So a session watches at most [`MAX_PATH_BYTES`] of paths. Further
+//! watches poll: they fire after [`POLL_INTERVAL`], and the waiter reads again. A polling watch is
+//! not shared, because its initial state becomes stale.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -31,34 +32,34 @@ use crate::queue::layout::Layout;
 use crate::queue::listing::{Children, as_unsigned};
 use crate::register_version;
 
-/// How many bytes the watched paths of a session have at most.
+/// The maximum total length of a session's watched paths.
 const MAX_PATH_BYTES: usize = 96 * 1024;
 
-/// How much of the budget is for entries that hold or are observed. The rest is for waiters, which need the news sooner.
+/// The budget for held or observed entries. The rest is reserved for waiters, which need events
+/// sooner.
 const MAX_HOLDER_PATH_BYTES: usize = 64 * 1024;
 
-/// How long the waiters of a subject that is not watched wait before they look again.
+/// The polling interval for watches over the budget.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is watched at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum WatchKind {
-    /// The data of a node that exists; nothing is left behind if it does not.
+    /// The data of a node. Sets no watch if the node is absent.
     Data,
-    /// The same of an entry whose version is known: one that holds, or is observed.
+    /// Like `Data`, for a held or observed entry with a known version.
     KnownEntry,
-    /// The children of a node that exists, by a layout; nothing is left behind if it does not.
+    /// The children of a node, parsed with a layout. Sets no watch if the node is absent.
     Children(Layout),
     /// A node that does not exist yet.
     Creation,
 }
 
-/// What was seen when a watch was armed.
+/// The node's state when the watch was registered.
 #[derive(Debug, Clone)]
 pub(crate) enum InitialState {
     /// There is no such node.
     Absent,
-    /// The node, by the zxid of its last change and the version of its data.
+    /// The zxid of the node's last change, and its data version.
     Node {
         changed: u64,
         version: u64,
@@ -66,21 +67,20 @@ pub(crate) enum InitialState {
     Children(Arc<Children>),
 }
 
-/// What a watch fired for.
+/// The event that fired a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeEvent {
     /// The node was created or changed.
     Changed,
-    /// The node was deleted, without a change before that.
+    /// The node was deleted without an earlier change.
     Deleted,
-    /// The node is gone, and it may have changed before: the connection was another meanwhile, and a server that a watch
-    /// is restored at tells only the outcome.
+    /// The node was deleted, and may have changed first. A watch restored after a reconnect reports
+    /// only the final state.
     DeletedAfterReconnect,
-    /// The session is over.
     SessionEnded,
 }
 
-/// A watch that is registered, or the news that there was nothing to register it at.
+/// The result of a registration. `fired` is `None` if there was no node to watch.
 #[derive(Clone)]
 pub(crate) struct RegisteredWatch {
     pub(crate) initial: InitialState,
@@ -89,7 +89,8 @@ pub(crate) struct RegisteredWatch {
 }
 
 impl RegisteredWatch {
-    /// Resolves with the first change after the arming; at once if nothing is watched.
+    /// Waits for the first change after the registration. Returns at once if there was no node to
+    /// watch.
     pub(crate) async fn wait_fired(self) -> NodeEvent {
         match self.fired {
             Some(fired) => fired.await,
@@ -113,21 +114,21 @@ pub(crate) struct Watches {
 #[derive(Default)]
 struct WatchTable {
     shared: HashMap<WatchKey, Weak<Watch>>,
-    /// Of the paths that are watched.
+    /// The total length of the watched paths.
     bytes: usize,
 }
 
-/// One watch; its waiters share it.
+/// A watch, shared by its waiters.
 pub(crate) struct Watch {
     key: WatchKey,
-    /// Of its path, if that is watched.
+    /// The length of the path, or zero if polling.
     bytes: usize,
     table: Weak<Watches>,
     registered: Shared<BoxFuture<'static, Result<RegisteredWatch, Error>>>,
 }
 
 impl Watches {
-    /// The watch of a subject at a path that has not fired yet, as far as is known.
+    /// Returns the existing watch for `kind` and `path` if not known to have fired, or a new watch.
     pub(crate) fn watch(self: &Arc<Self>, client: &Arc<Client>, kind: WatchKind, path: &str) -> Arc<Watch> {
         let key = (kind, path.to_owned());
         let mut table = self.table.lock();
@@ -147,14 +148,14 @@ impl Watches {
         let watch = Arc::new(Watch { key: key.clone(), bytes, table: Arc::downgrade(self), registered });
         table.shared.insert(key, Arc::downgrade(&watch));
         drop(table);
-        // Only now: dropping the last share of a spent watch takes the table's lock.
+        // Unlock first: dropping the last reference to a watch locks the table.
         drop(shared);
         watch
     }
 }
 
 impl Watch {
-    /// Registers the watch, or joins it.
+    /// Registers the watch, or joins an earlier registration.
     pub(crate) async fn register(&self) -> Result<RegisteredWatch, Error> {
         self.registered.clone().await
     }
@@ -186,7 +187,7 @@ async fn register_watch(
     path: String,
     is_watched: bool,
 ) -> Result<RegisteredWatch, Error> {
-    // Before the request is sent, so that any disconnection after it shows.
+    // Subscribe before sending, to see every later disconnection.
     let states = client.state_watcher();
     let registered = |initial, watcher: Option<OneshotWatcher>| {
         let fired = watcher.map(|watcher| wait_event(watcher, states).boxed().shared());
@@ -236,8 +237,8 @@ async fn register_watch(
 }
 
 async fn wait_event(watcher: OneshotWatcher, mut states: StateWatcher) -> NodeEvent {
-    // The client's watcher panics if the task that serves the session is dropped without ending the session, as
-    // happens when the runtime that the client was made on is shut down.
+    // The watcher panics if the client's task is dropped while the session is open. This happens
+    // when the client's runtime shuts down.
     match AssertUnwindSafe(watcher.changed()).catch_unwind().await {
         Ok(event) => match event.event_type {
             EventType::NodeDeleted if states.changed().now_or_never().is_none() => NodeEvent::Deleted,

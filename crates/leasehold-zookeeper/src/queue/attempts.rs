@@ -1,23 +1,28 @@
-//! What a session knows of its own attempts.
+//! The state of a session's own attempts.
 //!
 //! # Implementation
 //!
-//! A record lives from the first enqueue of an attempt to its withdrawal, and says whether an entry was confirmed or a
-//! creation is *in doubt*: sent, and not answered. The client crate does not take a request back when its future is
-//! dropped, so doubt is written down **before** a creation is handed to the client, under the attempt table's lock and in one
-//! step with it; whoever looks later finds it, however the enqueue ended. The same lock orders
-//! enqueues against withdrawals and against the end of the session: after either, no creation is handed over.
+//! A record exists from an attempt's first enqueue until its withdrawal. The record says whether
+//! the entry was created, or whether the outcome is unknown because no reply has arrived.
 //!
-//! A creation that was handed over earlier is ahead of anything that this session sends later: the client keeps the order
-//! of its requests, also of those that wait for a connection, and fails those that a broken connection left
-//! unanswered. What an old connection may still carry is either applied before the session is confirmed on the new one
-//! (a server closes its old connection of a session that reconnects to it; a leader takes a follower's requests in
-//! order), or refused after, because the session belongs to another server by then (`SessionMovedException`). So
-//! `sync` and then a listing shows every creation that can ever be applied.
+//! 1. Dropping a future does not cancel its request in the client. So the status becomes `Unknown`
+//!    **before** the client gets the creation, and both steps run under the table's mutex. Later
+//!    readers see the status, however the enqueue ended.
+//! 2. The same mutex orders enqueues against withdrawals and the end of the session. After either,
+//!    no creation is sent.
+//! 3. A creation precedes all later requests of the session. The client keeps requests in order,
+//!    even while disconnected, and fails the unanswered requests of a broken connection.
+//! 4. A request on an old connection can only be applied before the new connection is confirmed. A
+//!    server closes the old connection of a reconnecting session, and a leader processes a
+//!    follower's requests in order. After a move to another server, the request is rejected
+//!    (`SessionMovedException`).
+//! 5. So a `sync` followed by a listing shows every creation that can ever be applied.
 //!
-//! When a session ends, the servers log the paths of all its entries in one record. A server cannot read a record of more than
-//! `jute.maxbuffer`, 1 MiB by default, and so does not start again (ZOOKEEPER-4306). So the entries of a session have a budget of [`MAX_PATH_BYTES`]. It is lower than
-//! that, since most entries beyond the budget of [`watches`](crate::connection::watches) cost a request each second.
+//! **Path budget.** When a session ends, the servers log the paths of all its entries in a single
+//! record. A server cannot read a record above `jute.maxbuffer`, 1 MiB by default, and then fails
+//! to restart (ZOOKEEPER-4306). So a session's entries are limited to [`MAX_PATH_BYTES`]. This
+//! limit is lower still, because most entries over the budget of
+//! [`watches`](crate::connection::watches) cost a request per second.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -27,31 +32,31 @@ use leasehold_core::{AttemptId, BackendError, BackendErrorKind};
 
 use crate::queue::layout::{Directory, NodeName};
 
-/// How many withdrawals are remembered. It bounds the memory, and is far more than there can be enqueues under way
-/// whose attempts were withdrawn meanwhile.
+/// The number of remembered withdrawals. Bounds the memory use, and far exceeds the possible number
+/// of pending enqueues of withdrawn attempts.
 const MAX_WITHDRAWALS: usize = 1 << 16;
 
-/// How many bytes the paths of a session's entries have at most, without a chroot.
+/// The maximum total length of a session's entry paths, without the chroot.
 const MAX_PATH_BYTES: usize = 256 * 1024;
 
-/// How long the name of an entry is at most, with what a path takes beside its characters.
+/// The maximum length of an entry's name, including the encoding overhead of a path.
 const NAME_BYTES: usize = 72;
 
-/// What is known of an attempt's entry.
+/// The known state of an attempt's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CreateStatus {
     /// A creation was sent and not answered.
     Unknown,
     /// The entry was created.
     Created {
-        /// Its node.
+        /// The name of the entry's node.
         name: NodeName,
-        /// Its order.
+        /// The order in the fencing token.
         order: u64,
     },
 }
 
-/// One turn at a time: two enqueues of one attempt must not both create.
+/// Serialises the enqueues of an attempt, so they cannot create two entries.
 pub(crate) type AttemptLock = Arc<tokio::sync::Mutex<()>>;
 
 #[derive(Debug)]
@@ -64,7 +69,7 @@ struct AttemptRecord {
 #[derive(Debug, Default)]
 struct AttemptTableState {
     records: HashMap<AttemptId, AttemptRecord>,
-    /// Of the paths of all records.
+    /// The total path length of all records.
     bytes: usize,
     withdrawn: HashSet<AttemptId>,
     withdrawn_in_order: VecDeque<AttemptId>,
@@ -110,7 +115,7 @@ pub(crate) struct AttemptTable {
 }
 
 impl AttemptTable {
-    /// Opens the record of an attempt.
+    /// Creates the attempt's record if missing, and returns its lock.
     pub(crate) fn register(
         &self,
         attempt: AttemptId,
@@ -144,7 +149,7 @@ impl AttemptTable {
         self.state.lock().records.get(&attempt)?.status
     }
 
-    /// Notes that a creation is in doubt and calls `send`, which hands it to the client.
+    /// Sets the status to `Unknown` and calls `send`, which passes the creation to the client.
     pub(crate) fn send_create<T>(
         &self,
         attempt: AttemptId,
@@ -158,17 +163,17 @@ impl AttemptTable {
         Ok(send())
     }
 
-    /// Notes that nothing of the attempt exists or is under way.
+    /// Records that the attempt has neither an entry nor a pending creation.
     pub(crate) fn clear_status(&self, attempt: AttemptId) {
         if let Some(record) = self.state.lock().records.get_mut(&attempt) {
             record.status = None;
         }
     }
 
-    /// Notes where the entry is.
+    /// Records the created entry.
     ///
     /// # Errors
-    /// `Withdrawn` if the attempt was withdrawn meanwhile; the withdrawal has removed the entry or is about to.
+    /// `Withdrawn` if the attempt was withdrawn meanwhile. The withdrawal deletes the entry.
     pub(crate) fn set_created(&self, name: NodeName, order: u64) -> Result<(), BackendError> {
         let mut state = self.state.lock();
         state.check_may_create(name.attempt)?;
@@ -178,7 +183,7 @@ impl AttemptTable {
         Ok(())
     }
 
-    /// Notes that the entry's node is another now, if the entry is one of this session's and not withdrawn.
+    /// Records the entry's new node, if the attempt still has a record.
     pub(crate) fn set_replaced(&self, name: NodeName, order: u64) {
         let mut state = self.state.lock();
         if let Some(record) = state.records.get_mut(&name.attempt) {
@@ -186,12 +191,12 @@ impl AttemptTable {
         }
     }
 
-    /// Closes the record of an attempt that has no entry and never will.
+    /// Removes the record. The entry must not exist, now or later.
     pub(crate) fn remove(&self, attempt: AttemptId) {
         self.state.lock().remove(attempt);
     }
 
-    /// Closes the record of an attempt unless there is a trace of an entry.
+    /// Removes the record unless an entry may exist.
     pub(crate) fn remove_if_not_created(&self, attempt: AttemptId) {
         let mut state = self.state.lock();
         if state.records.get(&attempt).is_some_and(|record| record.status.is_none()) {
@@ -199,7 +204,7 @@ impl AttemptTable {
         }
     }
 
-    /// Bars an attempt: no creation of it is sent any more.
+    /// Blocks further creations for an attempt.
     pub(crate) fn mark_withdrawn(&self, attempt: AttemptId) {
         let mut state = self.state.lock();
         if state.withdrawn.insert(attempt) {
@@ -212,7 +217,7 @@ impl AttemptTable {
         }
     }
 
-    /// Bars all attempts, and answers those that may have an entry, each with its queue's directory.
+    /// Blocks all further creations. Returns the attempts that may have an entry.
     pub(crate) fn close(&self) -> Vec<(Directory, AttemptId, CreateStatus)> {
         let mut state = self.state.lock();
         state.closed = true;
@@ -263,7 +268,7 @@ mod tests {
         assert!(!sent);
         let name = NodeName { attempt, mode: Mode::Exclusive, original_zxid: None, sequence: 7 };
         assert_eq!(attempts.set_created(name, 1).unwrap_err().kind(), BackendErrorKind::Withdrawn);
-        assert_eq!(attempts.status(attempt), Some(CreateStatus::Unknown), "until the withdrawal is through");
+        assert_eq!(attempts.status(attempt), Some(CreateStatus::Unknown), "the withdrawal is pending");
         attempts.remove(attempt);
         assert_eq!(attempts.register(attempt, &directory()).unwrap_err().kind(), BackendErrorKind::Withdrawn);
     }
@@ -289,7 +294,7 @@ mod tests {
         assert!((3_000..4_000).contains(&opened.len()), "{}", opened.len());
         let error = attempts.register(ids.next(), &directory()).unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::TooLarge);
-        assert!(attempts.register(opened[0], &directory()).is_ok(), "it is there already");
+        assert!(attempts.register(opened[0], &directory()).is_ok(), "already registered");
         attempts.remove(opened[0]);
         attempts.register(ids.next(), &directory()).unwrap();
         opened[1..].iter().for_each(|id| attempts.remove(*id));

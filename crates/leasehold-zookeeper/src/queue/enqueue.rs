@@ -1,6 +1,6 @@
 //! The creation of an entry's node, and transactions.
 //!
-//! All functions hand their request to the client when they are called, not when the future is polled.
+//! All functions pass their request to the client when called, before the future is polled.
 
 use std::future::Future;
 
@@ -10,10 +10,10 @@ use crate::error;
 use crate::queue::layout::{Layout, NodeName};
 use crate::queue::listing::{Children, Listing};
 
-/// The failure of a transaction, with the index of the operation that failed, if one did.
+/// The error of a transaction, with the index of the failed operation, if any.
 pub(crate) type TxnFailure = (Option<usize>, Error);
 
-/// Commits a transaction of the operations that `fill` adds; there is at least one.
+/// Commits a transaction. `fill` must add at least one operation.
 pub(crate) fn commit<'a>(
     client: &'a Client,
     fill: impl FnOnce(&mut MultiWriter<'a>) -> Result<(), Error>,
@@ -23,12 +23,11 @@ pub(crate) fn commit<'a>(
     async move { reply.map_err(|error| (None, error))?.await.map_err(error::split_txn_error) }
 }
 
-/// An entry that was created.
 pub(crate) struct CreatedEntry {
     pub(crate) name: NodeName,
-    /// The transaction that created it.
+    /// The zxid of the creation.
     pub(crate) zxid: i64,
-    /// The directory as it was then, if it was counted.
+    /// The directory's state after the creation, from `create_and_count`.
     directory: Option<Stat>,
 }
 
@@ -51,11 +50,12 @@ impl CreatedEntry {
         }
     }
 
-    /// Creates a sequential node in a directory of ours, and counts the entries there in the same transaction: the directory has no data,
-    /// and the answer to setting it has the number of the children and the zxid.
+    /// Creates a sequential node in a native directory, and counts the children in the same
+    /// transaction. Rewriting the directory's empty data returns the count and the zxid.
     ///
     /// # Errors
-    /// `NoNode` if the directory does not exist; of the second operation, if the session may not write to it.
+    /// `NoNode` if the directory does not exist. `NoAuth` at index 1 without write permission on
+    /// the directory.
     pub(crate) fn create_and_count<'a>(
         client: &'a Client,
         directory: &str,
@@ -83,7 +83,7 @@ impl CreatedEntry {
         Ok(Self { name: name.ok_or_else(incomplete_response_error)?, zxid, directory })
     }
 
-    /// Returns the queue, if the entry is the only one in it.
+    /// Returns the queue's listing if this is the only entry.
     pub(crate) fn listing_if_only_entry(&self) -> Option<Listing> {
         let directory = self.directory.filter(|stat| stat.num_children == 1)?;
         let children = Children::single(self.name, directory.pzxid);
@@ -95,7 +95,7 @@ impl CreatedEntry {
     }
 }
 
-/// Leaves a write in doubt.
+/// Returns an error that makes a write indeterminate.
 pub(crate) fn incomplete_response_error() -> Error {
-    Error::UnexpectedError("a transaction was answered in part".into())
+    Error::UnexpectedError("incomplete reply to a transaction".into())
 }

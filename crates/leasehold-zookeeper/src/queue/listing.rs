@@ -1,17 +1,17 @@
-//! A queue as one listing of its directory shows it.
+//! A snapshot of a queue, from a listing of its directory.
 //!
 //! # Order
 //!
-//! The server appends to an entry's name how many nodes were created in the directory before, so the sequence is
-//! the queue's order, as long as the server counts. The counter is a signed 32-bit number and **sticks** at its
-//! end: ZooKeeper computes the next value as one more than [`i32::MAX`], finds that it is not larger than what the
-//! directory has, and keeps the old one (`DataTree.createNode`; seen on 3.8.0). From then on creations get `2147483647`
-//! again and again, or negative numbers where several are in the pipeline at once, and the directory's `pzxid` no
-//! longer moves with them. Comparing sequences modulo 2³² would therefore be wrong.
+//! The server appends a per-directory creation counter to each name, so the sequence normally gives
+//! the queue's order.
 //!
-//! So a listing that holds such a sequence is ordered by the entries' creation zxids instead, which are what the
-//! sequence stands for anyway, at the cost of a request an entry (see [`Children::is_saturated`]). The state ends when
-//! the directory has been empty for long enough to be reaped.
+//! The counter is a signed 32-bit number that **sticks** at [`i32::MAX`]. The next value overflows,
+//! and ZooKeeper keeps the larger, old value (`DataTree.createNode`; seen on 3.8.0). Later
+//! creations all get `2147483647`, or negative numbers if pipelined, and no longer update the
+//! directory's `pzxid`. So comparing sequences modulo 2³² would be wrong.
+//!
+//! A listing with such a sequence is sorted by creation zxid instead, which costs a request per
+//! entry (see [`Children::is_saturated`]). This lasts until the server deletes the empty directory.
 
 use std::collections::HashMap;
 
@@ -19,7 +19,7 @@ use leasehold_core::{AttemptId, BackendError, BackendErrorKind, Contender, Conte
 
 use crate::queue::layout::{Child, Directory, Layout, NodeName};
 
-/// The children of a queue's directory, as its layout reads them.
+/// The parsed children of a queue's directory.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Children {
     /// The entries.
@@ -41,22 +41,21 @@ impl Children {
         read
     }
 
-    /// Of a directory that holds this entry alone.
     pub(crate) fn single(name: NodeName, pzxid: i64) -> Self {
         Self { names: vec![name], foreign_node: None, pzxid }
     }
 
-    /// Whether sequences do not tell the order.
+    /// Returns `true` if the counter has run out, so the sequences do not give the order.
     pub(crate) fn is_saturated(&self) -> bool {
         self.names.iter().any(NodeName::is_sequence_saturated)
     }
 
-    /// The revision of the queue. Only for children that are not saturated.
+    /// Returns the queue's revision. The children must not be saturated.
     pub(crate) fn revision(&self) -> u64 {
         revision_at(self.pzxid)
     }
 
-    /// The queue in the order of the sequences. Only for children that are not saturated.
+    /// Sorts by sequence. The children must not be saturated.
     pub(crate) fn by_sequence(self) -> Listing {
         let revision = self.revision();
         // Not saturated, so no sequence is negative.
@@ -64,9 +63,9 @@ impl Children {
         Listing { foreign_node: self.foreign_node, ..Listing::new(placed, revision, HashMap::new()) }
     }
 
-    /// The queue in the order of the creations. An entry whose creation is not known is one that has gone meanwhile.
+    /// Sorts by creation zxid. Skips entries missing from `created`, which were deleted meanwhile.
     pub(crate) fn by_creation(self, created: HashMap<NodeName, i64>) -> Listing {
-        // The directory's pzxid does not move with creations now, but the newest of them does.
+        // Creations no longer update `pzxid`, so include the newest creation.
         let newest = created.values().copied().max().unwrap_or(0);
         let revision = revision_at(self.pzxid.max(newest));
         let placed: Vec<_> = self
@@ -78,23 +77,22 @@ impl Children {
     }
 }
 
-/// The order of an entry for its fencing token, from the creation zxid of its present node.
+/// Returns the order for an entry's fencing token. `czxid` belongs to the current node.
 pub(crate) fn order(name: &NodeName, czxid: i64) -> u64 {
     as_unsigned(name.original_zxid.unwrap_or(czxid))
 }
 
-/// The revision of a queue that was last changed by this zxid: an even number, so that there is one between any two for a
-/// listing less an entry that has gone since ([`Listing::remove`]).
+/// Returns the revision of a queue last changed at `zxid`. The revision is even, which leaves the
+/// odd numbers for [`Listing::remove`].
 fn revision_at(zxid: i64) -> u64 {
     as_unsigned(zxid) * 2
 }
 
-/// A zxid as an order or a version; they are positive.
+/// Converts a zxid, which is positive, to an order or a version.
 pub(crate) fn as_unsigned(zxid: i64) -> u64 {
     u64::try_from(zxid).unwrap_or(0)
 }
 
-/// What the names of a listing are sorted by.
 fn sort_key((name, position): &(NodeName, u64)) -> (u64, AttemptId) {
     (*position, name.attempt)
 }
@@ -103,10 +101,10 @@ fn sort_key((name, position): &(NodeName, u64)) -> (u64, AttemptId) {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Listing {
     pub(crate) contenders: Contenders,
-    /// In the order of the queue; also of contenders that have gone since.
+    /// The names and positions in queue order, including removed contenders.
     names: Vec<(NodeName, u64)>,
     created: HashMap<NodeName, i64>,
-    /// A child by which the directory is not safe to lock in.
+    /// A child that makes locking in this directory unsafe.
     foreign_node: Option<String>,
 }
 
@@ -119,7 +117,7 @@ impl Listing {
         let mut names: Vec<_> = placed.into_iter().collect();
         names.sort_by_key(sort_key);
         names.dedup_by_key(|name| sort_key(name));
-        // Should an attempt ever have two nodes, the earlier one is its place: the last that is collected.
+        // If an attempt has two nodes, the earlier node wins, because it is collected last.
         let contender = |&(name, position): &(NodeName, u64)| Contender {
             attempt: name.attempt,
             position,
@@ -130,8 +128,8 @@ impl Listing {
         Self { contenders, names, created, foreign_node: None }
     }
 
-    /// Takes out an entry that is known to have gone since. Answers whether the outcome has a revision of its own:
-    /// there is a number for one departure only.
+    /// Removes a deleted entry. Returns `false` if the listing changed but its revision did not:
+    /// only the first removal gets a new revision.
     pub(crate) fn remove(&mut self, attempt: AttemptId) -> bool {
         if !self.contenders.remove(attempt) {
             return true;
@@ -141,42 +139,40 @@ impl Listing {
         revision.is_multiple_of(2)
     }
 
-    /// Whether an attempt's entry is there, and not the first.
+    /// Returns `true` if the attempt's entry exists and is not the head.
     pub(crate) fn has_predecessor(&self, attempt: AttemptId) -> bool {
         self.contenders.iter().next().is_some_and(|first| first.attempt != attempt)
             && self.contenders.get(attempt).is_some()
     }
 
-    /// Nothing, if everybody who uses the directory takes the same nodes for contenders.
+    /// Checks that all clients of the directory agree on the contenders.
     ///
     /// # Errors
-    /// `Corrupt`, with the child that is none of the layout's.
+    /// `Corrupt`, with the name of the foreign node.
     pub(crate) fn check_no_foreign_node(&self, directory: &Directory) -> Result<(), BackendError> {
         let Some(foreign_node) = &self.foreign_node else { return Ok(()) };
         let Directory { path, layout } = directory;
         let message =
-            format!("{path} holds {foreign_node:?}, which {} has no place for", layout.display_name());
+            format!("{path} contains {foreign_node:?}, which does not fit {}", layout.display_name());
         Err(BackendError::new(BackendErrorKind::Corrupt, message))
     }
 
-    /// The node of an attempt.
     pub(crate) fn name_of(&self, attempt: AttemptId) -> Option<NodeName> {
         let wanted = (self.contenders.get(attempt)?.position, attempt);
         let found = self.names.binary_search_by_key(&wanted, sort_key).ok()?;
         self.names.get(found).map(|(name, _)| *name)
     }
 
-    /// The nodes in the queue's order.
+    /// Returns the node names in queue order.
     pub(crate) fn names(&self) -> impl Iterator<Item = NodeName> + '_ {
         self.contenders.iter().filter_map(|contender| self.name_of(contender.attempt))
     }
 
-    /// The contenders ahead of an attempt, as a queue of their own.
     pub(crate) fn ahead_of(&self, attempt: AttemptId) -> Contenders {
         self.contenders.ahead_of(attempt).collect()
     }
 
-    /// The creation zxid of a node, where this listing had to ask for it.
+    /// Returns a node's creation zxid if this listing is sorted by creation.
     pub(crate) fn creation_zxid(&self, name: &NodeName) -> Option<i64> {
         self.created.get(name).copied()
     }
@@ -222,7 +218,7 @@ mod tests {
         assert_eq!((order_of(&twice), twice.name_of(a)), (vec![a, b], Some(name(a, 1))));
     }
 
-    /// What a real server does at the end of its counter, with one creation after the other or several at a time.
+    /// Simulates a server's sequences near the maximum, for single and pipelined creations.
     fn stuck_sequence(created_before: u64, in_pipeline: u64) -> i32 {
         let counted = i32::MAX as u64 - 8 + created_before;
         match counted.checked_sub(i32::MAX as u64) {
@@ -233,9 +229,9 @@ mod tests {
     }
 
     #[test]
-    fn around_the_end_of_the_counter_the_order_is_that_of_the_creations() {
+    fn creation_order_is_kept_when_the_counter_saturates() {
         let ids = AttemptIds::new().unwrap();
-        // Every split of sixteen creations into pipelined runs, so runs of every length cross the end.
+        // Try every split of 16 creations into pipelined runs, so all run lengths cross the end.
         for runs in 0..(1_u32 << 15) {
             let mut in_pipeline = 0;
             let (mut names, mut created) = (Vec::new(), HashMap::new());
@@ -253,7 +249,7 @@ mod tests {
                 if listed.is_saturated() { listed.by_creation(created) } else { listed.by_sequence() };
             assert_eq!(order_of(&listing), expected[gone..]);
             if gone > 8 {
-                assert_eq!(listing.revision(), 2_030, "a creation shows, although pzxid stands still");
+                assert_eq!(listing.revision(), 2_030, "the revision advances without pzxid");
             }
         }
     }

@@ -1,22 +1,22 @@
-//! What is known of a queue without asking.
+//! A cache of a queue's newest listing, which saves a full listing per handoff.
 //!
 //! # Implementation
 //!
-//! A handoff would otherwise cost a listing of the whole queue. The listing cache is the newest listing less the entries that are
-//! known to have gone since. It is behind the server by design, and safe to decide by: entries come in behind
-//! those that are there, so what it shows too much is ahead of nobody it does not show, and whoever waits for an
-//! entry that has gone unnoticed is told so at once. What must show without asking is what this session was told
-//! itself, and that is *noted* (in a layout that [lets entries in ahead](crate::queue::layout::Layout::can_insert_ahead) only in the second way):
-//!
-//! * a departure, by taking the entry out, unless another one was taken out of the same listing, or the entry was not the first: in a
-//!   queue that moves, whoever is shown ahead of one that goes has mostly gone before, and who relied upon it would ask for each;
-//! * anything else, by distrusting every listing that was sent before.
-//!
-//! Listings and notes are numbered in one order, under one lock, and a listing gets its number as it is handed to the
-//! client. A connection answers in order, so a listing shows everything that was noted before its number, and
-//! lacks at most what was noted after; those notes are applied to it when it arrives, however late its task runs.
-//!
-//! A listing is believed for [`MAX_AGE`] only, so that also what nobody was told about shows soon.
+//! 1. The cache is the newest listing, minus the entries known to be deleted since.
+//! 2. A stale cache is safe for deciding grants. Entries are only appended, so the cache contains
+//!    all predecessors of each listed entry. A listed predecessor may be deleted already, but a
+//!    wait for it then returns at once.
+//! 3. The cache must reflect every change that this session has seen. A deletion of the head is
+//!    applied directly, but only once per listing.
+//! 4. Any other change invalidates all listings requested earlier. This includes a deletion behind
+//!    the head: in a busy queue, the earlier entries are usually deleted too, and each would cost a
+//!    request. It also includes every deletion in a layout that [can insert
+//!    ahead](crate::queue::layout::Layout::can_insert_ahead).
+//! 5. Listings and changes are numbered by a single counter under a mutex. A listing gets its
+//!    number when its request is passed to the client.
+//! 6. Replies arrive in request order, so a listing includes all changes with a lower number.
+//!    Changes with a higher number are applied on insertion, however late the task runs.
+//! 7. A listing expires after [`MAX_AGE`], so unwatched changes also appear soon.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,10 +27,11 @@ use leasehold_core::sync::Mutex;
 
 use crate::queue::listing::Listing;
 
-/// How long a listing answers for the server: longer than a turn in a busy queue takes, and too short for people to notice.
+/// The lifetime of a cached listing: longer than a hold in a busy queue, but too short for people
+/// to notice.
 const MAX_AGE: Duration = Duration::from_millis(50);
 
-/// The number of a listing that was sent, and when that was.
+/// The number and send time of a listing request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RequestStamp {
     number: u64,
@@ -48,9 +49,9 @@ struct CacheState {
     listing: Arc<Listing>,
     sent: Option<RequestStamp>,
     last_number: u64,
-    /// Who has departed, by the number of the note; notes that the listing includes are dropped.
+    /// The deleted entries that the server's listing may still contain, with their change numbers.
     removed: HashMap<AttemptId, u64>,
-    /// Listings up to this number are not believed.
+    /// Listings up to this number are invalid.
     invalid_up_to: u64,
 }
 
@@ -62,14 +63,14 @@ impl CacheState {
 }
 
 impl ListingCache {
-    /// Numbers a listing and calls `send`, which hands it to the client.
+    /// Numbers a listing and calls `send`, which passes the request to the client.
     pub(crate) fn stamp_request<T>(&self, send: impl FnOnce() -> T) -> (RequestStamp, T) {
         let mut state = self.state.lock();
         let sent = RequestStamp { number: state.next_number(), at: Instant::now() };
         (sent, send())
     }
 
-    /// Takes in a listing, and answers it as the notes since its sending have it.
+    /// Applies later deletions to a listing and returns the result. Caches the newest listing.
     pub(crate) fn insert(&self, sent: RequestStamp, mut listing: Listing) -> Arc<Listing> {
         let mut state = self.state.lock();
         let mut distinct = true;
@@ -88,7 +89,7 @@ impl ListingCache {
         listing
     }
 
-    /// Notes that the entry of an attempt is gone, for good.
+    /// Records the permanent deletion of an attempt's entry.
     pub(crate) fn remove(&self, attempt: AttemptId) {
         let mut state = self.state.lock();
         let noted = state.next_number();
@@ -98,18 +99,18 @@ impl ListingCache {
         }
     }
 
-    /// Notes that the queue is not as it was, in a way that is not known.
+    /// Records an unknown change of the queue.
     pub(crate) fn invalidate(&self) {
         let mut state = self.state.lock();
         state.invalid_up_to = state.next_number();
     }
 
-    /// The newest listing, for the names of nodes.
+    /// Returns the newest listing, even if stale, for looking up node names.
     pub(crate) fn newest(&self) -> Arc<Listing> {
         self.state.lock().listing.clone()
     }
 
-    /// The queue, if it is known well enough to answer for the server.
+    /// Returns the cached listing unless invalid or expired.
     pub(crate) fn get_fresh(&self) -> Option<Arc<Listing>> {
         let state = self.state.lock();
         let sent = state.sent?;
@@ -117,7 +118,7 @@ impl ListingCache {
     }
 }
 
-/// Takes an entry out; whether what is left can be relied upon.
+/// Removes an entry. Returns `true` if the listing stays valid.
 fn remove_entry(listing: &mut Listing, attempt: AttemptId) -> bool {
     let was_first = !listing.has_predecessor(attempt);
     listing.remove(attempt) && was_first
@@ -155,16 +156,16 @@ mod tests {
         let (in_flight, ()) = cache.stamp_request(|| ());
         cache.remove(a);
         assert_eq!(cached_attempts(&cache), Some(vec![b]));
-        // It was sent before the departure and arrives after.
+        // This listing was requested before the deletion, and arrives afterwards.
         let kept = cache.insert(in_flight, listing(&[a, b, c]));
         assert_eq!(kept.contenders.len(), 2);
         assert_eq!(cached_attempts(&cache), Some(vec![b, c]));
         cache.remove(b);
-        assert_eq!(cached_attempts(&cache), None, "a second departure has no revision");
+        assert_eq!(cached_attempts(&cache), None, "a second removal gets no new revision");
         let (last, ()) = cache.stamp_request(|| ());
         cache.insert(last, listing(&[c]));
         assert_eq!(cached_attempts(&cache), Some(vec![c]));
-        assert!(cache.state.lock().removed.is_empty(), "the listing includes it");
+        assert!(cache.state.lock().removed.is_empty(), "the listing includes the removals");
     }
 
     #[test]
@@ -174,14 +175,14 @@ mod tests {
         let (sent, ()) = cache.stamp_request(|| ());
         cache.insert(sent, listing(&[a, b, c]));
         cache.remove(ids.next());
-        assert_eq!(cached_attempts(&cache), Some(vec![a, b, c]), "of nobody's entry");
+        assert_eq!(cached_attempts(&cache), Some(vec![a, b, c]), "an unknown entry changes nothing");
         cache.remove(b);
         assert_eq!(cached_attempts(&cache), None);
         assert_eq!(cache.newest().name_of(b), None);
         let (in_flight, ()) = cache.stamp_request(|| ());
         cache.remove(c);
         cache.insert(in_flight, listing(&[a, c]));
-        assert_eq!(cached_attempts(&cache), None, "also one that was under way");
+        assert_eq!(cached_attempts(&cache), None, "the pending listing is invalid too");
     }
 
     #[test]
@@ -202,7 +203,7 @@ mod tests {
         cache.invalidate();
         cache.insert(in_flight, listing(&[a]));
         assert_eq!(cached_attempts(&cache), None);
-        assert!(cache.newest().name_of(a).is_some(), "its names are still of use");
+        assert!(cache.newest().name_of(a).is_some(), "the names stay available");
         let (after, ()) = cache.stamp_request(|| ());
         cache.insert(after, listing(&[a]));
         assert_eq!(cached_attempts(&cache), Some(vec![a]));

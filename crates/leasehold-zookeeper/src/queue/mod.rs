@@ -1,10 +1,10 @@
-//! One queue: a directory whose children are its entries.
+//! A queue: a directory with one child per entry.
 //!
 //! # Implementation
 //!
-//! A queue keeps nothing but its [`QueueReader`]; what its session knows of its own
-//! attempts stands in the session's [`AttemptTable`](crate::queue::attempts). A future that is dropped at any point leaves at most a
-//! creation in doubt there, which the withdrawal of the attempt, or the end of the session, clears up.
+//! A queue's only state is its [`QueueReader`]. The session's own attempts are in the
+//! [`AttemptTable`](crate::queue::attempts). A dropped future leaves at most a creation with an
+//! unknown outcome there. Withdrawing the attempt or ending the session cleans this up.
 
 pub(crate) mod attempts;
 pub(crate) mod enqueue;
@@ -61,7 +61,7 @@ impl ZooKeeperQueue {
         request.read(self.reader.list(request.client())).await
     }
 
-    /// The node of an attempt: as the session placed it, or as a listing shows it.
+    /// Returns an attempt's node, from the attempt table or from a listing.
     pub(crate) async fn locate_entry(
         &self,
         request: &Request<'_>,
@@ -90,8 +90,9 @@ impl ZooKeeperQueue {
             None => {
                 request.set_indeterminate(false);
                 if entry.only_if_free || self.is_foreign() {
-                    // A look that is a little older does to see no stranger; who comes later shows behind the creation. It does not
-                    // to see one, who may have gone.
+                    // A cached listing without foreign nodes is enough, because the check is
+                    // repeated after the creation. A cached foreign node may be deleted by now, so
+                    // list again in this case.
                     let known = self.valid_cached_listing().filter(|_| !entry.only_if_free);
                     let listing = match known {
                         Some(listing) => listing,
@@ -121,21 +122,21 @@ impl ZooKeeperQueue {
         Ok(EnqueueOutcome::Placed { order, contenders: Some(listing.contenders.clone()) })
     }
 
-    /// Whether other clients use the directory.
+    /// Returns `true` if the directory has another client's layout.
     fn is_foreign(&self) -> bool {
         self.directory.layout != Layout::Native
     }
 
-    /// The copy of the queue, if it is fresh and shows no stranger.
+    /// Returns the cached listing if it is fresh and has no foreign node.
     fn valid_cached_listing(&self) -> Option<Arc<Listing>> {
         self.reader.cache.get_fresh().filter(|listing| listing.check_no_foreign_node(&self.directory).is_ok())
     }
 
-    /// Nothing, if everybody who uses the directory takes this node for a contender and places it alike.
+    /// Checks that all clients of the directory see this node as a contender at the same position.
     fn check_entry(&self, name: &NodeName, listing: &Listing) -> Result<(), BackendError> {
         if self.is_foreign() && !name.has_sequence_headroom() {
             let message = format!(
-                "{}: its sequence is about to run out, and other clients are in no order after that",
+                "{}: its sequence is about to run out, which breaks the order for other clients",
                 self.directory.path
             );
             return Err(BackendError::new(BackendErrorKind::Unsupported, message));
@@ -143,7 +144,7 @@ impl ZooKeeperQueue {
         listing.check_no_foreign_node(&self.directory)
     }
 
-    /// Removes an entry that is not to be.
+    /// Deletes a new entry after a failed check.
     async fn roll_back_entry(&self, request: &Request<'_>, name: &NodeName) -> Result<(), BackendError> {
         let removed = request.write(cleanup::delete(request.client(), &self.directory, name)).await;
         removed.map_err(|error| request.write_error(error))?;
@@ -152,7 +153,8 @@ impl ZooKeeperQueue {
         Ok(())
     }
 
-    /// What an earlier enqueue of the attempt has left: an entry, or nothing for certain.
+    /// Returns the entry from an earlier enqueue of the attempt, or `None` if there is certainly
+    /// none.
     async fn recover_entry(
         &self,
         request: &Request<'_>,
@@ -175,7 +177,7 @@ impl ZooKeeperQueue {
                 self.connection.attempts.set_created(name, order)?;
                 Ok(Some(PlacedEntry { name, order, listing: Some(listing) }))
             }
-            // Of another session, so not what this one created, and bound to go when that one ends.
+            // The node belongs to another session, and would be deleted when that session ends.
             Some(_) => {
                 let removed = request.write(cleanup::delete(request.client(), &self.directory, &name)).await;
                 removed.map_err(|error| request.write_error(error))?;
@@ -189,8 +191,8 @@ impl ZooKeeperQueue {
         }
     }
 
-    /// Creates the entry and looks who else is there: in a directory of ours by one transaction that also counts, which is all there is to know
-    /// if nobody is; in another's by a listing that is sent at once.
+    /// Creates the entry and reads the queue. In a native directory, the transaction also counts
+    /// the entries, and a single entry needs no listing. Otherwise a listing is pipelined.
     async fn create_entry(
         &self,
         request: &Request<'_>,
@@ -202,7 +204,7 @@ impl ZooKeeperQueue {
         let options = self.connection.create_options(CreateMode::EphemeralSequential);
         loop {
             let counts = self.reader.can_count();
-            // All of it is handed to the client here, not when it is polled.
+            // The client gets all requests here, before they are polled.
             let (sent, created, listed) = attempts.send_create(entry.attempt, || {
                 request.set_indeterminate(true);
                 let (path, value) = (&self.directory.path, &entry.value);
@@ -218,14 +220,15 @@ impl ZooKeeperQueue {
                 (sent, created, OptionFuture::from((!counts).then(|| self.reader.list(client))))
             })?;
             match join!(created, listed) {
-                // It stays in doubt until the place is answered: who gives up before has to look for it.
+                // The request stays indeterminate: after a timeout, the caller must still find the
+                // entry.
                 (Ok(created), listed) => {
                     let order = as_unsigned(created.zxid);
                     attempts.set_created(created.name, order)?;
                     let listing = match (listed, created.listing_if_only_entry()) {
                         (Some(listed), _) => listed,
                         (None, Some(alone)) => Ok(self.reader.cache.insert(sent, alone)),
-                        // Shared by all who come in at once.
+                        // Concurrent enqueues share this listing.
                         (None, None) => self.reader.list_shared().await,
                     };
                     if listing.is_err() {
@@ -233,13 +236,13 @@ impl ZooKeeperQueue {
                     }
                     return Ok(PlacedEntry { name: created.name, order, listing: listing.ok() });
                 }
-                // The directory is not there yet, or was reaped after it had been empty for a while.
+                // The directory was never created, or the server deleted the empty container.
                 (Err((_, Error::NoNode)), _) => {
                     attempts.clear_status(entry.attempt);
                     request.set_indeterminate(false);
                     request.create_queue_directory(&self.directory).await?;
                 }
-                // Nothing was done.
+                // No write permission on the directory. The transaction had no effect.
                 (Err((Some(1), Error::NoAuth)), _) if counts => {
                     attempts.clear_status(entry.attempt);
                     request.set_indeterminate(false);
@@ -265,7 +268,7 @@ impl ZooKeeperQueue {
         let (client, status) = (request.client(), self.connection.attempts.status(attempt));
         let removal = async {
             match (certainty, status) {
-                // Also gone if a change of mode has replaced it; then the sweep finds the other one.
+                // If a mode change has replaced the node, the next arm finds the replacement.
                 (EnqueueStatus::Confirmed, Some(CreateStatus::Created { name, .. }))
                     if cleanup::delete(client, &self.directory, &name).await? =>
                 {
@@ -288,7 +291,8 @@ impl ZooKeeperQueue {
             if entries.iter().all(Result::is_ok) {
                 return Ok(entries.into_iter().flatten().collect());
             }
-            // Something went while it was read. Gone is gone, but what was replaced has to show.
+            // A node disappeared during the reads. Skip deleted entries, but retry for replaced
+            // nodes.
             let now = self.list(request).await?;
             let replaced = entries
                 .iter()
@@ -311,12 +315,12 @@ impl ZooKeeperQueue {
             if let Ok(entry) = self.read_entry(request, name).await? {
                 return Ok(Some(entry));
             }
-            // Gone, or replaced under another name by a change of mode.
+            // Deleted, or replaced by a mode change.
             found = self.list(request).await?.name_of(attempt).filter(|now| *now != name);
         }
     }
 
-    /// One entry, or the attempt whose node is not there any more.
+    /// Reads an entry. The inner `Err` means that the node no longer exists.
     async fn read_entry(
         &self,
         request: &Request<'_>,
@@ -337,7 +341,6 @@ impl ZooKeeperQueue {
     }
 }
 
-/// Where an entry is.
 struct PlacedEntry {
     name: NodeName,
     order: u64,
@@ -350,7 +353,7 @@ impl Queue for ZooKeeperQueue {
         const WHAT: &str = "entering the queue";
         BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
         let request = self.connection.request(WHAT)?;
-        // What an earlier call may have left is in doubt until it was looked for.
+        // An earlier call may have created the entry, so start as indeterminate.
         request.set_indeterminate(self.connection.attempts.status(entry.attempt).is_some());
         let outcome = request.run(self.enqueue_within(&request, &entry)).await;
         self.connection.attempts.remove_if_not_created(entry.attempt);
@@ -358,7 +361,7 @@ impl Queue for ZooKeeperQueue {
     }
 
     async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        let request = self.connection.request("looking at the queue")?;
+        let request = self.connection.request("checking the queue")?;
         let listing = match self.valid_cached_listing() {
             Some(listing) => listing,
             None => {
@@ -388,7 +391,7 @@ impl Queue for ZooKeeperQueue {
         certainty: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         let request = self.connection.request("leaving the queue")?;
-        // Before anything else, so that no enqueue of this process creates behind our back.
+        // Do this first, so no concurrent enqueue can create the entry afterwards.
         self.connection.attempts.mark_withdrawn(attempt);
         let removed = request.run(self.withdraw_within(&request, attempt, certainty)).await?;
         Ok(if removed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })

@@ -1,11 +1,12 @@
-//! Listing one queue, and what its users share of it.
+//! Shared listings of a queue.
 //!
 //! # Implementation
 //!
-//! Many waiters that look at the queue at once share listings. Looks are collected while a listing is under way, and the
-//! next one answers them all; nobody is answered by a listing that was sent before they asked, since it may be older
-//! than what they have been told. A task that lives for as long as there are looks does the listing: were it done
-//! by the first of them, one that is dropped or merely not polled any more would keep the others waiting.
+//! 1. Callers that arrive during a pending listing all share the next listing.
+//! 2. A caller never gets a listing requested before its call, which could be older than changes
+//!    the caller has seen.
+//! 3. A separate task runs the listings while callers wait. If the first caller did so, cancelling
+//!    or not polling this caller would block the rest.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -26,21 +27,21 @@ use crate::session::MAX_IN_FLIGHT;
 
 type ListResult = Result<Arc<Listing>, Error>;
 
-/// What the users of one queue share.
+/// The listing state shared by all users of a queue.
 pub(crate) struct QueueReader {
     connection: Arc<Connection>,
     directory: Directory,
     pub(crate) cache: ListingCache,
     pending: Mutex<PendingReaders>,
-    /// Whether the directory is ours to write to, as far as is known.
+    /// `true` for a native directory, until a write to the directory is denied.
     can_count: AtomicBool,
 }
 
 #[derive(Default)]
 struct PendingReaders {
-    /// Who is answered by the next listing.
+    /// The callers waiting for the next listing.
     waiting: Vec<oneshot::Sender<ListResult>>,
-    /// Whether the task is there that takes them.
+    /// `true` while `serve_readers` runs.
     task_running: bool,
 }
 
@@ -56,12 +57,12 @@ impl QueueReader {
         }
     }
 
-    /// Whether a creation can count the directory.
+    /// Returns `true` if a creation can also count the entries.
     pub(crate) fn can_count(&self) -> bool {
         self.can_count.load(Ordering::Relaxed)
     }
 
-    /// Notes that it cannot: somebody has made the directory, and does not let this session write to it.
+    /// Records that this session has no write permission on the directory.
     pub(crate) fn disable_counting(&self) {
         self.can_count.store(false, Ordering::Relaxed);
     }
@@ -74,7 +75,7 @@ impl QueueReader {
         self.directory.path_of(name)
     }
 
-    /// Notes that the entry of an attempt is gone, for good.
+    /// Records the permanent deletion of an attempt's entry.
     pub(crate) fn mark_deleted(&self, attempt: AttemptId) {
         if self.directory.layout.can_insert_ahead() {
             self.cache.invalidate();
@@ -83,7 +84,7 @@ impl QueueReader {
         }
     }
 
-    /// Lists the queue. The request is handed to the client when this is called.
+    /// Lists the queue. Passes the request to the client before the future is polled.
     pub(crate) fn list<'a>(&'a self, client: &'a Client) -> impl Future<Output = ListResult> + Send + 'a {
         let (sent, reply) = self.cache.stamp_request(|| client.get_children(&self.directory.path));
         async move {
@@ -96,7 +97,6 @@ impl QueueReader {
         }
     }
 
-    /// Brings children into the queue's order.
     async fn sort_children(&self, client: &Client, children: Children) -> Result<Listing, Error> {
         if !children.is_saturated() {
             return Ok(children.by_sequence());
@@ -115,7 +115,7 @@ impl QueueReader {
         Ok(children.by_creation(created))
     }
 
-    /// The creation zxid of a node, if it is there.
+    /// Returns `None` if the node no longer exists.
     async fn read_creation_zxid(
         &self,
         client: &Client,
@@ -125,7 +125,7 @@ impl QueueReader {
         Ok(stat.map(|stat| (name, stat.czxid)))
     }
 
-    /// A listing that is sent after this is polled first; shared with everybody who asks until then.
+    /// Returns a listing requested after the first poll. Concurrent callers share the listing.
     pub(crate) async fn list_shared(self: &Arc<Self>) -> ListResult {
         let (answer, answered) = oneshot::channel();
         {
@@ -136,7 +136,7 @@ impl QueueReader {
                 tokio::spawn(self.clone().serve_readers());
             }
         }
-        // The task goes without answering only when the session has ended.
+        // The task drops the sender only if the session has ended.
         answered.await.unwrap_or(Err(Error::ClientClosed))
     }
 
@@ -149,7 +149,7 @@ impl QueueReader {
                 answer = self.list(&client) => answer,
             };
             for waiter in waiting {
-                // Whoever has gone does not need it.
+                // The caller may have cancelled.
                 let _ = waiter.send(answer.clone());
             }
         }

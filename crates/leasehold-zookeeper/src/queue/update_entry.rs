@@ -1,9 +1,12 @@
 //! Changing the mode or the value of an entry.
 //!
-//! A value is the data of the entry's node. A mode stands in the node's name, so changing it replaces the node in one
-//! transaction, under a name that keeps the sequence (the place in the queue) and the first creation (the order in the
-//! fencing token). The transaction first empties the old node, so that its watchers hear of a change: a deletion is
-//! the first they hear only of an entry that has departed. Versions are zxids of the last change, which rise across the replacement.
+//! The value is the node's data. The mode is part of the node's name, so a mode change replaces the
+//! node in a transaction. The new name keeps the sequence (the queue position) and the first
+//! creation zxid (the order in the fencing token).
+//!
+//! The transaction first clears the old node's data, so watchers get a change event. A deletion
+//! event therefore always means that the entry has left the queue. A version is the zxid of the
+//! last change, so versions keep increasing across a replacement.
 
 use leasehold_core::{BackendError, BackendErrorKind, UpdateEntry, UpdateEntryOutcome};
 use zookeeper_client::{CreateMode, Error, MultiWriteResult, Stat};
@@ -22,7 +25,7 @@ pub(crate) async fn update_entry(
     let layout = queue.directory.layout;
     if !layout.supports_entry_updates() {
         let message = format!(
-            "in {} an entry keeps its value: who waits for it would not see its end",
+            "in {} an entry keeps its value: after a change, waiters would miss its deletion",
             layout.display_name()
         );
         return Err(BackendError::new(BackendErrorKind::Unsupported, message));
@@ -63,7 +66,7 @@ pub(crate) async fn update_entry(
         match outcome {
             Ok(changed) => return Ok(UpdateEntryOutcome::Done { version: as_unsigned(changed.mzxid) }),
             Err(Error::BadVersion) => return Ok(UpdateEntryOutcome::VersionDiffers),
-            // Gone, or replaced by another change of mode.
+            // Deleted, or replaced by another mode change.
             Err(Error::NoNode) => {
                 let now = queue.list(request).await?.name_of(change.attempt);
                 found = now.filter(|now| *now != name);
@@ -84,7 +87,7 @@ async fn set_value(
     request.write(request.client().set_data(&path, &change.value, data_version)).await
 }
 
-/// Replaces the node by one with the new mode in its name.
+/// Replaces the node to put the new mode in its name.
 async fn replace_node(
     queue: &ZooKeeperQueue,
     request: &Request<'_>,
@@ -97,12 +100,12 @@ async fn replace_node(
     let new = NodeName { mode: change.mode, original_zxid: Some(origin), ..*name };
     let (old_path, new_path) = (queue.path_of(name), queue.path_of(&new));
     let committed = commit(request.client(), |writer| {
-        // Who watches the node is told of a change by this, and of a departure when a node is deleted without it.
+        // Makes watchers see a change instead of a deletion.
         writer.add_set_data(&old_path, &[], data_version)?;
         writer.add_delete(&old_path, None)?;
         writer.add_create(&new_path, &[], &queue.connection.create_options(CreateMode::Ephemeral))?;
-        // The value goes in by a second step because servers before 3.9 leave the stat of a creation in a
-        // transaction out, and the version has to be the one of this very change.
+        // Set the value separately, to get the exact version of this change. Servers before 3.9
+        // omit the stat of a creation in a transaction.
         writer.add_set_data(&new_path, &change.value, None)
     });
     let results = request.write(async { committed.await.map_err(|(_, error)| error) }).await?;

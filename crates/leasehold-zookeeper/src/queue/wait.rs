@@ -10,7 +10,7 @@ use crate::connection::{Connection, session_lost, watch_retry};
 use crate::queue::listing::Listing;
 use crate::queue::reader::QueueReader;
 
-/// Resolves once an entry is gone or has another mode or version.
+/// Waits until an entry is deleted, or its mode or version differs.
 pub(crate) async fn entry_changed(
     connection: &Connection,
     reader: &Arc<QueueReader>,
@@ -41,14 +41,14 @@ pub(crate) async fn entry_changed(
                 return Ok(());
             }
             NodeEvent::DeletedAfterReconnect => return invalidate_cache(reader),
-            // The node is about to be replaced, or its value has changed, which concerns only who has given a
-            // version. The next turn tells.
+            // The node was replaced or its value changed. A new value matters only if `version` is
+            // set. The next iteration decides.
             NodeEvent::Changed | NodeEvent::SessionEnded => {}
         }
     }
 }
 
-/// Resolves once a queue has another revision.
+/// Waits until the queue's revision differs from `revision`.
 pub(crate) async fn queue_changed(
     connection: &Connection,
     reader: &Arc<QueueReader>,
@@ -59,7 +59,7 @@ pub(crate) async fn queue_changed(
         watch_retry::register_watch(connection, WatchKind::Children(directory.layout), &directory.path)
             .await?;
     let InitialState::Children(children) = &watch.initial else {
-        // There is no directory. An empty queue may have been seen so; any other state has changed.
+        // There is no directory. Revision 0 stands for this state, and any other means a change.
         if revision == 0 {
             let watch = watch_retry::register_watch(connection, WatchKind::Creation, &directory.path).await?;
             if matches!(watch.initial, InitialState::Absent) {
@@ -75,27 +75,27 @@ pub(crate) async fn queue_changed(
         tokio::select! {
             biased;
             fired = watch_retry::wait_fired(connection, watch) => drop(fired?),
-            // A server finds out what a watch has missed by `pzxid`, which stands still in a saturated directory.
+            // The server detects missed events by `pzxid`, which is stuck in a saturated directory.
             () = wait_reconnected(connection), if saturated => {}
         }
     }
     invalidate_cache(reader)
 }
 
-/// What the caller is told next has to be newer than the listing cache.
+/// Makes the caller's next read bypass the cache.
 fn invalidate_cache(reader: &QueueReader) -> Result<(), BackendError> {
     reader.cache.invalidate();
     Ok(())
 }
 
-/// Resolves once the client has been disconnected and is connected again.
+/// Waits until the client has disconnected and reconnected.
 async fn wait_reconnected(connection: &Connection) {
     let mut states = connection.states();
     states.state();
     while states.changed().await != SessionState::SyncConnected {}
 }
 
-/// A listing for somebody who waits, however long it takes.
+/// Lists the queue, and retries without a timeout.
 async fn list_with_retry(
     connection: &Connection,
     reader: &Arc<QueueReader>,

@@ -1,4 +1,4 @@
-//! Removing what a session left, where the client's session goes on.
+//! Deletion of entries while the ZooKeeper session stays open.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use crate::error;
 use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, NodeName};
 
-/// Removes the entries of attempts; ends when they are gone or the client's session is, or when the server
-/// refuses for good.
+/// Deletes the attempts' entries. Retries each deletion until the outcome is definite or the
+/// client's session ends.
 pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, AttemptId, CreateStatus)>) {
     for (directory, attempt, status) in left {
         loop {
@@ -19,7 +19,7 @@ pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, At
                 return;
             }
             match remove_entry(&client, &directory, attempt, status).await {
-                // Deleting is idempotent, so doubt is resolved by doing it again on the next connection.
+                // Deletion is idempotent, so retry on the next connection.
                 Err(error) if !error::is_definite(&error) => continue,
                 _ => break,
             }
@@ -39,8 +39,8 @@ async fn remove_entry(
     }
 }
 
-/// Removes every node of an attempt that exists, or that a creation handed to the client before can still
-/// bring into being. Whether there was one.
+/// Deletes all nodes of an attempt, including nodes from pending creations. Returns `true` if any
+/// existed.
 pub(crate) async fn delete_attempt_nodes(
     client: &Client,
     directory: &Directory,
@@ -60,7 +60,7 @@ pub(crate) async fn delete_attempt_nodes(
     Ok(any)
 }
 
-/// Removes a node; whether it was there.
+/// Deletes a node. Returns `true` if the node existed.
 pub(crate) async fn delete(client: &Client, directory: &Directory, name: &NodeName) -> Result<bool, Error> {
     match client.delete(&directory.path_of(name), None).await {
         Ok(()) => Ok(true),

@@ -1,4 +1,4 @@
-//! One session.
+//! ZooKeeper sessions.
 
 pub(crate) mod cleanup;
 pub(crate) mod extra_client;
@@ -23,7 +23,7 @@ use crate::queue::layout::Directory;
 use crate::queue::listing::Children;
 use crate::register;
 
-/// How many requests of one administrative listing are under way at once.
+/// The maximum number of concurrent requests for a single listing.
 pub(crate) const MAX_IN_FLIGHT: usize = 64;
 
 pub(crate) struct ZooKeeperSession {
@@ -54,7 +54,7 @@ impl Session for ZooKeeperSession {
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
-        // A queue holds nothing that is costly to learn again, so it does not linger.
+        // A queue's state is cheap to rebuild, so an unused queue is not kept.
         self.queues.get_or_insert_with(path, || ZooKeeperQueue::new(self.connection.clone(), path))
     }
 
@@ -69,7 +69,8 @@ impl Session for ZooKeeperSession {
                     segments => segments.map_err(|error| request.read_error(error))?,
                 };
                 let paths = segments.iter().filter_map(|s| KeyPath::from_listing(&self.namespace, kind, s));
-                // Collected first: a stream over borrowing closures would not be `Send` in every caller's eyes.
+                // Collect first: the compiler cannot always prove that a stream over borrowing
+                // closures is `Send`.
                 let occupied: Vec<_> = paths.map(|path| path_if_occupied(&request, path)).collect();
                 let found: Vec<_> =
                     stream::iter(occupied).buffer_unordered(MAX_IN_FLIGHT).try_collect().await?;
@@ -98,12 +99,12 @@ impl Session for ZooKeeperSession {
 
     async fn close(&self) {
         self.connection.shut_down(LossReason::ShutDown);
-        // Longer than that is a service that is not reached; the session ends there within its TTL.
+        // A timeout means that the service is unreachable. The session then expires after its TTL.
         let _ = tokio::time::timeout(self.connection.request_timeout(), self.connection.finish_close()).await;
     }
 }
 
-/// The path, if its queue has contenders.
+/// Returns the path if its queue has contenders.
 async fn path_if_occupied(request: &Request<'_>, path: KeyPath) -> Result<Option<KeyPath>, BackendError> {
     let Directory { path: directory, layout } = Directory::of(&path);
     let children = match request.client().check_stat(&directory).await {
@@ -120,7 +121,7 @@ async fn path_if_occupied(request: &Request<'_>, path: KeyPath) -> Result<Option
 
 impl Drop for ZooKeeperSession {
     fn drop(&mut self) {
-        // What is to be done at the service goes on by itself.
+        // The cleanup at the service continues in the background.
         self.connection.shut_down(LossReason::ShutDown);
     }
 }

@@ -1,20 +1,25 @@
-//! Keeps a session alive, and records until when it may be believed.
+//! Renewal of a session and of its local deadline.
 //!
 //! # Implementation
 //!
-//! 1. One task renews a session. It sends a `sync` at a time. Each acknowledged one goes into the [`RenewalWindow`], whose answer is what
-//!    the local deadline counts from. The client sends pings of its own, which keep the connection but are not believed (see the window).
-//! 2. A client without a connection doubles its pause after each round over the servers. The pause is about as long as the outage so far: a try that fails
-//!    after 5 s is followed by the next one at 10 s. Meanwhile the task renews the session itself, by [short connections](Dialer::touch), which go through
-//!    the window too.
-//! 3. A session has one connection: a newer one takes it over. So the short ones begin when the client has no connection, or when its `sync` has been unanswered
-//!    for so long that the lock is in danger. The one under way is dropped as soon as the client is heard of.
-//! 4. A dropped `sync` leaves nothing behind. A dropped short connection may still reach the service and take the session over. The client then loses its
-//!    connection, at the latest with its next write, and connects again.
-//! 5. *Disconnected* makes the session suspect at once, *connected* sends a `sync` at once.
-//! 6. The task ends the session here when the service says that it is over, or when the local deadline passes: then nothing of it may be left
-//!    at the service to hold a lock that nobody believes in. The client also gives a session up after 7/5 of the TTL without a connection; then the
-//!    session may live at the service until it is [closed](crate::session::extra_client). The task ends when the session does.
+//! 1. One task per session sends one `sync` at a time. Each acknowledgement goes into the
+//!    [`RenewalWindow`], which returns the time the local deadline counts from. The client's own
+//!    pings keep the connection open, but do not count as renewals (see the window).
+//! 2. A disconnected client doubles its pause after each round over the servers. So the pause is
+//!    about as long as the outage so far: after a failure at 5 s, the next try is at 10 s.
+//!    Meanwhile the task renews the session with [short connections](Dialer::touch), which also go
+//!    into the window.
+//! 3. A new connection takes over the session from the previous connection. So short connections
+//!    start only if the client is disconnected, or if a `sync` is so late that locks are at risk. A
+//!    pending short connection is dropped when the client reconnects or a `sync` succeeds.
+//! 4. Dropping a `sync` is harmless. A dropped short connection may still take over the session.
+//!    The client then loses its connection, at the latest with its next write, and reconnects.
+//! 5. A disconnection immediately marks the session as suspect. A reconnect immediately sends a
+//!    `sync`.
+//! 6. The task shuts the session down when the service reports its end, or when the local deadline
+//!    passes. Otherwise the entries of lost locks would keep blocking waiters. The client also
+//!    abandons a session after 7/5 of the TTL without a connection. The service may keep such a
+//!    session until it is [closed](crate::session::extra_client). The task ends with the session.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,21 +35,23 @@ use crate::connection::Connection;
 use crate::session::extra_client::Dialer;
 use crate::session::renewal_window::RenewalWindow;
 
-/// How often a TTL is renewed at least.
+/// The minimum number of renewals per TTL.
 const RENEWALS_PER_TTL: u32 = 6;
 
-/// The tick from which on a session cannot be renewed in time: a deadline is up to a tick, an interval and some round trips nearer than the TTL.
+/// Returns the exclusive upper limit for the tick. The deadline can lag by a tick, a renewal
+/// interval and a few round trips, which must all fit into the TTL.
 pub(crate) fn max_tick(ttl: Duration) -> Duration {
     ttl - 2 * (ttl / RENEWALS_PER_TTL)
 }
 
-/// How long after a renewal the next one is sent. The tick is a multiple of it: a renewal counts when another one is sent a tick later.
+/// Returns the renewal interval. The interval divides the tick evenly, because a renewal is proven
+/// by a renewal sent a tick later.
 fn interval(ttl: Duration, tick: Duration) -> Duration {
     let longest = (ttl / RENEWALS_PER_TTL).as_nanos().max(1);
     tick / u32::try_from(tick.as_nanos().div_ceil(longest)).unwrap_or(u32::MAX).max(1)
 }
 
-/// Renews the session of `connection` until it ends. `opened_at` is what the TTL counts from at first.
+/// Renews the session until it ends. The first deadline counts from `opened_at`.
 pub(crate) async fn keep_renewed(
     connection: Arc<Connection>,
     ttl: Duration,
@@ -52,7 +59,8 @@ pub(crate) async fn keep_renewed(
     opened_at: Timestamp,
 ) {
     let interval = interval(ttl, tick);
-    // A connected client finds a silent server out first, which it looks for eight times in that time.
+    // Let a connected client detect a silent server first. It checks eight times per silence
+    // timeout.
     let longest_quiet = |state| match (state, connection.dialer()) {
         (SessionState::SyncConnected, Some(dialer)) => {
             (interval + dialer.silence_timeout * 5 / 4).max(ttl / 3)
@@ -67,7 +75,7 @@ pub(crate) async fn keep_renewed(
     loop {
         match state {
             SessionState::SyncConnected | SessionState::Disconnected | SessionState::ConnectedReadOnly => {}
-            // The tasks that remove what is left are the service's in all three: the session is over there.
+            // The session has ended, so the service deletes its entries.
             SessionState::Expired | SessionState::AuthFailed | SessionState::Closed => {
                 connection.shut_down(LossReason::SessionEnded);
                 return;
@@ -108,7 +116,7 @@ pub(crate) async fn keep_renewed(
             () = tokio::time::sleep_until(sync_at), if sync.is_none() => {
                 let Ok(client) = connection.client() else { continue };
                 let sent_at = connection.liveness.clock().now();
-                // The client keeps it until it has a connection.
+                // The client queues the request while disconnected.
                 sync = Some(async move { (sent_at, client.sync("/").await) }.boxed());
             }
             () = tokio::time::sleep_until(touch_at), if touch.is_none() && connection.dialer().is_some() => {
@@ -120,7 +128,7 @@ pub(crate) async fn keep_renewed(
     }
 }
 
-/// When it was sent, and whether it was acknowledged.
+/// The send time and outcome of a renewal.
 type RenewalResponse = (Timestamp, Result<(), Error>);
 
 async fn wait_response(in_flight: &mut Option<BoxFuture<'static, RenewalResponse>>) -> RenewalResponse {
@@ -150,14 +158,14 @@ impl RenewalTracker {
         if let Some(proven) = note(&mut self.window, connection.liveness.clock().now()) {
             self.renewed_at = self.renewed_at.max(proven);
         }
-        // Also where nothing newer is proven: the service answers, so the session is not suspect.
+        // Even without a newer proof, the reply shows that the session is not suspect.
         connection.liveness.record_renewal(self.renewed_at, self.ttl);
     }
 }
 
-/// Proves that the session of a client that was connected before is alive, and since when that counts.
+/// Proves that an existing client's session is alive. Returns the time the TTL counts from.
 ///
-/// It takes a tick and two round trips.
+/// Takes a tick and two round trips.
 pub(crate) async fn prove_alive(
     client: &Client,
     clock: &leasehold_core::Clock,

@@ -1,31 +1,35 @@
-//! From which time a ZooKeeper session may be counted as renewed.
+//! Calculation of a session's last proven renewal.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use leasehold_core::Timestamp;
 
-/// How many acknowledged renewals may wait for their proof within one tick. A renewal that follows another one
-/// more closely is left out, which only makes the answer older.
+/// The maximum number of unproven renewals kept per tick. More frequent renewals are skipped, which
+/// only makes the deadline earlier.
 const CANDIDATES_PER_TICK: u32 = 32;
 
-/// Tells which acknowledged request has provably reached the leader's session table.
+/// A tracker of the acknowledged requests that have provably reached the leader's session table.
 ///
-/// An answer to a ping proves nothing: the server that the client is connected to gives it by itself. An answer to a `sync` proves that this server was in
-/// contact with its leader. But the leader renews the session only when the server's next relay of renewals arrives, which happens twice a tick.
+/// A ping reply proves nothing, because the connected server replies locally. A `sync` reply proves
+/// that the server was in contact with its leader. But the leader renews the session only when the
+/// server relays its renewals, twice per tick.
 ///
-/// So a later request proves an earlier one. These are the rules, for a server in contact with the real leader, and for one that still follows a deposed leader:
+/// So a renewal is proven by a later request. The rules cover servers that follow the real leader
+/// or a deposed leader:
 ///
-/// 1. The relay goes ahead of the later request on the same ordered connection to the leader, if the later one is sent half a tick after the *answer* to the earlier one.
-/// 2. A deposed leader goes on answering until it notices, up to a tick after it wakes. So the later request is sent a tick after the *sending* of a `sync`. A `sync` that a
-///    frozen leader has kept waiting was sent before another leader could begin, and a new leader counts the TTL of every session anew.
-/// 3. A new connection of the session renews it at the leader before it is answered. It may have been made while another leader had begun already. So the tick
-///    counts from its answer.
+/// 1. The later request is sent at least half a tick after the *reply* to the renewal. The relay
+///    then precedes the request on the same ordered connection to the leader.
+/// 2. A deposed leader keeps replying for up to a tick after waking from a freeze. So the later
+///    request is also sent at least a tick after *sending* a `sync`. A `sync` delayed by a frozen
+///    leader was sent before a new leader could start, and a new leader restarts every TTL.
+/// 3. A new connection renews the session at the leader before the reply. But a new leader may
+///    already have started when the connection was made. So the tick counts from the reply.
 #[derive(Debug)]
 pub(crate) struct RenewalWindow {
     tick: Duration,
     proven: Option<Timestamp>,
-    /// When each was sent, and from when on another request proves it.
+    /// For each unproven renewal: its send time, and the earliest send time of a proving request.
     candidates: VecDeque<(Timestamp, Timestamp)>,
 }
 
@@ -34,12 +38,13 @@ impl RenewalWindow {
         Self { tick, proven: None, candidates: VecDeque::new() }
     }
 
-    /// Notes an acknowledged `sync`. Returns the time that the TTL counts from, once there is one. It never goes back.
+    /// Records an acknowledged `sync`. Returns the time the TTL counts from, once proven. This time
+    /// never decreases.
     pub(crate) fn on_synced(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
         self.on_acknowledged(sent_at, (sent_at + self.tick).max(answered_at + self.tick / 2))
     }
 
-    /// Notes a new connection of the session. Returns what [`on_synced`](Self::on_synced) returns.
+    /// Like [`on_synced`](Self::on_synced), for a new connection of the session.
     pub(crate) fn on_connected(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
         self.on_acknowledged(sent_at, answered_at + self.tick)
     }
@@ -77,17 +82,17 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_counts_once_one_sent_a_tick_later_is_acknowledged() {
+    fn a_renewal_is_proven_by_a_request_sent_a_tick_later() {
         let mut window = RenewalWindow::new(TICK);
         assert_eq!(acknowledged(&mut window, 0), None, "one acknowledgement proves nothing");
         assert_eq!(acknowledged(&mut window, 200), None);
         assert_eq!(acknowledged(&mut window, 499), None);
         assert_eq!(acknowledged(&mut window, 500), Some(at(0)));
         assert_eq!(acknowledged(&mut window, 698), Some(at(0)));
-        assert_eq!(acknowledged(&mut window, 999), Some(at(499)), "the newest that is a tick older");
+        assert_eq!(acknowledged(&mut window, 999), Some(at(499)), "the newest renewal that is a tick old");
     }
 
-    /// The relay may not have gone when the next request is sent.
+    /// The server may not have relayed the renewal when the next request is sent.
     #[test]
     fn a_sync_that_was_answered_late_is_proven_half_a_tick_later() {
         let mut window = RenewalWindow::new(TICK);

@@ -1,21 +1,22 @@
-//! Curator's names: `_c_<uuid>-lock-<sequence>`, with `__READ__`, `__WRIT__`, `lease-` or `latch-` in place of `lock-`.
+//! Curator's node names: `_c_<uuid>-lock-<sequence>`, or with `__READ__`, `__WRIT__`, `lease-` or
+//! `latch-` instead of `lock-`.
 //!
-//! A semaphore (`InterProcessSemaphoreV2`) has two directories below its path: a mutex in `locks`, and the permits in `leases`, of
-//! which each node is one.
+//! A semaphore (`InterProcessSemaphoreV2`) has two subdirectories: `locks` for a mutex, and
+//! `leases` with one node per permit.
 //!
-//! To Curator every child of the directory is a contender, placed by what follows the word of the recipe; one without the
-//! word is placed by its whole name. So whatever is not of the recipe is a stranger.
+//! Curator treats every child as a contender. It sorts by the text after the recipe's marker, or by
+//! the whole name without a marker. So every node outside the recipe is foreign.
 
 use leasehold_core::{AttemptId, ForeignQueueLayout, Kind, Mode};
 
 use super::{NodeName, Recipe, sequence, uuid};
 
 const PROTECTED_PREFIX: &str = "_c_";
-/// How many characters each group of a UUID has.
+/// The lengths of a UUID's groups.
 const GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 const UUID_CHARS: usize = 36;
 
-/// What stands between the UUID and the sequence.
+/// Returns the text between the UUID and the sequence.
 fn marker(recipe: Recipe, mode: Mode) -> &'static str {
     match (recipe, mode) {
         (Recipe::Mutex, _) => "-lock-",
@@ -26,7 +27,7 @@ fn marker(recipe: Recipe, mode: Mode) -> &'static str {
     }
 }
 
-/// Where below its path a queue is.
+/// Returns the queue's directory, relative to the lock's path.
 pub(super) fn subdirectory(foreign: ForeignQueueLayout) -> &'static str {
     match (foreign.kind, foreign.is_gate_lock) {
         (Kind::Semaphore, true) => "/locks",
@@ -77,7 +78,7 @@ mod tests {
     use crate::queue::layout::{Directory, Layout};
     use leasehold_core::{AttemptIds, ClientLayout, KeyPath, Namespace};
 
-    /// As Curator 5.4 has made them.
+    /// Names in the format of Curator 5.4.
     const LOCK: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000007";
     const READ: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-__READ__0000000007";
     const WRITE: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-__WRIT__-2147483648";

@@ -1,8 +1,11 @@
 //! Kazoo's names: `<uuid>__lock__<sequence>`, and `<uuid>__rlock__<sequence>` for readers.
 //!
-//! Kazoo takes for a contender what ends in the word and ten digits, whatever stands before it, and looks at nothing else.
-//! Its plain lock does not see readers at all. So strangers are: what kazoo counts and is not of its own making, readers where
-//! there is no read/write lock, and every other sequential node, which is somebody's contender.
+//! Kazoo treats a node as a contender if its name ends in the marker and ten digits, whatever the
+//! prefix. Its plain lock ignores readers. So these nodes are foreign:
+//!
+//! - nodes that kazoo counts, but would not create;
+//! - readers, except in a read/write lock;
+//! - all other sequential nodes, which are contenders of another client.
 
 use leasehold_core::{AttemptId, Mode};
 
@@ -43,7 +46,7 @@ fn parse_entry(child: &str) -> Option<NodeName> {
     Some(NodeName { attempt: uuid::to_attempt(uuid, sequence)?, mode, original_zxid: None, sequence })
 }
 
-/// Whether the name ends as the server lets it: in ten digits, or in nine behind a sign.
+/// Returns `true` if the name ends in a sequence: ten digits, or a minus sign and nine digits.
 fn is_sequential(child: &str) -> bool {
     let digits = child.bytes().rev().take_while(u8::is_ascii_digit).count();
     digits >= DIGITS || digits == DIGITS - 1 && child.as_bytes()[..child.len() - digits].ends_with(b"-")

@@ -1,16 +1,18 @@
-//! What the nodes in a queue's directory are called: by ourselves, or by another language's client.
+//! The node naming schemes of leasehold and of other clients.
 //!
-//! Every layout is a pure mapping between names and what they stand for. A directory has one layout: clients of
-//! different ones do not see each other's nodes, or order them differently, and so would not exclude each other.
+//! A layout is a pure mapping between names and entries. A directory has a single layout. Clients
+//! with different layouts ignore or misorder each other's nodes, which breaks mutual exclusion.
 //!
 //! # The end of the sequence
 //!
-//! Other clients compare sequences as text. Where the counter of a directory has run out (see [`crate::queue::listing`]) that
-//! is not the order of the creations any more. Numbers repeat, and two contenders of kazoo with the same number both hold. Negative
-//! ones sort before all others, so whoever comes with one passes everybody; kazoo does not even recognise those between -999,999,999
-//! and -1. Nobody else can be relied upon to wait behind a node that is there when that begins. So none of ours is kept that has such a number,
-//! or one so close to the end that the directory may get there while the node lasts ([`SEQUENCE_HEADROOM`]); those of others count like
-//! any.
+//! 1. Other clients compare sequences as text. After a directory's counter runs out (see
+//!    [`crate::queue::listing`]), this is no longer the creation order.
+//! 2. Numbers repeat, and two kazoo contenders with the same number both hold the lock.
+//! 3. Negative numbers sort first, so a new contender can overtake the whole queue. Kazoo does not
+//!    even recognise the numbers from -999,999,999 to -1.
+//! 4. So other clients may not wait for a node that exists when the counter runs out.
+//! 5. Therefore leasehold deletes its new entry if the sequence has run out, or may run out during
+//!    the entry's lifetime ([`SEQUENCE_HEADROOM`]). Such nodes of other clients count as usual.
 
 mod curator;
 mod kazoo;
@@ -26,7 +28,7 @@ use leasehold_core::{
 };
 use zookeeper_client::CreateMode;
 
-/// Where a queue is, and what its entries are called.
+/// The path and layout of a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Directory {
     pub(crate) path: Arc<str>,
@@ -50,7 +52,7 @@ impl Directory {
     }
 }
 
-/// What can be shared with other clients, for [`Capabilities`](leasehold_core::Capabilities).
+/// The supported foreign layouts, for [`Capabilities`](leasehold_core::Capabilities).
 pub(crate) const SUPPORTED_LAYOUTS: &[(ClientLayout, Kind)] = &[
     (ClientLayout::Curator, Kind::Lock),
     (ClientLayout::Curator, Kind::RwLock),
@@ -67,16 +69,16 @@ pub(crate) enum Layout {
     Native,
     Curator(Recipe),
     Kazoo(Recipe),
-    /// One that this service has nothing of.
+    /// A layout that does not exist for ZooKeeper.
     Unsupported,
 }
 
-/// What another client's directory is used for, which its nodes say in their names.
+/// The recipe of a foreign directory, which determines the node names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Recipe {
     Mutex,
     RwLock,
-    /// With so many permits, as we believe: a name does not say it.
+    /// Contains the locally configured limit, which the names do not include.
     Semaphore(u32),
     Election,
 }
@@ -86,7 +88,7 @@ impl Recipe {
         self.modes().any(|said| said == mode)
     }
 
-    /// What the names of the recipe can say.
+    /// Returns the modes that the recipe's names can express.
     fn modes(self) -> impl Iterator<Item = Mode> {
         let (main, other) = match self {
             Recipe::Mutex | Recipe::Election => (Mode::Exclusive, None),
@@ -97,39 +99,40 @@ impl Recipe {
     }
 }
 
-/// How many creations a directory of another client has to have left: with a thousand locks a second more than four hours of them, which is
-/// less than one per cent of the counter.
+/// The number of creations that a foreign directory must have left. This is less than 1% of the
+/// counter's range, and lasts over four hours at 1,000 acquisitions per second.
 const SEQUENCE_HEADROOM: i32 = 1 << 24;
 
-/// What the name of an entry's node says.
+/// The parsed name of an entry's node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct NodeName {
     pub(crate) attempt: AttemptId,
     pub(crate) mode: Mode,
-    /// The zxid that created the entry's first node, where this is a later one.
+    /// The creation zxid of the entry's first node, if a mode change has replaced the node.
     pub(crate) original_zxid: Option<i64>,
     pub(crate) sequence: i32,
 }
 
 impl NodeName {
-    /// Whether the sequence does not tell the order.
+    /// Returns `true` if the counter has run out, so the sequence does not give the order.
     pub(crate) fn is_sequence_saturated(&self) -> bool {
         self.sequence == i32::MAX || self.sequence < 0
     }
 
-    /// Whether other clients can be relied upon to wait behind it, for as long as anybody holds a lock.
+    /// Returns `true` if enough sequence numbers remain for other clients to queue behind this
+    /// node.
     pub(crate) fn has_sequence_headroom(&self) -> bool {
         (0..=i32::MAX - SEQUENCE_HEADROOM).contains(&self.sequence)
     }
 }
 
-/// What a child of a queue's directory is.
+/// The classification of a child of a queue's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Child {
     Entry(NodeName),
-    /// Nobody who uses the layout looks at it.
+    /// A node that all clients of this layout ignore.
     Ignored,
-    /// Somebody takes it for a contender, or would be one of another layout: with it there, nobody is sure to be excluded.
+    /// A node that only some clients treat as a contender, which breaks mutual exclusion.
     Foreign,
 }
 
@@ -157,10 +160,10 @@ impl Layout {
         }
     }
 
-    /// What the server appends the sequence to.
+    /// Returns the name to which the server appends the sequence.
     ///
     /// # Errors
-    /// `Unsupported` if no name of the layout says that mode.
+    /// `Unsupported` if the layout cannot express `mode`.
     pub(crate) fn name_prefix(self, attempt: AttemptId, mode: Mode) -> Result<String, BackendError> {
         match self {
             Layout::Native => Ok(native::name_prefix(attempt, mode)),
@@ -175,18 +178,16 @@ impl Layout {
         }
     }
 
-    /// The name of a node.
     pub(crate) fn format_name(self, name: &NodeName) -> String {
         match self {
             Layout::Native => native::format_name(name),
             Layout::Curator(recipe) => curator::format_name(recipe, name),
             Layout::Kazoo(_) => kazoo::format_name(name),
-            // It has no entries.
+            // This layout has no entries.
             Layout::Unsupported => String::new(),
         }
     }
 
-    /// Reads a name.
     pub(crate) fn parse_name(self, child: &str) -> Child {
         match self {
             Layout::Native => native::parse_name(child).map_or(Child::Ignored, Child::Entry),
@@ -196,7 +197,6 @@ impl Layout {
         }
     }
 
-    /// The entry that a child is, if it is one.
     pub(crate) fn parse_entry(self, child: &str) -> Option<NodeName> {
         match self.parse_name(child) {
             Child::Entry(name) => Some(name),
@@ -204,29 +204,30 @@ impl Layout {
         }
     }
 
-    /// How a missing directory is created.
+    /// Returns the node type for creating the queue's directory.
     pub(crate) fn directory_mode(self) -> CreateMode {
         match self {
-            // The server removes it some time after it has become empty.
+            // The server deletes an empty container after some time.
             Layout::Native | Layout::Curator(_) | Layout::Unsupported => CreateMode::Container,
-            // Kazoo makes sure of it once, and fails if it goes after that.
+            // Kazoo creates the directory only once, and fails if it is deleted later.
             Layout::Kazoo(_) => CreateMode::Persistent,
         }
     }
 
-    /// Whether those who wait for an entry still see its end after its data was changed. Curator's latch does not: the change uses up
-    /// its one-shot watch, and it sets another one only when the node was deleted.
+    /// Returns `true` if waiters still see an entry's deletion after its data has changed. In
+    /// Curator's latch, the change consumes the one-shot watch, which is set again only after a
+    /// deletion.
     pub(crate) fn supports_entry_updates(self) -> bool {
         self != Layout::Curator(Recipe::Election)
     }
 
-    /// Whether an entry can come in ahead of others, so that one that has gone may have a successor in its place: who holds the write
-    /// lock of a newer Curator can take the read lock as well, by a node that has the same sequence, and then give up the other.
+    /// Returns `true` if a new entry can take the position of a deleted entry. In newer Curator
+    /// versions, a writer can acquire the read lock with the same sequence, then release the write
+    /// lock.
     pub(crate) fn can_insert_ahead(self) -> bool {
         self == Layout::Curator(Recipe::RwLock)
     }
 
-    /// For people.
     pub(crate) fn display_name(self) -> &'static str {
         match self {
             Layout::Native => "the layout of leasehold",

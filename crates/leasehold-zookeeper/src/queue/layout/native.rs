@@ -1,17 +1,15 @@
-//! Our own names: `<attempt>-<mode>-<sequence>`, or `<attempt>-<mode>-<origin>-<sequence>` once a change of mode has replaced
-//! the node.
+//! Native node names: `<attempt>-<mode>-<sequence>`, or `<attempt>-<mode>-<origin>-<sequence>`
+//! after a mode change has replaced the node.
 //!
-//! The mode stands in the name because a listing carries no data, and a listing has to tell who is granted. A
-//! replaced node keeps its sequence and with it its place; its creation zxid is another though, so
-//! the name keeps the first one, which is the order in the fencing token.
+//! The mode is in the name because grants are decided from listings, which contain no data. A
+//! replacement node keeps the sequence, and so the position, but has a new creation zxid.
+//! `<origin>` preserves the first zxid, which is the order in the fencing token.
 
 use leasehold_core::{AttemptId, Mode};
 
 use super::{NodeName, sequence};
 
-/// How many characters the text of an attempt id has.
 const ATTEMPT_CHARS: usize = 32;
-/// How many characters the original creation has in a name that was replaced.
 const ORIGIN_CHARS: usize = 16;
 
 pub(super) fn name_prefix(attempt: AttemptId, mode: Mode) -> String {

@@ -1,15 +1,15 @@
 //! The number that the server appends to the name of a sequential node.
 
-/// As the server prints it: ten characters, the sign included, and one more below -999,999,999.
+/// Formats like the server: ten characters including the sign, or eleven below -999,999,999.
 pub(super) fn format(sequence: i32) -> String {
     format!("{sequence:010}")
 }
 
-/// Reads what [`format()`] writes, and nothing else.
+/// Parses exactly the output of [`format()`].
 pub(super) fn parse(text: &str) -> Option<i32> {
     let sequence = text.parse::<i32>().ok()?;
     let digits = text.strip_prefix('-').unwrap_or(text);
-    // Without writing it, for every look at a queue reads as many as there are contenders.
+    // Avoid formatting for a comparison: this runs for every contender in every listing.
     let canonical = digits.bytes().all(|byte| byte.is_ascii_digit())
         && (text.len() == 10 || text.len() == 11 && sequence <= -1_000_000_000)
         && text.starts_with('-') == (sequence < 0);

@@ -1,17 +1,19 @@
-//! Attempts that are known by a UUID, as other clients know theirs.
+//! Conversion between attempt IDs and the UUIDs in foreign node names.
 //!
-//! An attempt of ours is written as it is: its 128 bits are used once. A node of another client is told by a random
-//! UUID, and kazoo uses that of a lock object again for each of its acquisitions. What one session was told of an entry that has
-//! gone must not be taken for news of the next one, so the sequence goes into the identity of theirs. Theirs are those of
-//! RFC 9562's variant, which ours never are: the second half of an attempt id counts from 1.
+//! A leasehold attempt ID is unique, so its 128 bits are used unchanged. Other clients use random
+//! UUIDs, and kazoo reuses a lock object's UUID for every acquisition. A session must not confuse a
+//! new entry with a deleted entry, so the sequence is mixed into a foreign ID.
+//!
+//! Foreign UUIDs have the RFC 9562 variant. Attempt IDs never do, because their second half counts
+//! from 1.
 
 use leasehold_core::AttemptId;
 
-/// The two highest bits of a UUID's second half; with RFC 9562's variant they are 1 and 0.
+/// The two highest bits of a UUID's second half. They are `10` in the RFC 9562 variant.
 const VARIANT_MASK: u128 = 0b11 << 62;
 const FOREIGN_VARIANT: u128 = 0b10 << 62;
 
-/// The attempt that a node with this UUID, as 32 lower-case hexadecimal digits, and this sequence stands for.
+/// Returns a node's attempt. `uuid` must be 32 lower-case hexadecimal digits.
 pub(super) fn to_attempt(uuid: &str, sequence: i32) -> Option<AttemptId> {
     let plain: AttemptId = uuid.parse().ok()?;
     let bits = u128::from_str_radix(uuid, 16).ok()?;
@@ -22,7 +24,7 @@ pub(super) fn to_attempt(uuid: &str, sequence: i32) -> Option<AttemptId> {
     }
 }
 
-/// The UUID of the node of an attempt.
+/// Returns the UUID of an attempt's node.
 pub(super) fn from_attempt(attempt: AttemptId, sequence: i32) -> String {
     let text = attempt.to_string();
     match u128::from_str_radix(&text, 16) {
@@ -33,7 +35,7 @@ pub(super) fn from_attempt(attempt: AttemptId, sequence: i32) -> String {
     }
 }
 
-/// Its own inverse; the variant stays.
+/// Preserves the variant, and is its own inverse.
 fn xor_sequence(bits: u128, sequence: i32) -> u128 {
     bits ^ u128::from(sequence.cast_unsigned())
 }
@@ -50,7 +52,7 @@ mod tests {
         assert_eq!(to_attempt(&ours.to_string(), 7), Some(ours));
         let theirs = "0f8fad5bd9cb469fa16570867728950e";
         let (first, second) = (to_attempt(theirs, 7).unwrap(), to_attempt(theirs, 8).unwrap());
-        assert_ne!(first, second, "an acquisition that follows another is another's");
+        assert_ne!(first, second, "each acquisition has its own attempt ID");
         assert_eq!((from_attempt(first, 7), from_attempt(second, 8)), (theirs.to_owned(), theirs.to_owned()));
         assert_eq!(to_attempt(&theirs.to_uppercase(), 7), None);
     }
