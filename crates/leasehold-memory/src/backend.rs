@@ -17,7 +17,7 @@ use crate::service::shared::SharedService;
 use crate::service::state::ServiceState;
 use crate::session::{MemorySession, RenewalTask};
 
-/// The smallest TTL that the service grants; of a smaller one the local deadline's margin would leave too little.
+/// The shortest TTL. Below this, the local deadline's margin would leave too little time.
 pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// The largest value of an entry or a register.
@@ -25,8 +25,8 @@ pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024;
 
 /// A connection to a [`MemoryService`](crate::MemoryService).
 ///
-/// A test can break it; clones and their sessions share one connection and break together. Make another with
-/// [`MemoryService::backend`](crate::MemoryService::backend) for a coordinator that shall not be concerned.
+/// A test can break the connection, which affects all clones and their sessions. Use
+/// [`MemoryService::backend`](crate::MemoryService::backend) to create an independent connection.
 #[derive(Clone)]
 pub struct MemoryBackend {
     service: Arc<SharedService>,
@@ -40,25 +40,34 @@ impl MemoryBackend {
         Self { service, network, poll_hook: None }
     }
 
-    /// The same connection, whose sessions renew themselves and count their deadlines behind that gate: shut together with
-    /// [the coordinator's](leasehold_core::CoordinatorBuilder::poll_hook) it makes a process that is stopped. What is on its way to the service arrives.
+    /// Runs the renewals and deadline timers of new sessions under `poll_hook`.
+    ///
+    /// To simulate a paused process, block this hook together with [the
+    /// coordinator's](leasehold_core::CoordinatorBuilder::poll_hook). Requests already sent still
+    /// reach the service.
     pub fn with_poll_hook(self, poll_hook: PollHook) -> Self {
         Self { poll_hook: Some(poll_hook), ..self }
     }
 
-    /// Breaks the connection and refuses new ones. Requests under way are indeterminate, new ones
-    /// [`Unavailable`](leasehold_core::BackendErrorKind::Unavailable), sessions suspect at once; waits go on until it is healed.
+    /// Breaks the connection until `heal` is called.
+    ///
+    /// Pending requests become indeterminate, and new requests fail with
+    /// [`Unavailable`](leasehold_core::BackendErrorKind::Unavailable). Sessions become suspect
+    /// immediately. Waits stay pending.
     pub fn cut(&self) {
         self.network.cut();
     }
 
-    /// From now on requests arrive and replies are lost, those of renewals included, until it is healed: every request ends
-    /// as [`Indeterminate`](leasehold_core::BackendErrorKind::Indeterminate) after the request time-out.
+    /// Drops all replies, including replies to renewals, until `heal` is called.
+    ///
+    /// Requests still arrive, but fail with
+    /// [`Indeterminate`](leasehold_core::BackendErrorKind::Indeterminate) after the request
+    /// timeout.
     pub fn cut_replies(&self) {
         self.network.lose_replies();
     }
 
-    /// Repairs the connection. Sessions renew themselves at once, if they still live.
+    /// Repairs the connection. After `cut`, live sessions are renewed immediately.
     pub fn heal(&self) {
         self.network.heal();
     }
@@ -80,7 +89,7 @@ impl LockBackend for MemoryBackend {
         format!("memory://{}", self.service.name)
     }
 
-    /// Everything, but for durable tokens: the service ends with the process, and its order with it.
+    /// Returns all capabilities except durable tokens, because the service ends with the process.
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens = false;
@@ -103,7 +112,7 @@ impl LockBackend for MemoryBackend {
         let open = move |state: &mut ServiceState, now| Ok(state.open_session(now, ttl));
         let opened = connection.call(CallContext::new(Operation::OpenSession), open).await;
         let (session, ended) = opened.map_err(|error| {
-            // A session that was opened without our knowing has nothing, and expires.
+            // If the session was opened anyway, it has no entries and expires.
             if error.is_transient() { unavailable(Operation::OpenSession) } else { error }
         })?;
         self.service.expiry_moved.notify_waiters();

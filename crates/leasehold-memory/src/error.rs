@@ -1,10 +1,10 @@
-//! The errors of the service and of the way to it.
+//! Service and network errors.
 
 use leasehold_core::{BackendError, BackendErrorKind};
 
 use crate::connection::fault::Operation;
 
-/// The service was not reached, or refused before it did anything.
+/// Returns the error for a request that was not delivered, or was temporarily rejected.
 pub(crate) fn unavailable(operation: Operation) -> BackendError {
     BackendError::new(
         BackendErrorKind::Unavailable,
@@ -12,15 +12,15 @@ pub(crate) fn unavailable(operation: Operation) -> BackendError {
     )
 }
 
-/// The service refuses it, now and later.
+/// Returns the error for a permanent rejection.
 pub(crate) fn denied(operation: Operation) -> BackendError {
     BackendError::new(
         BackendErrorKind::PermissionDenied,
-        format!("{operation}: the memory service refuses it"),
+        format!("{operation}: the memory service refuses the request"),
     )
 }
 
-/// Nobody can tell whether the service has done it, or will.
+/// Returns the error for a request with an unknown outcome.
 pub(crate) fn indeterminate(operation: Operation) -> BackendError {
     BackendError::new(
         BackendErrorKind::Indeterminate,

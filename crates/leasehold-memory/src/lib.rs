@@ -1,26 +1,29 @@
-//! The in-memory backend of leasehold: the embedded default, and the twin of real services in tests.
+//! The in-memory backend of leasehold: the default backend, and a simulator of real services.
 //!
-//! A [`MemoryService`] coordinates tasks and threads of one process with the same sessions, queues and registers that a
-//! server would give. It needs no server and no configuration, and what it holds ends with the process.
+//! A [`MemoryService`] coordinates the tasks and threads of a single process, with the same
+//! sessions, queues and registers as a real service. It needs no server and no configuration. Its
+//! data is lost when the process exits.
 //!
-//! # What it promises
+//! # Guarantees
 //!
-//! - Mutual exclusion, order and expiry are exact: there is one service, one clock and no network.
-//! - A queue is first come, first served. A change wakes exactly those who wait for it, and a handoff costs
-//!   O(log n) in a queue of n.
-//! - Fencing tokens rise as long as the service lives, also across queues that empty or are removed. They begin anew with the
-//!   process, so a resource that outlives the process needs another backend, or an epoch that is raised at each start.
+//! - Mutual exclusion, order and expiry are exact, because there is a single clock and no network.
+//! - Queues are first come, first served. A change wakes only the affected waiters. A handoff costs
+//!   O(log n) in a queue of n entries.
+//! - Fencing tokens increase for the lifetime of the service, even if a queue becomes empty or is
+//!   removed. They restart with the process. For a resource that outlives the process, use another
+//!   backend or raise the epoch at each start.
 //!
 //! # Tests of applications
 //!
-//! The same service shows an application what real ones do on a bad day. [`MemoryService::on_call`] lets a test decide
-//! about each request: [refused](Fault::Refuse), [late](Fault::Delay), [lost](Fault::LoseRequest), applied with
-//! the [reply lost](Fault::LoseReply), or [applied long after](Fault::DeliverLate) everybody gave it up. Sessions can be
-//! [expired](MemoryService::expire_session), entries [removed](MemoryService::remove_entry), the whole service
-//! [stopped](MemoryService::pause) and one coordinator's connection [cut](MemoryBackend::cut).
+//! The service can simulate the failures of a real service. With [`MemoryService::on_call`], a test
+//! can [reject](Fault::Refuse), [delay](Fault::Delay) or [lose](Fault::LoseRequest) a request,
+//! [lose the reply](Fault::LoseReply), or [apply the request](Fault::DeliverLate) after the caller
+//! has given up. A test can also [expire](MemoryService::expire_session) a session,
+//! [remove](MemoryService::remove_entry) an entry, [pause](MemoryService::pause) the service, or
+//! [cut](MemoryBackend::cut) a coordinator's connection.
 //!
-//! On paused tokio time ([`MemoryService::with_tokio_time`]) such a test takes no time and goes the same way each
-//! time:
+//! On paused Tokio time ([`MemoryService::with_tokio_time`]), such a test is instant and
+//! deterministic:
 //!
 //! ```
 //! # mod leasehold { pub use leasehold_core::*; pub use leasehold_memory as memory; }
@@ -39,7 +42,8 @@
 //!     _ => Fault::None,
 //! });
 //!
-//! let coordinator = Coordinator::builder(service.backend()).runtime(Handle::current()).connect().await?;
+//! let coordinator =
+//!     Coordinator::builder(service.backend()).runtime(Handle::current()).connect().await?;
 //! let start = Instant::now();
 //! let guard = coordinator.mutex("cache/users").lock().await?;
 //! assert!(start.elapsed() >= Duration::from_secs(3));

@@ -1,4 +1,4 @@
-//! A queue of the memory service, as one session sees it.
+//! A session's handle to a queue of the memory service.
 
 use std::sync::Arc;
 
@@ -120,7 +120,7 @@ impl Queue for MemoryQueue {
     }
 }
 
-/// Whether things are not as the waiter saw them.
+/// Returns `true` if the state differs from the waiter's last view.
 fn differs(state: &ServiceState, path: &KeyPath, interest: WatchTarget) -> bool {
     match interest {
         WatchTarget::Entry { attempt, mode, version } => match state.queues.get(path) {

@@ -6,7 +6,8 @@ use leasehold_core::{BackendError, BackendErrorKind, LockBackend, Scheme, Servic
 
 use crate::service::MemoryService;
 
-/// The scheme `memory://NAME`: a service in this process; equal names meet, and no name is a name too.
+/// The URL scheme `memory://NAME`. Within a process, URLs with the same name share a service. The
+/// name may be empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MemoryScheme;
 

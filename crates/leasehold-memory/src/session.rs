@@ -2,18 +2,17 @@
 //!
 //! # Implementation
 //!
-//! One task a session (the *driver*), spawned when it is opened. It does four things at once and ends with the first that ends:
+//! Each session has a `RenewalTask`, which runs four jobs and ends when any of them ends:
 //!
-//! - it renews the session each third of the TTL, and at once after the network was broken or healed;
-//! - it waits for the service's word that the session is over;
-//! - it awaits [`LivenessCell::lost`], which enforces the local deadline;
-//! - it lends the service a timer: it sleeps until the next expiry of *any* session and has the service look. So expiry
-//!   needs no task of the session that expires, whose process may hang or be gone: whoever waits for it has a session, and
-//!   with it a timer.
+//! 1. Renew the session every third of the TTL, and immediately after a reconnect.
+//! 2. Wait for the service to report the end of the session.
+//! 3. Await [`LivenessCell::lost`], which enforces the local deadline.
+//! 4. Run an expiry timer for *all* sessions. So expiry does not depend on the expiring session's
+//!    task, which may be blocked or dropped. Every waiter has a session, and therefore a timer.
 //!
-//! When it ends, `closing` is cancelled, which ends the waits of the session's queues. Dropping the session cancels `closing` and
-//! aborts the task, so it is not renewed any more and expires. Queue handles that outlive it do not
-//! keep it alive.
+//! When the task ends, `closing` is cancelled, which ends the waits on the session's queues.
+//! Dropping the session cancels `closing` and aborts the task, so the session expires. Queue
+//! handles do not keep the session alive.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,10 +34,10 @@ use crate::service::events::RemovalReason;
 use crate::service::shared::SharedService;
 use crate::service::state::Topic;
 
-/// Timers stop while the machine is suspended and the clock does not, so no sleep is longer.
+/// Limits each sleep, because timers stop during a system suspend while the clock keeps running.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
-/// How often a close is repeated whose reply was lost.
+/// The maximum number of close requests if replies are lost.
 const CLOSE_TRIES: usize = 3;
 
 pub(crate) struct MemorySession {
@@ -52,7 +51,7 @@ pub(crate) struct MemorySession {
 }
 
 impl MemorySession {
-    /// Starts the driver, behind the gate if there is one.
+    /// Spawns the renewal task, under the poll hook if set.
     pub(crate) fn start(
         renewal_task: RenewalTask,
         namespace: Namespace,
@@ -102,7 +101,7 @@ impl Session for MemorySession {
             .call(CallContext::new(Operation::Queues), move |state, _| {
                 state.session(session)?;
                 let below = |path: &&Arc<KeyPath>| {
-                    // What has more segments belongs to a namespace below this one.
+                    // A path with more segments belongs to a nested namespace.
                     path.as_str().strip_prefix(&prefix).is_some_and(|name| !name.contains('/'))
                 };
                 Ok(state.queues.keys().filter(below).map(|path| KeyPath::clone(path)).collect())
@@ -145,7 +144,7 @@ impl Session for MemorySession {
     }
 
     async fn close(&self) {
-        // First here, then there: nobody may believe in what the service is about to give away.
+        // End the liveness first, so holders stop before the service releases their locks.
         self.liveness.end(LossReason::ShutDown);
         self.renewal_task.abort();
         self.closing.cancel();
@@ -167,14 +166,15 @@ impl Session for MemorySession {
     }
 }
 
-/// Keeps a session.
+/// The background task of a session.
 pub(crate) struct RenewalTask {
     pub(crate) connection: Connection,
     pub(crate) session: u64,
     pub(crate) ttl: Duration,
-    /// Cancelled by the service when the session has ended there.
+    /// Cancelled when the service ends the session.
     pub(crate) ended: CancellationToken,
-    /// The connection that the session was opened over; it may have broken before the task first runs.
+    /// The network state when the session opened. The connection may break before the task first
+    /// runs.
     pub(crate) network_state: NetworkState,
     pub(crate) liveness: Arc<LivenessCell>,
 }
@@ -215,7 +215,7 @@ impl RenewalTask {
             pause = match renewed {
                 Ok(()) if self.liveness.record_renewal(sent_at, self.ttl) => pace,
                 Ok(()) => return,
-                // The client has noticed it.
+                // `call` has already ended the liveness.
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => return,
                 Err(_) => {
                     self.liveness.mark_suspect();
@@ -226,12 +226,12 @@ impl RenewalTask {
     }
 }
 
-/// Has the service look at each expiry.
+/// Runs a transaction at each session deadline, which ends the expired sessions.
 async fn run_expiry_timer(service: &SharedService) {
     loop {
         let moved = service.expiry_moved.notified();
         tokio::pin!(moved);
-        // From here on nothing is missed.
+        // Subscribe before reading the deadline, so no new session is missed.
         moved.as_mut().enable();
         let next = service.transact(|state, now| state.next_expiry().map(|next| next.saturating_since(now)));
         tokio::select! {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_core::sync::Mutex;
 use leasehold_core::{AttemptId, KeyPath};
 
-/// What a call asks of the service.
+/// The operation of a call to the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Operation {
@@ -19,9 +19,9 @@ pub enum Operation {
     CloseSession,
     /// `Queue::enqueue`.
     Enqueue,
-    /// `Queue::contenders`, and `Queue::predecessor`, which is the same here.
+    /// `Queue::contenders` or `Queue::predecessor`.
     Contenders,
-    /// `Queue::changed`, and `Queue::predecessor_changed`, which is the same here.
+    /// `Queue::changed` or `Queue::predecessor_changed`.
     Changed,
     /// `Queue::withdraw`.
     Withdraw,
@@ -59,60 +59,66 @@ impl fmt::Display for Operation {
     }
 }
 
-/// One call, as the hook of [`MemoryService::on_call`](crate::MemoryService::on_call) sees it before it is sent.
+/// A call that is about to be sent, as passed to the hook of
+/// [`MemoryService::on_call`](crate::MemoryService::on_call).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Call {
-    /// What it asks for.
+    /// The requested operation.
     pub operation: Operation,
-    /// The session that calls; none where it is opened.
+    /// The ID of the calling session, or `None` when opening a session.
     pub session: Option<String>,
     /// The queue or the register.
     pub path: Option<KeyPath>,
-    /// The attempt, where the call is about one.
+    /// The affected attempt, if any.
     pub attempt: Option<AttemptId>,
-    /// Its number among all calls since the hook was set, from 1.
+    /// The number of this call since the hook was set, starting at 1.
     pub nth: u64,
 }
 
-/// What happens to a call.
+/// A fault to inject into a call.
 ///
-/// `changed` and `register_changed` are waits, not requests: [`Fault::Delay`] reports the change that much later,
-/// [`Fault::Refuse`] wakes the waiter at once without any change, [`Fault::Deny`] ends the wait, [`Fault::Wake`] and [`Fault::LoseEvent`]
-/// are for them alone, and the others do nothing to them.
+/// `changed` and `register_changed` are waits, not requests. Only these faults affect them:
+///
+/// - [`Fault::Delay`] delays the report of the change.
+/// - [`Fault::Refuse`] wakes the waiter immediately, without a change.
+/// - [`Fault::Deny`] fails the wait.
+/// - [`Fault::Wake`] and [`Fault::LoseEvent`] apply only to waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     None,
-    /// The service refuses it: `Unavailable`, not applied.
+    /// The request fails with `Unavailable` and is not applied.
     Refuse,
-    /// The service refuses it for good: `PermissionDenied`, not applied.
+    /// The request fails with the permanent error `PermissionDenied` and is not applied.
     Deny,
-    /// It takes that long to arrive. Beyond the request time-out the caller is told `Indeterminate`, and it arrives
-    /// all the same.
+    /// The request arrives after this delay. If the request timeout passes first, the caller gets
+    /// `Indeterminate`, but the request still arrives.
     Delay(Duration),
-    /// It never arrives: `Indeterminate`, not applied.
+    /// The request never arrives. The caller gets `Indeterminate`.
     LoseRequest,
-    /// It is applied and its reply is lost: `Indeterminate`.
+    /// The request is applied, but the reply is lost. The caller gets `Indeterminate`.
     LoseReply,
-    /// It is applied at once and its reply takes that long: what the caller is told may be old by then. Beyond the request
-    /// time-out the caller is told `Indeterminate`.
+    /// The request is applied immediately, but the reply is delayed and may be outdated. If the
+    /// request timeout passes first, the caller gets `Indeterminate`.
     DelayReply(Duration),
-    /// The caller is told `Indeterminate` at once, and it arrives that much later: a ghost.
+    /// The caller gets `Indeterminate` immediately, and the request arrives after this delay.
     DeliverLate(Duration),
-    /// A wait ends that much later without any change, if it has not ended before: its watch was cancelled, or what it had to tell was compacted away.
+    /// The wait ends after this time, even without a change. Simulates a cancelled watch or
+    /// compacted events.
     Wake(Duration),
-    /// The report of a change is lost, and the connection with it: that much after the change it breaks, and the waiter looks again.
+    /// The event of a change is lost. After this delay, the connection breaks and the waiter reads
+    /// again.
     LoseEvent(Duration),
-    /// A look by `contenders` shows the oldest state that it may: from before all that others have done since this session last
-    /// changed the queue, looked at it or was told of a change. Others are not concerned by it.
+    /// `contenders` returns the oldest permitted state: the queue as of this session's last change,
+    /// read or notification. Other operations are unaffected.
     Stale,
 }
 
 type Hook = Arc<dyn Fn(&Call) -> Fault + Send + Sync>;
 
-/// The hook of one service and its count.
+/// A service's fault hook and call counter.
 #[derive(Default)]
 pub(crate) struct FaultHook(Mutex<Option<(Hook, u64)>>);
 
@@ -121,7 +127,8 @@ impl FaultHook {
         *self.0.lock() = hook.map(|hook| (hook, 0));
     }
 
-    /// Asks the hook, if there is one, about a call. The hook runs outside of every lock, so it may use the service.
+    /// Returns the fault for the next call. The hook runs with no mutex held, so it may use the
+    /// service.
     pub(crate) fn next(&self, call: impl FnOnce(u64) -> Call) -> Fault {
         let (hook, nth) = {
             let mut slot = self.0.lock();

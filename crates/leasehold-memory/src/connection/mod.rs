@@ -1,17 +1,17 @@
-//! How calls reach the service.
+//! Delivery of calls to the service.
 //!
 //! # Implementation
 //!
-//! A call that nothing hinders is applied on the spot, without a task and without waiting. Otherwise it becomes a *letter*: a
-//! task of its own that carries it to the service, however long that takes and whatever became of the caller,
-//! and answers through a channel. The caller waits for the answer, the request time-out or the break of its
-//! connection, whichever comes first; the last two are `Indeterminate`. So a dropped future leaves at most a letter
-//! under way, as a dropped request of a real client does.
-//!
-//! Every transaction of a session checks that the session lives. A letter that arrives late meets the same check, and the tombstone of its attempt.
-//!
-//! A wait ([`Connection::wait_until_changed`]) is woken by its [topic](Topic), by the end of the session or not at all. It
-//! reports nothing while the network or the service is down. Dropped, it takes its registration back.
+//! 1. Without a fault or outage, a call is applied immediately, in the caller's task.
+//! 2. Otherwise a *delivery task* applies the request when possible, and replies over a channel.
+//!    The task outlives a cancelled caller, just as a real request does.
+//! 3. The caller waits for the reply, the request timeout or a broken connection. The last two give
+//!    `Indeterminate`.
+//! 4. Every transaction checks that its session is alive. A late delivery gets the same check, and
+//!    a late enqueue also checks its attempt's tombstone.
+//! 5. A wait ([`Connection::wait_until_changed`]) is woken only by its [topic](Topic) or by the end
+//!    of the session. No change is reported while the network or the service is down. Dropping the
+//!    wait removes its registration.
 
 pub(crate) mod fault;
 pub(crate) mod network;
@@ -32,7 +32,7 @@ use crate::error::{denied, indeterminate, session_lost, unavailable};
 use crate::service::shared::SharedService;
 use crate::service::state::{ServiceState, Topic};
 
-/// What a call is about, for the hook and for errors.
+/// The description of a call, for the hook and for errors.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CallContext<'a> {
     pub(crate) operation: Operation,
@@ -50,7 +50,7 @@ impl<'a> CallContext<'a> {
     }
 }
 
-/// How old what a look shows may be.
+/// The age of the state that a read returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Staleness {
     Newest,
@@ -67,7 +67,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Calls the service. If the answer is that the session is over, that is told to everybody.
+    /// Calls the service. Ends the liveness if the reply is `SessionLost`.
     pub(crate) async fn call<T, A>(&self, call_context: CallContext<'_>, apply: A) -> Result<T, BackendError>
     where
         T: Send + 'static,
@@ -95,7 +95,7 @@ impl Connection {
         tokio::task::coop::consume_budget().await;
         let operation = call_context.operation;
         match self.next_fault(call_context) {
-            // The last ones concern others.
+            // `Wake`, `LoseEvent` and `Stale` do not apply to these requests.
             Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => {
                 self.send(operation, apply).await
             }
@@ -118,7 +118,8 @@ impl Connection {
         }
     }
 
-    /// Calls the service with something that cannot leave the caller, so that it is applied here or not at all.
+    /// Calls the service without a delivery task, so `apply` can borrow from the caller. The
+    /// request is never applied late.
     pub(crate) async fn call_inline<T>(
         &self,
         call_context: CallContext<'_>,
@@ -204,7 +205,7 @@ impl Connection {
         self.exchange(operation, Duration::ZERO, apply).await
     }
 
-    /// Sends a letter and waits for the answer.
+    /// Spawns a delivery task and waits for the reply.
     async fn exchange<T, A>(&self, operation: Operation, delay: Duration, apply: A) -> Result<T, BackendError>
     where
         T: Send + 'static,
@@ -229,7 +230,6 @@ impl Connection {
         }
     }
 
-    /// Sends a letter.
     fn spawn_delivery<T, A>(&self, delay: Duration, apply: A) -> oneshot::Receiver<Result<T, BackendError>>
     where
         T: Send + 'static,
@@ -242,7 +242,7 @@ impl Connection {
                 tokio::time::sleep(delay).await;
             }
             service.wait_until_running().await;
-            // What is answered while replies are lost stays lost, however late somebody looks for it.
+            // Decide now, so a lost reply stays lost even if the caller is polled after `heal`.
             let carried = network.state().carries_replies();
             let given = service.transact(apply);
             if carried {
@@ -252,8 +252,8 @@ impl Connection {
         receiver
     }
 
-    /// Waits until `differs` says so, which it is asked again at each change of `topic`. Ends with `SessionLost` when
-    /// `closing` is cancelled.
+    /// Waits until `differs` returns `true`, checking at each change of `topic`. Fails with
+    /// `SessionLost` when `closing` is cancelled.
     pub(crate) async fn wait_until_changed(
         &self,
         call_context: CallContext<'_>,
@@ -313,7 +313,6 @@ impl Connection {
         self.service.is_running() && self.network.state().carries_replies()
     }
 
-    /// Resolves once the service answers over this network.
     pub(crate) async fn wait_until_reachable(&self) {
         while !self.is_reachable() {
             self.network.wait_until(|network| network.carries_replies()).await;
@@ -322,7 +321,7 @@ impl Connection {
     }
 }
 
-/// Takes the registration back when the wait ends or is dropped.
+/// A guard that unregisters the waiter when the wait ends or is dropped.
 struct WaiterGuard<'a> {
     service: &'a SharedService,
     registration: Registration<Topic>,

@@ -12,7 +12,7 @@ enum Connectivity {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NetworkState {
     connectivity: Connectivity,
-    /// How often the connections were broken. Whoever waits for a reply over a broken connection waits in vain.
+    /// The number of disconnections so far. A disconnection loses all pending replies.
     breaks: u64,
 }
 
@@ -30,7 +30,7 @@ impl NetworkState {
     }
 }
 
-/// One connection; every clone of a backend and every session of it uses the same.
+/// The connection shared by a backend's clones and sessions.
 #[derive(Debug)]
 pub(crate) struct Network(watch::Sender<NetworkState>);
 
@@ -61,12 +61,12 @@ impl Network {
         self.0.send_modify(|state| state.connectivity = Connectivity::Open);
     }
 
-    /// Breaks the connections; new ones can be made at once.
+    /// Breaks the connection, but allows an immediate reconnect.
     pub(crate) fn interrupt(&self) {
         self.0.send_modify(|state| state.breaks += 1);
     }
 
-    /// Resolves when the connections are broken that there were at `since`.
+    /// Waits for a disconnection after `since`.
     pub(crate) async fn wait_broken(&self, since: NetworkState) {
         // The sender is in `self`, so the channel cannot close meanwhile.
         let _ = self.subscribe().wait_for(|state| state.broken_since(since)).await;

@@ -1,56 +1,56 @@
-//! What becomes of the entries of a service, for a test that follows them.
+//! Entry events for tests.
 
 use std::sync::Arc;
 
 use leasehold_core::sync::Mutex;
 use leasehold_core::{AttemptId, KeyPath, Mode};
 
-/// One change of a queue, as the hook of [`MemoryService::on_change`](crate::MemoryService::on_change) is told of it.
+/// A change of a queue, as passed to the hook of
+/// [`MemoryService::on_change`](crate::MemoryService::on_change).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EntryEvent {
     /// The queue.
     pub path: KeyPath,
-    /// Whose entry.
+    /// The entry's attempt.
     pub attempt: AttemptId,
-    /// What became of it.
+    /// The kind of change.
     pub kind: EntryEventKind,
 }
 
-/// What became of an entry.
+/// The kind of change to an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EntryEventKind {
-    /// It was created, at the queue's end.
+    /// The entry was appended to the queue.
     Created {
-        /// Its order.
+        /// The entry's order.
         order: u64,
-        /// What it asks for.
+        /// The requested mode.
         mode: Mode,
-        /// The id of its session.
+        /// The ID of the entry's session.
         session: u64,
     },
-    /// It asks for something else.
+    /// The entry changed to this mode.
     ModeChanged(Mode),
-    /// It is gone.
+    /// The entry was removed.
     Removed(RemovalReason),
 }
 
-/// Why an entry is gone.
+/// The reason for an entry's removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RemovalReason {
-    /// Its session withdrew it.
+    /// The owning session withdrew the entry.
     Withdrawn,
-    /// Its session expired or was closed.
+    /// The owning session expired or was closed.
     SessionEnded,
-    /// Another session, an administrator or the loss of all data removed it, or ended its session.
+    /// Another session, an administrator or a data loss removed the entry or ended its session.
     Forced,
 }
 
 type Hook = Arc<dyn Fn(&EntryEvent) + Send + Sync>;
 
-/// The hook of one service.
 #[derive(Default)]
 pub(crate) struct EventHook(Mutex<Option<Hook>>);
 
@@ -59,7 +59,7 @@ impl EventHook {
         *self.0.lock() = Some(hook);
     }
 
-    /// Tells the hook, outside of every lock.
+    /// Calls the hook with no mutex held.
     pub(crate) fn emit(&self, changes: &[EntryEvent]) {
         if changes.is_empty() {
             return;

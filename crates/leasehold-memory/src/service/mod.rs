@@ -1,4 +1,4 @@
-//! The service, as applications and their tests hold it.
+//! The public handle of the service.
 
 pub(crate) mod events;
 pub(crate) mod queue_table;
@@ -22,16 +22,16 @@ use self::undo_log::UndoLog;
 use crate::backend::MemoryBackend;
 use crate::connection::fault::{Call, Fault};
 
-/// The services that have a name in this process.
 static NAMED_SERVICES: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLock::new(Mutex::default);
 
 /// An in-process coordination service: sessions with a TTL, queues, registers.
 ///
-/// A cheap handle; clones are the same service. It lives as long as a handle, a backend or a session of it.
-/// Each [`backend`](MemoryService::backend) is a connection of its own, so several coordinators can meet on one service.
+/// Clones are cheap and refer to the same service, which lives as long as any handle, backend or
+/// session. Each [`backend`](MemoryService::backend) is a separate connection, so several
+/// coordinators can share a service.
 ///
-/// The service is exact: a session that is not renewed ends precisely its TTL after the last renewal. The local deadline
-/// of the session's owner passes before that. It grants a TTL of 100 ms at least.
+/// A session expires exactly one TTL after its last renewal. The owner's local deadline passes
+/// earlier. The minimum TTL is 100 ms.
 ///
 /// ```
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_memory as memory; }
@@ -48,7 +48,7 @@ static NAMED_SERVICES: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLoc
 /// let guard = here.mutex("report").lock().await?;
 /// assert!(there.mutex("report").try_lock().await?.is_none());
 ///
-/// // As if nobody had heard of the first one for its TTL.
+/// // Simulate the expiry of the holder's session.
 /// let session = here.status().borrow().session.clone().expect("it is connected");
 /// assert!(service.expire_session(&session));
 /// assert_eq!(guard.lost().await, LossReason::SessionEnded);
@@ -65,19 +65,20 @@ impl Default for MemoryService {
 }
 
 impl MemoryService {
-    /// A service of its own, that counts on [`Clock::system`].
+    /// Creates an independent service that uses [`Clock::system`].
     pub fn new() -> Self {
         Self::with_name_and_clock(String::new(), Clock::system())
     }
 
-    /// A service of its own, that counts on the time of the tokio runtime which it is made in, and which a test can pause.
-    /// Its sessions must then be driven by that runtime. Made outside of one it counts on real time.
+    /// Creates an independent service on the current Tokio runtime's clock, which a test can pause.
+    ///
+    /// The sessions must run on the same runtime. Outside of a runtime, the service uses real time.
     pub fn with_tokio_time() -> Self {
         Self::with_name_and_clock(String::new(), Clock::tokio())
     }
 
-    /// The service of this name in this process, which exists until the process ends: where all coordinators of
-    /// `memory://NAME` meet.
+    /// Returns the process-wide service for `memory://NAME`. The service is created on first use,
+    /// and lives until the process exits.
     pub fn named(name: &str) -> Self {
         let mut named = NAMED_SERVICES.lock();
         named
@@ -90,41 +91,44 @@ impl MemoryService {
         Self(Arc::new(SharedService::new(name, clock)))
     }
 
-    /// A new connection to the service.
+    /// Creates a new connection to the service.
     pub fn backend(&self) -> MemoryBackend {
         MemoryBackend::new(Arc::clone(&self.0))
     }
 
-    /// Lets `hook` decide what happens to each call from now on, and counts the calls anew.
+    /// Sets a hook that chooses a fault for each call, and resets the call counter.
     ///
-    /// The hook is called before the call is sent and holds no lock, so it may use the service.
+    /// The hook runs before the call is sent, with no mutex held, so it may use the service.
     pub fn on_call(&self, hook: impl Fn(&Call) -> Fault + Send + Sync + 'static) {
         self.0.transact(|state, _| state.undo_log = Some(UndoLog::default()));
         self.0.faults.set(Some(Arc::new(hook)));
     }
 
-    /// Takes the hook away.
+    /// Removes the hook set by `on_call`.
     pub fn clear_on_call(&self) {
         self.0.faults.set(None);
         self.0.transact(|state, _| state.undo_log = None);
     }
 
-    /// How many looks that were to be [stale](Fault::Stale) showed another state than the present one, since there is a hook for calls: where
-    /// nothing has changed, nothing can be old.
+    /// Returns the number of [stale](Fault::Stale) reads that returned an outdated state since the
+    /// last `on_call`. A read of an unchanged queue does not count.
     pub fn stale_reads(&self) -> u64 {
         self.0.transact(|state, _| state.undo_log.as_ref().map_or(0, |undo_log| undo_log.stale_reads))
     }
 
-    /// Tells `hook` of each change of a queue's entries from now on, in their order, before whoever made it hears that it was made.
+    /// Sets a hook that receives each change of a queue's entries, in order, before the request
+    /// that made the change returns.
     ///
-    /// The hook is called without a lock, but must not change the service.
+    /// The hook runs with no mutex held, but must not change the service.
     pub fn on_change(&self, hook: impl Fn(&EntryEvent) + Send + Sync + 'static) {
         self.0.event_hook.set(Arc::new(hook));
         self.0.transact(|state, _| state.changes = Some(Vec::new()));
     }
 
-    /// The service answers nobody until [`resume`](MemoryService::resume), like a process that was stopped. Who calls
-    /// meanwhile waits up to the request time-out and is told `Indeterminate`; the request is delivered on resume. TTLs run on.
+    /// Pauses the service until [`resume`](MemoryService::resume), like a stopped process.
+    ///
+    /// Callers wait up to the request timeout, then get `Indeterminate`. Their requests are
+    /// delivered on resume. TTLs keep running.
     pub fn pause(&self) {
         self.0.running.send_replace(false);
     }
@@ -134,71 +138,78 @@ impl MemoryService {
         self.0.running.send_replace(true);
     }
 
-    /// Breaks every connection once, as a restart of the service that keeps its data. Requests under way
-    /// are indeterminate; sessions are suspect until they have renewed themselves, which they try at once.
+    /// Simulates a restart without data loss, by breaking every connection once.
+    ///
+    /// Pending requests become indeterminate. Sessions are suspect until their next renewal, which
+    /// starts immediately.
     pub fn restart(&self) {
         self.0.interrupt_networks();
     }
 
-    /// Breaks every connection and forgets all sessions, queues and registers, as a restart of a service that had not stored them. Orders and
-    /// versions go on to rise, so that tokens do.
+    /// Simulates a restart that loses all sessions, queues and registers, and breaks every
+    /// connection. Orders, versions and fencing tokens keep increasing.
     pub fn restart_without_data(&self) {
         self.0.transact(|state, _| state.lose_data());
         self.0.interrupt_networks();
     }
 
-    /// Gives every session at least its whole TTL and `more` from now on, and breaks every connection: a new leader does not know when sessions were last
-    /// renewed.
+    /// Simulates a leader change, which breaks every connection.
+    ///
+    /// A new leader does not know the last renewals, so every session gets at least its full TTL
+    /// plus `more` from now.
     pub fn change_leader(&self, more: Duration) {
         self.0.transact(|state, now| state.extend_sessions(now, more));
         self.0.interrupt_networks();
     }
 
-    /// Whether renewals are carried out (as they are from the start) or merely acknowledged.
+    /// Sets whether renewals are applied (the default) or only acknowledged.
     ///
-    /// The latter is no fault that the contract allows: a service that acknowledges what it has not done, as a follower that is cut off from its
-    /// leader. A session then expires while its owner believes in it, and nothing but a fence at the resource keeps the owner from harm.
+    /// `false` violates the backend contract, like a follower that acknowledges renewals while cut
+    /// off from its leader. A session then expires while its owner still considers its locks held,
+    /// and only fencing protects the resource.
     pub fn relay_renewals(&self, relay: bool) {
         self.0.transact(|state, _| state.ignores_renewals = !relay);
     }
 
-    /// The ids of the sessions that live.
+    /// Returns the IDs of the live sessions.
     pub fn sessions(&self) -> Vec<String> {
         self.0.transact(|state, _| state.sessions.keys().map(u64::to_string).collect())
     }
 
-    /// Ends the session of this id as if its TTL had passed; whether there was one.
+    /// Ends a session as if its TTL had passed. Returns `true` if the session existed.
     pub fn expire_session(&self, id: &str) -> bool {
         let Ok(id) = id.parse() else { return false };
         self.0.transact(|state, _| state.end_session(id, RemovalReason::Forced))
     }
 
-    /// The entries of a queue in order.
+    /// Returns the entries of a queue, in order.
     pub fn entries(&self, path: &KeyPath) -> Vec<Entry> {
         self.0.transact(|state, _| state.queues.get(path).map(QueueRecord::entries).unwrap_or_default())
     }
 
-    /// Removes an entry, as an administrator does; whether there was one. Its session lives on.
+    /// Removes an entry, as an administrator would, without ending its session. Returns `true` if
+    /// the entry existed.
     pub fn remove_entry(&self, path: &KeyPath, attempt: AttemptId) -> bool {
         let path = Arc::new(path.clone());
         self.0.transact(|state, _| state.remove_entry(&path, attempt, RemovalReason::Forced).is_some())
     }
 
-    /// Removes all of a queue, as an administrator does: the entries, and what keeps withdrawn attempts out.
+    /// Removes a queue's entries and the tombstones of its withdrawn attempts, as an administrator
+    /// would.
     pub fn remove_queue(&self, path: &KeyPath) {
         let path = Arc::new(path.clone());
         self.0.transact(|state, _| state.remove_queue(&path));
     }
 
-    /// The registers and their values.
+    /// Returns all registers with their values.
     pub fn registers(&self) -> Vec<(KeyPath, VersionedValue)> {
         self.0.transact(|state, _| {
             state.registers.iter().map(|(path, value)| (KeyPath::clone(path), value.clone())).collect()
         })
     }
 
-    /// All that is stored and begins with `prefix`, as sorted keys: entries and tombstones as
-    /// `<queue>/entries/<attempt>` and `<queue>/tombstones/<attempt>`, registers as `<register>`.
+    /// Returns the sorted keys that start with `prefix`. Keys have the form
+    /// `<queue>/entries/<attempt>`, `<queue>/tombstones/<attempt>` or `<register>`.
     pub fn keys(&self, prefix: &str) -> Vec<String> {
         let mut keys: Vec<String> = self.0.transact(|state, _| {
             let entries = state.queues.iter().flat_map(|(path, queue)| {
@@ -213,7 +224,8 @@ impl MemoryService {
         keys
     }
 
-    /// Whether nothing is left: no session, no entry, no wait. Registers outlive sessions and do not count.
+    /// Returns `true` if there are no sessions, entries or waits. Registers outlive sessions and do
+    /// not count.
     pub fn is_empty(&self) -> bool {
         self.0.transact(|state, _| {
             state.sessions.is_empty()

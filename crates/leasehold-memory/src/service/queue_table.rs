@@ -13,7 +13,7 @@ use crate::backend::MAX_VALUE_BYTES;
 use crate::service::events::{EntryEventKind, RemovalReason};
 use crate::service::state::{ServiceState, Topic};
 
-/// A queue with contenders; an empty one has no record.
+/// A non-empty queue. Empty queues have no record.
 #[derive(Debug, Default)]
 pub(crate) struct QueueRecord {
     pub(crate) contenders: Contenders,
@@ -36,7 +36,7 @@ impl QueueRecord {
         self.entries.get(&attempt).map(|entry| entry.version)
     }
 
-    /// The entries in order.
+    /// Returns the entries in queue order.
     pub(crate) fn entries(&self) -> Vec<Entry> {
         self.contenders.iter().filter_map(|contender| self.entry(contender.attempt)).collect()
     }
@@ -68,7 +68,7 @@ impl ServiceState {
         }
         if let Some(queue) = self.queues.get(path) {
             if let Some(record) = queue.entries.get(&new.attempt) {
-                // A repetition must not make an entry look as if it lived as long as another session.
+                // Success would imply that the entry lives as long as the caller's session.
                 if record.session != session {
                     let message = "the attempt has an entry in another session";
                     return Err(BackendError::new(BackendErrorKind::Corrupt, message));
@@ -77,7 +77,7 @@ impl ServiceState {
                 return Ok(EnqueueOutcome::Placed { order, contenders: None });
             }
             if new.only_if_free && !queue.contenders.admits(new.mode) {
-                // A long queue is not copied for who does not ask.
+                // Only semaphores need the contenders, and copying a long queue is expensive.
                 let contenders = matches!(new.mode, Mode::Permits { .. }).then(|| queue.contenders.clone());
                 return Ok(EnqueueOutcome::Busy { contenders });
             }
@@ -89,7 +89,7 @@ impl ServiceState {
         queue.contenders.insert(Contender { attempt: new.attempt, position: order, mode: new.mode });
         queue.contenders.set_revision(order);
         queue.entries.insert(new.attempt, EntryRecord { session, value: new.value, version: order });
-        // Who is alone learns so at once; a long queue is not copied for it.
+        // Save a single contender a read, but avoid copying a long queue.
         let contenders = (queue.contenders.len() == 1).then(|| queue.contenders.clone());
         self.record_change(
             path,
@@ -115,7 +115,8 @@ impl ServiceState {
         let owner = self.remove_entry(path, attempt, why);
         self.mark_seen(session, path);
         if certainty == EnqueueStatus::Unknown {
-            // Only the session that enqueued can have a request on its way, so it is kept until that one ends.
+            // Only the owning session can have a pending enqueue, so the tombstone ends with this
+            // session.
             let keeper = owner.unwrap_or(session);
             let key = (Arc::clone(path), attempt);
             if let Some(record) = self.sessions.get_mut(&keeper) {
@@ -126,7 +127,7 @@ impl ServiceState {
         Ok(if owner.is_some() { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
     }
 
-    /// Removes an entry and its tie to its session, which it answers.
+    /// Removes an entry from its queue and its session. Returns the session's ID.
     pub(crate) fn remove_entry(
         &mut self,
         path: &Arc<KeyPath>,
@@ -140,7 +141,7 @@ impl ServiceState {
         Some(owner)
     }
 
-    /// Removes an entry from its queue alone.
+    /// Removes an entry from its queue, but not from its session.
     pub(crate) fn remove_from_queue(
         &mut self,
         path: &Arc<KeyPath>,
@@ -163,7 +164,7 @@ impl ServiceState {
         Some(record.session)
     }
 
-    /// Removes all entries of a queue and all traces of withdrawn ones.
+    /// Removes all entries and tombstones of a queue.
     pub(crate) fn remove_queue(&mut self, path: &Arc<KeyPath>) {
         let attempts: Vec<_> =
             self.contenders(path, |queue| queue.iter().map(|entry| entry.attempt).collect());
@@ -218,7 +219,6 @@ impl ServiceState {
         Ok(UpdateEntryOutcome::Done { version })
     }
 
-    /// Shows the contenders of a queue.
     pub(crate) fn contenders<T>(&self, path: &KeyPath, visit: impl FnOnce(&Contenders) -> T) -> T {
         match self.queues.get(path) {
             Some(queue) => visit(&queue.contenders),

@@ -8,7 +8,7 @@ use crate::backend::MAX_VALUE_BYTES;
 use crate::service::state::{ServiceState, Topic};
 
 impl ServiceState {
-    /// The version of a register, 0 while it is absent.
+    /// Returns a register's version, or 0 if the register is absent.
     pub(crate) fn register_version(&self, register: &KeyPath) -> u64 {
         self.registers.get(register).map_or(0, |register| register.version)
     }

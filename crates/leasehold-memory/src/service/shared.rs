@@ -1,4 +1,4 @@
-//! What the handles of one service share.
+//! The state shared by all handles of a service.
 
 use std::sync::{Arc, Weak};
 
@@ -16,9 +16,9 @@ pub(crate) struct SharedService {
     pub(crate) clock: Clock,
     pub(crate) faults: FaultHook,
     pub(crate) event_hook: EventHook,
-    /// Whether the service answers. Requests that meet it paused are delivered when it goes on.
+    /// `false` while paused. Requests are then delivered on resume.
     pub(crate) running: watch::Sender<bool>,
-    /// A session came whose expiry may be the next one.
+    /// Notified for each new session, which may be the next to expire.
     pub(crate) expiry_moved: Notify,
     /// A caller's `visit` may panic under the lock. It only reads, so the state stays sound.
     pub(crate) state: Mutex<ServiceState>,
@@ -39,7 +39,7 @@ impl SharedService {
         }
     }
 
-    /// One transaction: what has expired is gone before, and who is concerned is told and woken after it.
+    /// Runs a transaction. Ends expired sessions first. Afterwards, emits events and wakes waiters.
     pub(crate) fn transact<T>(&self, transaction: impl FnOnce(&mut ServiceState, Timestamp) -> T) -> T {
         let (response, changes, wakeups) = {
             let mut state = self.state.lock();

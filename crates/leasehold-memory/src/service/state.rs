@@ -1,10 +1,12 @@
-//! All that the service knows, and its sessions.
+//! The service's state and sessions.
 //!
 //! # Implementation
 //!
-//! One [`ServiceState`] a service, behind one lock ([`SharedService::transact`](crate::service::shared::SharedService::transact)). Every
-//! transaction first ends the sessions whose TTL has passed, so nobody ever sees the entry of an expired session.
-//! Orders, versions and revisions come from one counter that only grows: they survive queues that empty or are deleted.
+//! A single mutex guards the [`ServiceState`]
+//! ([`SharedService::transact`](crate::service::shared::SharedService::transact)). Every
+//! transaction first ends the expired sessions, so their entries are never visible. Orders,
+//! versions and revisions come from a single counter, so they keep increasing after a queue is
+//! emptied or removed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,13 +24,13 @@ use crate::service::undo_log::UndoLog;
 pub(crate) struct SessionRecord {
     pub(crate) ttl: Duration,
     deadline: Timestamp,
-    /// Cancelled when the session has ended, which tells its client.
+    /// Cancelled when the session ends, to notify the client.
     ended: CancellationToken,
     pub(crate) entries: BTreeSet<(Arc<KeyPath>, AttemptId)>,
     pub(crate) tombstones: BTreeSet<(Arc<KeyPath>, AttemptId)>,
 }
 
-/// What can change.
+/// The subject of a wait.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
     /// One entry of a queue: its existence, mode or value.
@@ -39,7 +41,7 @@ pub(crate) enum Topic {
     Register(Arc<KeyPath>),
 }
 
-/// Who is to be told of what a transaction did, once the lock is released.
+/// The waiters and sessions to wake after a transaction has unlocked the state.
 #[derive(Default)]
 pub(crate) struct PendingWakeups {
     waiters: WakeList,
@@ -58,36 +60,36 @@ pub(crate) struct ServiceState {
     pub(crate) waiters: Waiters<Topic>,
     pub(crate) wakeups: PendingWakeups,
     counter: u64,
-    /// The revision at which a queue became empty last; an empty queue keeps no revision of its own.
+    /// The last revision at which any queue became empty. Serves as the revision of all empty
+    /// queues.
     pub(crate) emptied_at: u64,
     last_session: u64,
     pub(crate) sessions: BTreeMap<u64, SessionRecord>,
     expiries: BTreeSet<(Timestamp, u64)>,
     pub(crate) queues: BTreeMap<Arc<KeyPath>, QueueRecord>,
-    /// Attempts that may not enter a queue any more, and the sessions that they are kept for.
+    /// The withdrawn attempts, each with the session that keeps its tombstone.
     pub(crate) tombstones: HashMap<(Arc<KeyPath>, AttemptId), u64>,
     pub(crate) registers: BTreeMap<Arc<KeyPath>, VersionedValue>,
-    /// What has become of entries in this transaction, while somebody wants to know.
+    /// The events of the current transaction, if an event hook is set.
     pub(crate) changes: Option<Vec<EntryEvent>>,
-    /// What queues looked like before, while that can be asked for.
+    /// The history of the queues, if a fault hook is set.
     pub(crate) undo_log: Option<UndoLog>,
-    /// Whether renewals are acknowledged and not carried out.
+    /// `true` if renewals are acknowledged but not applied.
     pub(crate) ignores_renewals: bool,
 }
 
 impl ServiceState {
-    /// A number that was never given before.
     pub(crate) fn next_revision(&mut self) -> u64 {
         self.counter += 1;
         self.counter
     }
 
-    /// Wakes who waits for `topic`.
+    /// Schedules a wakeup for the waiters of `topic`.
     pub(crate) fn notify_waiters(&mut self, topic: &Topic) {
         self.waiters.mark_changed(topic, &mut self.wakeups.waiters);
     }
 
-    /// Opens a session; the token is cancelled when it has ended.
+    /// Opens a session. The token is cancelled when the session ends.
     pub(crate) fn open_session(&mut self, now: Timestamp, ttl: Duration) -> (u64, CancellationToken) {
         self.last_session += 1;
         let id = self.last_session;
@@ -98,7 +100,7 @@ impl ServiceState {
         (id, ended)
     }
 
-    /// Returns the session, if it lives.
+    /// Returns the session if alive.
     pub(crate) fn session(&mut self, id: u64) -> Result<&mut SessionRecord, BackendError> {
         self.sessions.get_mut(&id).ok_or_else(session_lost)
     }
@@ -109,7 +111,7 @@ impl ServiceState {
         if ignores_renewals {
             return Ok(());
         }
-        // One that a new leader gave more time keeps it.
+        // Keep any extra time from a leader change.
         let (before, after) = (record.deadline, record.deadline.max(now + record.ttl));
         record.deadline = after;
         self.expiries.remove(&(before, session));
@@ -117,7 +119,7 @@ impl ServiceState {
         Ok(())
     }
 
-    /// Gives every session its TTL anew, and `more`.
+    /// Extends every session to at least its TTL plus `more` from `now`.
     pub(crate) fn extend_sessions(&mut self, now: Timestamp, more: Duration) {
         self.expiries.clear();
         for (id, record) in &mut self.sessions {
@@ -126,7 +128,7 @@ impl ServiceState {
         }
     }
 
-    /// Forgets all sessions, queues and registers. Orders and versions go on to rise.
+    /// Removes all sessions, queues and registers. Orders and versions keep increasing.
     pub(crate) fn lose_data(&mut self) {
         let sessions: Vec<_> = self.sessions.keys().copied().collect();
         for id in sessions {
@@ -137,7 +139,8 @@ impl ServiceState {
         }
     }
 
-    /// Ends the session with all that is tied to it; whether there was one.
+    /// Ends a session and removes its entries and tombstones. Returns `true` if the session
+    /// existed.
     pub(crate) fn end_session(&mut self, id: u64, why: RemovalReason) -> bool {
         let Some(record) = self.sessions.remove(&id) else { return false };
         self.expiries.remove(&(record.deadline, id));
@@ -151,7 +154,7 @@ impl ServiceState {
         true
     }
 
-    /// Ends every session whose TTL has passed at `now`.
+    /// Ends every session that has expired at `now`.
     pub(crate) fn expire(&mut self, now: Timestamp) {
         while let Some(&(deadline, id)) = self.expiries.first() {
             if deadline > now {
@@ -161,7 +164,7 @@ impl ServiceState {
         }
     }
 
-    /// When the next session expires, unless it is renewed.
+    /// Returns the earliest session deadline.
     pub(crate) fn next_expiry(&self) -> Option<Timestamp> {
         self.expiries.first().map(|(deadline, _)| *deadline)
     }

@@ -1,12 +1,12 @@
-//! What queues looked like before, for looks that are [stale](crate::Fault::Stale).
+//! The recent history of the queues, for [stale](crate::Fault::Stale) reads.
 //!
 //! # Implementation
 //!
-//! The last changes of all queues, each with what undoes it: an old state is the present one with the changes since undone. It is kept only
-//! while there is a hook that can ask for it.
+//! An old state is computed by undoing recent changes. The log exists only while a fault hook is
+//! set.
 //!
-//! A session's *floor* of a queue is the revision of the newest state that it was shown or told of, its own changes
-//! included. No look goes back behind it.
+//! `min_revisions` has the newest revision of each queue that a session has read, written or been
+//! notified of. A read never returns an older state.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,13 +16,12 @@ use leasehold_core::{AttemptId, Contender, Contenders, KeyPath};
 use crate::service::events::{EntryEvent, EntryEventKind};
 use crate::service::state::ServiceState;
 
-/// How many changes are remembered.
 const MAX_UNDO_RECORDS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct UndoLog {
     changes: VecDeque<UndoRecord>,
-    /// How many looks showed an older state than the present one.
+    /// The number of reads that returned an outdated state.
     pub(crate) stale_reads: u64,
     min_revisions: HashMap<(u64, Arc<KeyPath>), u64>,
 }
@@ -30,16 +29,16 @@ pub(crate) struct UndoLog {
 #[derive(Debug)]
 struct UndoRecord {
     path: Arc<KeyPath>,
-    /// The revisions of the queue before it and after it.
+    /// The queue's revisions before and after the change.
     before: u64,
     after: u64,
     attempt: AttemptId,
-    /// The contender of the attempt before it.
+    /// The attempt's contender before the change.
     previous: Option<Contender>,
 }
 
 impl ServiceState {
-    /// Remembers that a queue was changed, whose revision was `before`.
+    /// Records a change of a queue. `before` is the previous revision.
     pub(crate) fn record_change(
         &mut self,
         path: &Arc<KeyPath>,
@@ -68,7 +67,7 @@ impl ServiceState {
         }
     }
 
-    /// Notes that a session knows a queue as it is now.
+    /// Records that a session has seen the queue's current state.
     pub(crate) fn mark_seen(&mut self, session: u64, path: &Arc<KeyPath>) {
         if self.undo_log.is_some() {
             let seen = self.contenders(path, Contenders::revision);
@@ -83,7 +82,7 @@ impl ServiceState {
         }
     }
 
-    /// The oldest state of a queue that a session may be shown, as far as it is remembered.
+    /// Returns the oldest logged state of a queue that the session may see.
     pub(crate) fn oldest_visible_contenders(&mut self, session: u64, path: &Arc<KeyPath>) -> Contenders {
         let mut queue = self.contenders(path, Contenders::clone);
         let mut is_old = false;

@@ -1,4 +1,4 @@
-//! What faults, pauses and cuts do to calls.
+//! The effects of faults, pauses and disconnections on calls.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[tokio::test(start_paused = true)]
 async fn each_fault_has_its_documented_effect() {
     use BackendErrorKind::{Indeterminate, PermissionDenied, Unavailable};
-    // fault, the caller's answer, after how long, applied by then, applied in the end
+    // Fault, error, duration in seconds, applied on return, applied eventually.
     let cases = [
         (Fault::None, None, 0, true, true),
         (Fault::Refuse, Some(Unavailable), 0, false, false),
@@ -51,11 +51,11 @@ async fn a_stale_read_hides_only_changes_of_other_sessions() {
     service.on_call(fault_on_each(Operation::Contenders, Fault::Stale));
     let entries = async || snapshot(&mine).await.iter().count();
     enqueue(&mine, first).await.unwrap();
-    assert_eq!((entries().await, service.stale_reads()), (1, 0), "its own change is known");
+    assert_eq!((entries().await, service.stale_reads()), (1, 0), "the session's own change is visible");
     enqueue(&others, second).await.unwrap();
-    assert_eq!((entries().await, service.stale_reads()), (1, 1), "another's is not");
+    assert_eq!((entries().await, service.stale_reads()), (1, 1), "another session's change is hidden");
     service.on_call(|_| Fault::None);
-    assert_eq!((entries().await, service.stale_reads()), (2, 0), "a look that is not stale shows all");
+    assert_eq!((entries().await, service.stale_reads()), (2, 0), "a normal read shows all entries");
 }
 
 #[tokio::test(start_paused = true)]
@@ -74,7 +74,7 @@ async fn a_late_enqueue_has_no_effect_after_an_ambiguous_withdrawal() {
     assert_eq!(repeated.kind(), BackendErrorKind::Withdrawn);
     assert_eq!(service.keys(path("q").as_str()).len(), 1, "the tombstone");
     session.close().await;
-    assert!(service.is_empty() && service.keys("").is_empty(), "it goes with its session");
+    assert!(service.is_empty() && service.keys("").is_empty(), "the tombstone ends with its session");
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,8 +185,8 @@ async fn a_cut_ends_requests_at_once_and_waits_survive_it() {
         backend.heal();
     };
     let (woken, ()) = tokio::join!(waited, meanwhile);
-    assert_eq!(woken.as_secs(), 1, "no news over a cut connection, and none lost");
-    assert_eq!(snapshot(&queue).await.first().unwrap().attempt, mine, "the request under way arrived");
+    assert_eq!(woken.as_secs(), 1, "the change is reported only after the repair");
+    assert_eq!(snapshot(&queue).await.first().unwrap().attempt, mine, "the pending request arrived");
 }
 
 #[tokio::test(start_paused = true)]
@@ -203,7 +203,7 @@ async fn lost_replies_are_indeterminate_and_kill_the_session_by_its_deadline() {
     assert_eq!(service.sessions(), [session.id()], "its renewals still arrive");
 }
 
-/// Whoever asked was slow to look, and the connection is well again by then.
+/// The caller is polled only after the connection is repaired.
 #[tokio::test(start_paused = true)]
 async fn a_lost_reply_is_not_delivered_after_heal() {
     let service = MemoryService::with_tokio_time();
@@ -214,7 +214,7 @@ async fn a_lost_reply_is_not_delivered_after_heal() {
     let mut asked = std::pin::pin!(enqueue(&queue, attempt));
     tokio::select! {
         biased;
-        _ = &mut asked => panic!("it is answered"),
+        _ = &mut asked => panic!("unexpected reply"),
         () = std::future::ready(()) => {}
     }
     while service.entries(&path("q")).is_empty() {
@@ -283,7 +283,7 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
     }
     waiters.shutdown().await;
     session.close().await;
-    assert!(service.is_empty(), "dropped waits take their registrations back");
+    assert!(service.is_empty(), "dropped waits are unregistered");
 }
 
 #[tokio::test(start_paused = true)]

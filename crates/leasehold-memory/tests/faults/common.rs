@@ -1,4 +1,4 @@
-//! Shorthands of these tests.
+//! Test helpers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(crate) fn exclusive(attempt: AttemptId) -> NewEntry {
 pub(crate) async fn enqueue(queue: &Arc<dyn Queue>, attempt: AttemptId) -> Result<u64, BackendError> {
     match queue.enqueue(exclusive(attempt)).await? {
         EnqueueOutcome::Placed { order, .. } => Ok(order),
-        EnqueueOutcome::Busy { .. } => unreachable!("nobody asked whether it is free"),
+        EnqueueOutcome::Busy { .. } => unreachable!("only_if_free is not set"),
     }
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn attempts<const N: usize>() -> [AttemptId; N] {
     std::array::from_fn(|_| ids.next())
 }
 
-/// A hook that does `fault` to every call of `operation`.
+/// Returns a hook that injects `fault` into every call of `operation`.
 pub(crate) fn fault_on_each(operation: Operation, fault: Fault) -> impl Fn(&Call) -> Fault + Send + Sync {
     move |call| if call.operation == operation { fault } else { Fault::None }
 }

@@ -7,7 +7,6 @@ use leasehold_core::{BackendErrorKind, Liveness, LivenessCell, LockBackend, Loss
 use leasehold_memory::{Fault, MemoryService, Operation};
 use tokio::time::Instant;
 
-/// Lets the tasks that are ready run.
 async fn run_ready_tasks() {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
@@ -151,7 +150,7 @@ async fn a_restart_breaks_the_connections_and_loses_nothing() {
     let [attempt] = attempts();
     enqueue(&session.queue(&path("q")), attempt).await.unwrap();
     let mut states = session.liveness().subscribe();
-    // A renewal that takes no time at all leaves nothing to be seen in between.
+    // Delay the renewal, so the suspect state is observable.
     service.on_call(fault_on_each(Operation::Renew, Fault::Delay(Duration::from_millis(1))));
     service.restart();
     states.wait_for(|state| matches!(state, Liveness::Suspect { .. })).await.unwrap();
@@ -173,7 +172,7 @@ async fn opening_fails_within_the_connect_timeout() {
     assert_eq!(start.elapsed(), REQUEST_TIMEOUT);
     service.resume();
     tokio::time::sleep(TTL + Duration::from_millis(10)).await;
-    assert!(service.is_empty(), "what was opened unheard has expired");
+    assert!(service.is_empty(), "the session from the timed-out request has expired");
 }
 
 #[tokio::test]
