@@ -6,13 +6,13 @@ use crate::commands::{ask, bench, completions, doctor, elect, force_release, ls,
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
 
-/// How this program calls itself to run the watchdog of a command. People do not write this, nor the next.
+/// Internal argument that starts this program as the watchdog of a command.
 pub(crate) const WATCHDOG_ARG: &str = "__leash";
 
-/// How this program calls itself to become a command.
+/// Internal argument that starts this program as the launcher of a command.
 pub(crate) const LAUNCH_ARG: &str = "__launch";
 
-/// Run commands under distributed locks, and see who holds and who waits
+/// Run commands under distributed locks, and list holders and waiters
 #[derive(Debug, Parser)]
 #[command(
     name = "leasehold",
@@ -43,6 +43,6 @@ pub(crate) enum Command {
     Doctor(doctor::Arguments),
     Bench(bench::Arguments),
     Completions(completions::Arguments),
-    /// Print the manual page, for man -l or a file below man1
+    /// Print the manual page, for man -l or a file in man1
     Man,
 }

@@ -1,4 +1,4 @@
-//! Which service, and where in it: the one place that knows how the command line names it.
+//! The options that select the service and the namespace.
 
 use std::time::Duration;
 
@@ -7,23 +7,23 @@ use leasehold::{Coordinator, CoordinatorBuilder, HolderInfo};
 
 use crate::exit::CliError;
 
-/// How long a session that is given up may take to end.
+/// Timeout for closing a session.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The service.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionArgs {
     /// The service, as etcd://HOST:PORT/NAMESPACE, zookeeper://…, redis://…,
-    /// redis+sentinel://… or redis+cluster://…; by TLS etcds://…, zookeepers://…,
+    /// redis+sentinel://… or redis+cluster://…; over TLS etcds://…, zookeepers://…,
     /// rediss://…
     ///
-    /// A password in it is seen by whoever lists processes: set LEASEHOLD_URL, or
-    /// say by ?password_file=PATH or ?password_env=NAME where the password is.
+    /// A password on the command line is visible in the process list. Set LEASEHOLD_URL, or use
+    /// ?password_file=PATH or ?password_env=NAME.
     #[arg(long, global = true, env = "LEASEHOLD_URL", hide_env_values = true, value_name = "URL", value_parser = parse_url)]
     url: Option<String>,
 }
 
-/// After an empty variable, the next word of the command line stands in the URL's place.
+/// Rejects a plain word. With `--url $EMPTY`, the next argument takes the URL's place.
 fn parse_url(text: &str) -> Result<String, &'static str> {
     match text.is_empty() || text.contains(':') {
         true => Ok(text.to_owned()),
@@ -32,7 +32,7 @@ fn parse_url(text: &str) -> Result<String, &'static str> {
 }
 
 impl ConnectionArgs {
-    /// The URL, if it names a service that processes can share.
+    /// Returns the URL, if it names a service that processes can share.
     pub(crate) fn url(&self) -> Result<&str, CliError> {
         let Some(url) = self.url.as_deref().filter(|url| !url.is_empty()) else {
             return Err(CliError::usage(
@@ -42,14 +42,14 @@ impl ConnectionArgs {
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
         if scheme.eq_ignore_ascii_case("memory") {
             return Err(CliError::usage(
-                "memory:// lives in one process, so nobody else could meet this one there; name a \
+                "memory:// exists in one process only, so its locks cannot be shared; name a \
                  service, as in etcd://127.0.0.1:2379",
             ));
         }
         Ok(url)
     }
 
-    /// The hosts of the URL, which has been read before.
+    /// Returns the hosts of the URL, which must already be validated.
     pub(crate) fn hosts(&self) -> Result<&str, CliError> {
         let url = self.url()?;
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
@@ -57,12 +57,11 @@ impl ConnectionArgs {
         Ok(authority.rsplit('@').next().unwrap_or_default())
     }
 
-    /// What connects to it.
     pub(crate) fn builder(&self) -> Result<CoordinatorBuilder, CliError> {
         Ok(leasehold::builder(self.url()?)?)
     }
 
-    /// Connects, with a TTL other than the URL's and in words that others can read, where they are given.
+    /// Connects. `ttl` overrides the URL's TTL, and `purpose` is shown to other clients.
     pub(crate) async fn connect(
         &self,
         ttl: Option<Duration>,
@@ -79,8 +78,8 @@ impl ConnectionArgs {
     }
 }
 
-/// Ends the session; what it has not given up by then is free after the TTL.
+/// Closes the session. Locks that are not released in time expire after the TTL.
 pub(crate) async fn close_session(coordinator: &Coordinator) {
-    // Whatever is left is the service's to remove, and nobody waits for it here.
+    // After an error, the service removes the remaining entries.
     let _ = coordinator.shutdown(SHUTDOWN_TIMEOUT).await;
 }

@@ -1,4 +1,4 @@
-//! Contenders as they are printed.
+//! Output formats for contenders.
 
 use clap::ValueEnum;
 use leasehold::{ContenderInfo, Mode, Recipe};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::output::{format_duration, format_timestamp};
 
-/// A recipe, as it is called on the command line and in JSON.
+/// A recipe's name on the command line and in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RecipeArg {
     Mutex,
@@ -33,7 +33,7 @@ impl RecipeArg {
         }
     }
 
-    /// This one, or all.
+    /// Returns the chosen recipe, or all recipes.
     pub(crate) fn or_all(chosen: Option<RecipeArg>) -> Vec<RecipeArg> {
         chosen.map_or_else(|| RecipeArg::value_variants().to_vec(), |kind| vec![kind])
     }
@@ -43,16 +43,16 @@ impl RecipeArg {
     }
 }
 
-/// The heads of the columns of [`row`].
+/// Returns the column headers for [`row`].
 pub(crate) fn column_headers() -> Vec<String> {
     ["#", "STANDING", "HOST", "PID", "AGE", "MODE", "TOKEN", "PURPOSE"].map(str::to_owned).into()
 }
 
-/// A contender at its place, which counts from 1.
+/// Returns a contender's table row. `position` starts at 1.
 pub(crate) fn row(position: usize, contender: &ContenderInfo) -> Vec<String> {
     let mut row = vec![position.to_string(), contender.state.to_string()];
     match &contender.details {
-        // Others wrote it: it must not break the line.
+        // Another process wrote the text, so escape line breaks.
         Some(details) => row.extend([
             details.holder.host.escape_debug().to_string(),
             details.holder.pid.to_string(),
@@ -86,7 +86,6 @@ fn mode(mode: Mode) -> String {
     }
 }
 
-/// A contender in JSON.
 pub(crate) fn contender_json(position: usize, contender: &ContenderInfo) -> Value {
     let mut document = json!({
         "place": position,
@@ -110,14 +109,12 @@ pub(crate) fn contender_json(position: usize, contender: &ContenderInfo) -> Valu
     document
 }
 
-/// A queue in JSON.
 pub(crate) fn queue_json(kind: RecipeArg, name: &str, contenders: &[ContenderInfo]) -> Value {
     let queue = contenders.iter().enumerate();
     let queue: Vec<_> = queue.map(|(index, contender)| contender_json(index + 1, contender)).collect();
     json!({ "recipe": kind.cli_name(), "name": name, "queue": queue })
 }
 
-/// A queue as a table.
 pub(crate) fn table(contenders: &[ContenderInfo]) -> String {
     let rows = contenders.iter().enumerate().map(|(index, contender)| row(index + 1, contender));
     crate::output::table(&[column_headers()].into_iter().chain(rows).collect::<Vec<_>>())

@@ -1,4 +1,4 @@
-//! How the command ends: a status, and a line that says why.
+//! Exit statuses and error messages.
 
 use std::io;
 
@@ -7,61 +7,61 @@ use rustix::process::Signal;
 
 /// `who` or `ask` found no holder.
 pub(crate) const NO_HOLDER: u8 = 1;
-/// The command line, the URL or a name cannot be used.
+/// The command line, the URL or a name is invalid.
 pub(crate) const USAGE: u8 = 64;
-/// The service was not reached.
+/// The service is unreachable.
 pub(crate) const UNAVAILABLE: u8 = 69;
-/// The service, or this machine, did what it should not.
+/// The service or this machine behaved unexpectedly.
 pub(crate) const SOFTWARE: u8 = 70;
-/// This machine refused something.
+/// The operating system returned an error.
 pub(crate) const OS: u8 = 71;
 /// The lock was lost.
 pub(crate) const LOST: u8 = 74;
 /// The lock was not obtained in time.
 pub(crate) const NOT_OBTAINED: u8 = 75;
-/// The server could not prove to be the one that was meant.
+/// The server's certificate is not trusted.
 pub(crate) const UNTRUSTED: u8 = 76;
-/// The service does not allow it.
+/// The service rejected the user or denied permission.
 pub(crate) const NO_PERMISSION: u8 = 77;
-/// The command to run cannot be run.
+/// The command cannot be executed.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
-/// There is no such command to run.
+/// The command was not found.
 pub(crate) const NOT_FOUND: u8 = 127;
 
-/// The same for people; it stands in the help and in the manual page.
+/// The exit statuses, for the help and the manual page.
 pub(crate) const EXIT_STATUS_HELP: &str = "\
 Exit status:
-  0    done; with a command to run: whatever it ended with
-  1    who, ask: nobody holds it
-  64   the command line, the URL or a name cannot be used
-  69   the service was not reached
-  70   the service answered what makes no sense, or cannot do this
-  71   this machine refused something
+  0    success; with a command to run: the command's exit status
+  1    who, ask: the lock has no holder
+  64   the command line, the URL or a name is invalid
+  69   the service is unreachable
+  70   the service sent an invalid reply, or lacks a needed feature
+  71   the operating system returned an error
   74   the lock was lost, or held for --max-hold: the command was ended
   75   the lock was not obtained in time
-  76   the server could not prove by its certificate to be the one meant
-  77   the service does not accept the user, or does not allow it
+  76   the server's certificate is not trusted
+  77   the service rejected the user, or denied permission
   126  the command cannot be run
   127  there is no such command
-  128+N  the command was ended by signal N; by SIGHUP, SIGINT, SIGQUIT
-         and SIGTERM leasehold ends too, which shells call 128+N";
+  128+N  the command was ended by signal N; SIGHUP, SIGINT, SIGQUIT
+         and SIGTERM end leasehold too, which shells report as 128+N";
 
-/// How a subcommand ends.
+/// The result of a subcommand.
 pub(crate) type CliResult = Result<Exit, CliError>;
 
-/// An end that needs no word of explanation.
+/// An exit without an error message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// With this exit status.
+    /// Exit with this status.
     Status(u8),
-    /// By this signal, so that whoever waits for us sees what has happened: a shell's loop ends at Ctrl-C.
+    /// Die by this signal, so the parent sees the cause. A shell loop then ends at Ctrl-C.
     Signal(Signal),
 }
 
 impl Exit {
     pub(crate) const SUCCESS: Self = Exit::Status(0);
 
-    /// That of whatever a signal has ended.
+    /// Returns the exit for a command killed by the signal `number`.
     pub(crate) fn from_signal(number: i32) -> Self {
         const RERAISED_SIGNALS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
         match RERAISED_SIGNALS.into_iter().find(|signal| signal.as_raw() == number) {
@@ -71,18 +71,18 @@ impl Exit {
     }
 }
 
-/// The exit status of what a signal has ended.
+/// Returns the shell's exit status for a process killed by `signal`.
 pub(crate) fn status_of(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
-/// An end that needs a word of explanation.
+/// An exit with an error message.
 #[derive(Debug)]
 pub(crate) struct CliError {
     pub(crate) status: u8,
-    /// One line; empty if there is nothing to say.
+    /// A single line; empty for a silent exit.
     pub(crate) message: String,
-    /// What helps, where that is known. The message ends with it.
+    /// The remedy, if known. It is a suffix of `message`.
     remedy: Option<String>,
 }
 
@@ -91,24 +91,24 @@ impl CliError {
         Self { status, message: message.into(), remedy: None }
     }
 
-    /// Returns the cause, and what helps where that is known.
+    /// Returns the cause, and the remedy if known.
     pub(crate) fn cause_and_remedy(&self) -> (&str, Option<&str>) {
         let remedy = self.remedy.as_deref();
         let cause = remedy.and_then(|remedy| self.message.strip_suffix(remedy)?.strip_suffix("; "));
         (cause.unwrap_or(&self.message), remedy)
     }
 
-    /// What was asked for cannot be: the message says what would be right.
+    /// Creates a usage error. The message should state the correct usage.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(USAGE, message)
     }
 
-    /// Whoever read our output has seen enough, as `head` does.
+    /// Creates a silent error for output closed by its reader, such as `head`.
     pub(crate) fn broken_pipe() -> Self {
         Self::new(status_of(Signal::PIPE.as_raw()), "")
     }
 
-    /// This machine refused something.
+    /// Wraps an operating system error.
     pub(crate) fn os(what: &str, error: impl Into<io::Error>) -> Self {
         Self::new(OS, format!("{what}: {}", error.into()))
     }
@@ -129,7 +129,7 @@ impl From<Error> for CliError {
             ErrorKind::Lost => LOST,
             _ => SOFTWARE,
         };
-        // The operation is a method's name, and the sources are the client's words for the same cause.
+        // Omit the operation, which is a method name, and the sources, which repeat the cause.
         let message = match error.name() {
             Some(name) if !error.detail().contains(&format!("{name:?}")) => {
                 format!("{name:?}: {}", error.detail())

@@ -1,4 +1,4 @@
-//! What is claimed under a name, and what one has then.
+//! A common request and guard type for all kinds of lock.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::exit::CliError;
 use crate::lock_target::LockTarget;
 use crate::service::Service;
 
-/// What is claimed.
+/// The kind of lock to acquire.
 #[derive(Debug, Clone)]
 pub(crate) enum LockRequest {
     Mutex,
@@ -22,7 +22,7 @@ pub(crate) enum LockRequest {
     Leadership { value: String },
 }
 
-/// How long to wait for it.
+/// The maximum wait for a lock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum AcquireTimeout {
     Never,
@@ -30,7 +30,7 @@ pub(crate) enum AcquireTimeout {
     Immediate,
 }
 
-/// What one has.
+/// The guard of any kind of lock.
 pub(crate) enum AnyGuard {
     Mutex(MutexGuard),
     Shared(RwLockReadGuard),
@@ -41,7 +41,6 @@ pub(crate) enum AnyGuard {
     SingleKey(leasehold::redis::SingleKeyGuard),
 }
 
-/// What others decide when.
 type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 impl LockRequest {
@@ -54,7 +53,7 @@ impl LockRequest {
         }
     }
 
-    /// Acquires it; `None` if others had it until the timeout.
+    /// Acquires the lock. Returns `None` if the timeout elapses first.
     pub(crate) async fn acquire(
         &self,
         service: &Service,
@@ -136,7 +135,7 @@ impl LockRequest {
 }
 
 impl AnyGuard {
-    /// `None` at a key, which knows no more than its guard.
+    /// Returns `None` for a single-key lock, which has only its guard.
     fn held(&self) -> Option<Held> {
         Some(match self {
             AnyGuard::Mutex(guard) => guard.held(),
@@ -149,7 +148,7 @@ impl AnyGuard {
         })
     }
 
-    /// `None` at a key, which has no such token.
+    /// Returns `None` for a single-key lock, which has no fencing token.
     pub(crate) fn fencing_token(&self) -> Option<FencingToken> {
         self.held().map(|held| held.fencing_token())
     }
@@ -162,7 +161,7 @@ impl AnyGuard {
         }
     }
 
-    /// Resolves when it is held no longer.
+    /// Waits until the lock is no longer held.
     pub(crate) fn lost(&self) -> BoxedFuture<LossReason> {
         match self {
             #[cfg(feature = "redis")]
@@ -174,7 +173,7 @@ impl AnyGuard {
         }
     }
 
-    /// Resolves when somebody asks for it, with who that is.
+    /// Waits for a release request, and returns the requester's name.
     pub(crate) fn asked_to_release(&self) -> BoxedFuture<String> {
         match self.held() {
             Some(held) => Box::pin(held.asked_to_release()),

@@ -1,4 +1,4 @@
-//! Which lock: a name in the URL's namespace, or a path in the layout of another program's client.
+//! Selection of a lock: a name in the URL's namespace, or a path in another client's layout.
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -8,7 +8,7 @@ use crate::contender::RecipeArg;
 use crate::exit::CliError;
 use crate::lock_request::LockRequest;
 
-/// The client layouts, as they are written.
+/// The values of `--layout`.
 const LAYOUTS: &[&str] = &[
     "etcd-v3",
     "curator",
@@ -17,30 +17,29 @@ const LAYOUTS: &[&str] = &[
     REDIS_PY,
 ];
 
-/// The one that is no layout of a queue.
+/// The only layout without a queue.
 const REDIS_PY: &str = "redis-py";
 
-/// Whose layout is used.
+/// Another client's layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Layout {
     Queue(ClientLayout),
-    /// A key of Redis.
+    /// A single Redis key.
     SingleKey,
 }
 
-/// Which lock.
+/// The selected lock.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LockTarget {
     /// The name
     #[arg(required_unless_present = "path")]
     name: Option<String>,
-    /// Instead of a name: a path or key of another program's, taken as it is;
-    /// who is there is shown as at a mutex, where no recipe is said
+    /// Another program's exact path or key, instead of a name; contenders are shown as for a mutex
+    /// unless a recipe is given
     #[arg(long, value_name = "PATH", conflicts_with = "name", requires = "layout")]
     path: Option<String>,
-    /// Whose layout is used at PATH: that of etcdctl and Go's client of etcd, of
-    /// Curator or kazoo for ZooKeeper, or of redis-py for Redis. At a key of
-    /// redis-py's there is one lock, without a queue and without tokens
+    /// The layout at PATH: etcdctl and Go's client for etcd, Curator or kazoo for ZooKeeper,
+    /// redis-py for Redis. A redis-py key is a single lock without a queue or fencing tokens
     #[arg(long, requires = "path", value_parser = layout_parser())]
     layout: Option<Layout>,
 }
@@ -53,45 +52,46 @@ fn layout_parser() -> impl TypedValueParser<Value = Layout> {
 }
 
 impl LockTarget {
-    /// As it was given.
     pub(crate) fn name_or_path(&self) -> &str {
-        // One of them is there, which clap has seen to.
+        // clap requires either the path or the name.
         self.path.as_deref().or(self.name.as_deref()).unwrap_or_default()
     }
 
-    /// Whether it is a key that is shared with redis-py.
+    /// Returns `true` if the target is a key shared with redis-py.
     pub(crate) fn is_single_key(&self) -> bool {
         self.layout == Some(Layout::SingleKey)
     }
 
-    /// Whether this can be claimed there, as far as can be told without asking.
+    /// Checks that the target supports `request`, as far as possible without the service.
     pub(crate) fn check_supports(&self, request: &LockRequest) -> Result<(), CliError> {
         if !self.is_single_key() || matches!(request, LockRequest::Mutex) {
             return Ok(());
         }
         let what = request.recipe();
-        Err(self.unsupported(&format!("a {what}"), "take one by its name, without --path and --layout"))
+        Err(self.unsupported(&format!("the {what} recipe"), "use a name instead of --path and --layout"))
     }
 
-    /// The recipe that is asked about, or an error if there is no such at the place.
+    /// Checks that the target supports the chosen recipe.
     pub(crate) fn check_recipe(&self, chosen: Option<RecipeArg>) -> Result<(), CliError> {
         match chosen.filter(|_| self.is_single_key()) {
             None | Some(RecipeArg::Mutex) => Ok(()),
-            Some(kind) => Err(self.unsupported(&format!("a {}", kind.recipe()), "leave --recipe out")),
+            Some(kind) => Err(self.unsupported(&format!("the {} recipe", kind.recipe()), "omit --recipe")),
         }
     }
 
-    /// That a key of redis-py's has no such thing.
+    /// Returns the error for a feature that a redis-py key lacks.
     pub(crate) fn unsupported(&self, what: &str, instead: &str) -> CliError {
         let key = self.name_or_path();
-        CliError::usage(format!("the key {key:?} of redis-py's is one lock and has not {what}; {instead}"))
+        CliError::usage(format!(
+            "the redis-py key {key:?} is a plain lock and does not support {what}; {instead}"
+        ))
     }
 
-    /// The layout of the queue, if it is not ours.
+    /// Returns the queue's layout, or `None` for the native layout.
     fn queue_layout(&self) -> Option<ClientLayout> {
         match self.layout {
             Some(Layout::Queue(layout)) => Some(layout),
-            // A key is no queue, and whoever asks for one has looked.
+            // A single key has no queue. Callers have already excluded this case.
             Some(Layout::SingleKey) | None => None,
         }
     }
@@ -124,7 +124,7 @@ impl LockTarget {
         }
     }
 
-    /// What sees queues of such places.
+    /// Returns an `Admin` for the target's layout.
     pub(crate) fn admin(&self, coordinator: &Coordinator) -> Admin {
         match self.queue_layout() {
             Some(layout) => coordinator.admin().with_layout(layout),
@@ -132,7 +132,7 @@ impl LockTarget {
         }
     }
 
-    /// The holders of the lock and its recipe; `None` if it is free.
+    /// Returns the lock's recipe and holders, or `None` if the lock is free.
     ///
     /// # Errors
     /// If locks of several recipes are held under the name, and none was chosen.
@@ -152,12 +152,13 @@ impl LockTarget {
         if held.len() > 1 {
             let kinds: Vec<_> = held.iter().map(|(kind, _)| kind.cli_name()).collect();
             let (name, kinds) = (self.name_or_path(), kinds.join(" and as "));
-            return Err(CliError::usage(format!("{name:?} is held as {kinds}; say which by --recipe")));
+            return Err(CliError::usage(format!("{name:?} is held as {kinds}; choose with --recipe")));
         }
         Ok(held.pop())
     }
 
-    /// The chosen recipe, or all that a name can be of. At a path they share one queue, so that it is the mutex's if none is chosen.
+    /// Returns the chosen recipe, or all recipes. At a path all recipes share a queue, so the
+    /// default there is the mutex.
     pub(crate) fn recipes(&self, chosen: Option<RecipeArg>) -> Vec<RecipeArg> {
         match self.layout {
             Some(_) => vec![chosen.unwrap_or(RecipeArg::Mutex)],

@@ -1,4 +1,4 @@
-//! The command `leasehold`: runs commands under distributed locks, and shows who holds and who waits.
+//! The `leasehold` command: runs commands under distributed locks, and lists holders and waiters.
 
 mod args;
 mod child;
@@ -54,7 +54,7 @@ fn start(cli: Cli) -> CliResult {
         Command::Man => return commands::man::run(),
         _ => {}
     }
-    // The sessions are renewed on a thread of the library's; all that is done here is to wait.
+    // The library renews sessions on its own thread. This runtime only waits.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| CliError::os("cannot start", error))?.block_on(dispatch(cli))
 }

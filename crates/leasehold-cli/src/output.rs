@@ -1,4 +1,4 @@
-//! What goes to the standard output and the standard error.
+//! Output to stdout and stderr.
 
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use crate::exit::{CliError, OS};
 
-/// How data is printed.
+/// The output format.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Format {
-    /// Print JSON, one document a line
+    /// Print JSON, one document per line
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -21,12 +21,12 @@ pub(crate) fn line(text: &str) -> Result<(), CliError> {
     write(&format!("{text}\n"))
 }
 
-/// Prints a document, on a line.
+/// Prints a JSON document on a single line.
 pub(crate) fn json(value: &Value) -> Result<(), CliError> {
     write(&format!("{value}\n"))
 }
 
-/// Prints as it is.
+/// Prints `text` unchanged.
 pub(crate) fn write(text: &str) -> Result<(), CliError> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
@@ -36,23 +36,23 @@ pub(crate) fn write(text: &str) -> Result<(), CliError> {
     }
 }
 
-/// Says something about what goes on, for people.
+/// Prints a message for the user to stderr.
 pub(crate) fn note(text: &str) {
-    // Nobody is there to be told that it does not work.
+    // There is no place to report a failure of stderr.
     let _ = writeln!(io::stderr().lock(), "leasehold: {text}");
 }
 
-/// A time span for people, to the second.
+/// Formats a duration in whole seconds.
 pub(crate) fn format_duration(time: Duration) -> String {
     humantime::format_duration(Duration::from_secs(time.as_secs())).to_string()
 }
 
-/// A moment, as in `2026-01-31T12:00:00Z`.
+/// Formats a time like `2026-01-31T12:00:00Z`.
 pub(crate) fn format_timestamp(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
-/// Columns, each as wide as its widest cell.
+/// Formats rows as aligned columns.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

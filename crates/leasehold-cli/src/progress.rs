@@ -1,4 +1,4 @@
-//! Waiting for one's turn, and saying meanwhile how it stands.
+//! Progress display during an acquisition.
 
 use std::time::{Duration, Instant};
 
@@ -14,19 +14,18 @@ use crate::service::Service;
 use crate::signals::Signals;
 use crate::status_line::StatusLine;
 
-/// How long the command waits before it says that it waits.
+/// Delay before progress is first shown.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
 
-/// How often the ages on the screen are counted on.
+/// Interval for updating the displayed ages.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How the waiting ended.
 pub(crate) enum WaitOutcome {
     Acquired(AnyGuard),
     Signalled(Signal),
 }
 
-/// Waits for the turn, or for a signal that ends it.
+/// Waits for the lock or for a terminating signal.
 pub(crate) async fn acquire_with_progress(
     service: &Service,
     place: &LockTarget,
@@ -52,7 +51,7 @@ pub(crate) async fn acquire_with_progress(
     })
 }
 
-/// Shows on a terminal how it stands, for as long as it is polled; elsewhere it only waits.
+/// Shows progress on a terminal until dropped. Without a terminal, only waits.
 async fn show_progress<T>(
     service: &Service,
     place: &LockTarget,
@@ -85,7 +84,7 @@ async fn show_progress<T>(
     }
 }
 
-/// The place in the queue, who holds it and since when; `later` is how long ago that was seen.
+/// Describes our queue position and the holder. `later` is the age of the `contenders` snapshot.
 fn progress_text(name: &str, contenders: &[ContenderInfo], later: Duration, us: &HolderInfo) -> String {
     let is_us = |contender: &ContenderInfo| {
         let holder = contender.details.as_ref().map(|details| &details.holder);

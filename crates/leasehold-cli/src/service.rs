@@ -1,4 +1,4 @@
-//! Where a lock is: in queues, or in a key that is shared with redis-py.
+//! A connection for queue-based locks, or for a key shared with redis-py.
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +12,12 @@ use crate::lock_target::LockTarget;
 #[cfg(feature = "redis")]
 use crate::single_key;
 
-/// The pause before another try to reach a service.
+/// Delay between connection attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The least time to reach a service, however short the wait for the lock may be.
+/// Minimum timeout for connecting, even if the timeout for the lock is shorter.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is connected to.
 pub(crate) enum Service {
     Queues(Coordinator),
     #[cfg(feature = "redis")]
@@ -26,7 +25,7 @@ pub(crate) enum Service {
 }
 
 impl Service {
-    /// Connects, with a TTL other than the URL's and in words that others can read, where they are given.
+    /// Connects. `ttl` overrides the URL's TTL, and `purpose` is shown to other clients.
     pub(crate) async fn connect(
         connection: &ConnectionArgs,
         lock_target: &LockTarget,
@@ -41,7 +40,8 @@ impl Service {
         connection.connect(ttl, purpose).await.map(Service::Queues)
     }
 
-    /// Connects as [`Service::connect`]. If the service is not reached, a finite timeout lasts for more tries, and so much less is left of it.
+    /// Connects like [`Service::connect`]. With a finite timeout, retries while the service is
+    /// unreachable. Returns the timeout that remains after the retries.
     pub(crate) async fn connect_with_retry(
         connection: &ConnectionArgs,
         lock_target: &LockTarget,
@@ -75,11 +75,11 @@ impl Service {
         Err(error)
     }
 
-    /// Ends the session; what it has not given up by then is free after the TTL.
+    /// Closes the session. Locks that are not released in time expire after the TTL.
     pub(crate) async fn shutdown(&self) {
         match self {
             Service::Queues(coordinator) => connection::close_session(coordinator).await,
-            // It has no session.
+            // A single-key lock has no session.
             #[cfg(feature = "redis")]
             Service::SingleKey(_) => {}
         }

@@ -1,15 +1,15 @@
-//! The signals that this process is sent, to be passed on, and the two by which it ends or stops itself.
+//! Receives signals for forwarding, and stops or ends this process by signal.
 //!
 //! # Implementation
 //!
-//! A signal that is ignored as the process starts (`nohup`, a shell's `&`) is left so, and the child inherits that.
-//!
-//! Being continued undoes a stop that was sent before, as the system undoes those that it has not delivered yet (POSIX, *Signal Generation
-//! and Delivery*): what hears of the signals may be slower than the shell is, which by then has seen another of our group stop, and the
-//! user's `fg`. So the handlers note which of the two came last.
-//!
-//! Who is stopped needs somebody to continue him. The terminal's Ctrl-Z stops nobody in a process group that no shell looks after (an
-//! orphaned one); since we stop ourselves by SIGSTOP, which asks no such question, we ask it.
+//! 1. A signal that is ignored at startup (`nohup`, a shell's `&`) stays ignored, also in the
+//!    child.
+//! 2. SIGCONT cancels an earlier stop request, as the kernel does for undelivered signals (POSIX,
+//!    *Signal Generation and Delivery*). The listener may be slower than the shell, which may
+//!    already have seen another process of our group stop, and run `fg`. So the handlers record
+//!    which of the two signals came last.
+//! 3. Ctrl-Z does not stop an orphaned process group, because no shell would continue it. This
+//!    process stops itself with SIGSTOP, which has no such rule, so it checks the group first.
 
 use std::fs;
 use std::future::poll_fn;
@@ -25,7 +25,7 @@ use tokio::signal::unix::{self, SignalKind, signal};
 
 use crate::exit::CliError;
 
-/// Those that ask a process for something. SIGTSTP is the terminal's Ctrl-Z; SIGWINCH says that it has another size now.
+/// Signals forwarded to the command. SIGTSTP is Ctrl-Z; SIGWINCH reports a new terminal size.
 const FORWARDED_SIGNALS: [Signal; 8] = [
     Signal::HUP,
     Signal::INT,
@@ -40,15 +40,15 @@ const FORWARDED_SIGNALS: [Signal; 8] = [
 const STOP: usize = 1;
 const CONTINUE: usize = 2;
 
-/// The signals as they come.
+/// The stream of incoming signals.
 pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
-    /// The last of those that ask us to stop or have us go on: [`STOP`], [`CONTINUE`], or none.
+    /// The latest stop or continue signal: [`STOP`], [`CONTINUE`], or 0 for none.
     last: Arc<AtomicUsize>,
 }
 
 impl Signals {
-    /// From now on they do nothing by themselves.
+    /// Installs handlers, which replace the default actions of the signals.
     pub(crate) fn listen() -> Result<Self, CliError> {
         let ignored = ignored();
         let heard = FORWARDED_SIGNALS.into_iter().filter(|signal| ignored & bit(*signal) == 0);
@@ -68,20 +68,21 @@ impl Signals {
         Ok(Self { streams: heard.map(stream).collect::<Result<_, _>>()?, last })
     }
 
-    /// Whether we were asked to stop, and not continued since.
+    /// Returns `true` if SIGTSTP arrived and no SIGCONT followed.
     pub(crate) fn is_stop_requested(&self) -> bool {
         self.last.load(Ordering::SeqCst) == STOP
     }
 
-    /// We were stopped, and are continued. The handler says so as well, but perhaps on another thread and a little later.
+    /// Records that this process was continued. The handler does so too, but maybe later on another
+    /// thread.
     pub(crate) fn mark_continued(&self) {
         self.last.store(CONTINUE, Ordering::SeqCst);
     }
 
-    /// The next one.
+    /// Waits for the next signal.
     ///
     /// # Cancel safety
-    /// Dropping it loses none.
+    /// Dropping the future loses no signal.
     pub(crate) async fn next(&mut self) -> Signal {
         poll_fn(|context| {
             for (kind, stream) in &mut self.streams {
@@ -96,7 +97,7 @@ impl Signals {
         .await
     }
 
-    /// The next one that asks to end; at one that asks to stop, the process stops, after `tidy`.
+    /// Waits for a terminating signal. On SIGTSTP, calls `tidy` and stops the process.
     pub(crate) async fn next_terminating(&mut self, tidy: impl Fn()) -> Signal {
         loop {
             match self.next().await {
@@ -112,48 +113,49 @@ impl Signals {
     }
 }
 
-/// Stops this process, and returns when it is continued; at once where nobody would continue it.
+/// Stops this process until SIGCONT arrives. Does nothing in an orphaned process group.
 pub(crate) fn stop_ourselves() {
     if !is_orphaned() {
-        // It cannot be refused: the process is our own.
+        // A process may always signal itself.
         let _ = kill_process(getpid(), Signal::STOP);
     }
 }
 
-/// The same for all of our process group, as the terminal would.
+/// Stops our whole process group unless it is orphaned, like Ctrl-Z.
 pub(crate) fn stop_our_group() {
     if !is_orphaned() {
-        // It is refused where we are not even allowed to stop one of them; we are among those that are.
+        // Fails only if no member may be signalled, and this process is a member.
         let _ = kill_process_group(getpgrp(), Signal::STOP);
     }
 }
 
-/// Sends a signal that the terminal has sent to the command's group to ours, which has the terminal otherwise.
+/// Repeats a terminal signal for our process group, which would normally own the terminal.
 pub(crate) fn signal_our_group(signal: Signal) {
     let _ = kill_process_group(getpgrp(), signal);
 }
 
-/// Whether no shell looks after our process group: whoever started it is gone, or in another session.
+/// Returns `true` if no shell controls our process group: the group's parent has exited or is in
+/// another session.
 pub(crate) fn is_orphaned() -> bool {
     let (Ok(session), group) = (getsid(None), getpgrp()) else { return false };
     let mut above = getppid();
-    // Of the same group are the script that started us and whoever started that.
+    // Skip ancestors in the same group, such as a calling script.
     while let Some(process) = above.filter(|process| getpgid(Some(*process)) == Ok(group)) {
         above = parent_of(process);
     }
     above.is_none_or(|process| getsid(Some(process)) != Ok(session))
 }
 
-/// `None` where the system does not tell.
+/// Returns `None` if the system does not report the parent.
 fn parent_of(process: Pid) -> Option<Pid> {
     let status = fs::read_to_string(format!("/proc/{}/status", process.as_raw_nonzero())).ok()?;
     let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
     parent.trim().parse().ok().and_then(Pid::from_raw)
 }
 
-/// Ends this process by that signal. Returns if the system refuses.
+/// Ends this process by `signal`. Returns only on failure.
 pub(crate) fn exit_by_signal(signal: Signal) {
-    // The one whose state is of interest was the command; of us no core is to be written.
+    // Only the command's core dump is useful, so disable ours.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
 }
@@ -162,7 +164,7 @@ fn bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }
 
-/// The signals that this process ignores, as bits; none where the system does not tell.
+/// Returns the bit mask of ignored signals, or 0 if the system does not report it.
 fn ignored() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,4 +1,4 @@
-//! A lock that is a key of Redis and shared with redis-py: what such a key tells.
+//! Connection and output for a Redis key shared with redis-py.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::output::format_duration;
 use crate::progress::REFRESH_INTERVAL;
 use crate::status_line::StatusLine;
 
-/// Connects, with a TTL other than the URL's where it is given.
+/// Connects. `ttl` overrides the URL's TTL.
 pub(crate) async fn connect(
     connection: &ConnectionArgs,
     lock_target: &LockTarget,
@@ -26,7 +26,7 @@ pub(crate) async fn connect(
     Ok(builder.connect().await?.lock(lock_target.name_or_path()))
 }
 
-/// Shows on a terminal how it stands, for as long as it is polled. The key tells nobody of its changes, so that it is looked at.
+/// Shows progress on a terminal until dropped. Polls the key, which sends no notifications.
 pub(crate) async fn show_waiting<T>(lock: &SingleKeyLock, line: &StatusLine) -> Result<T, CliError> {
     loop {
         if let Some(holder) = lock.holder().await? {
@@ -36,7 +36,7 @@ pub(crate) async fn show_waiting<T>(lock: &SingleKeyLock, line: &StatusLine) -> 
     }
 }
 
-/// The holder, for people.
+/// Describes the holder for the user.
 pub(crate) fn summary(holder: &SingleKeyHolder) -> String {
     let expiry = match holder.expires_in() {
         Some(left) => format!("expires in {} unless it renews", format_duration(left)),
@@ -45,7 +45,7 @@ pub(crate) fn summary(holder: &SingleKeyHolder) -> String {
     format!("{}, {expiry}", token(holder))
 }
 
-/// The holder in JSON: as in a queue, with what a key tells.
+/// Returns the holder in the JSON format of a queue, with the fields available for a key.
 pub(crate) fn holder_json(lock: &SingleKeyLock, holder: Option<&SingleKeyHolder>) -> Value {
     let entry = |holder: &SingleKeyHolder| {
         json!({
@@ -60,7 +60,7 @@ pub(crate) fn holder_json(lock: &SingleKeyLock, holder: Option<&SingleKeyHolder>
     json!({ "recipe": "mutex", "name": lock.key(), "layout": "redis-py", "queue": queue, "waiters": null })
 }
 
-/// Others wrote it: it must not break the line.
+/// Returns the token with line breaks escaped, because another process wrote it.
 fn token(holder: &SingleKeyHolder) -> String {
     String::from_utf8_lossy(holder.token()).escape_debug().to_string()
 }

@@ -1,4 +1,4 @@
-//! A line on the terminal that is written over and over.
+//! A terminal line that is updated in place.
 
 use std::cell::Cell;
 use std::io::{self, IsTerminal, Write, stderr};
@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal, Write, stderr};
 use rustix::process::getpgrp;
 use rustix::termios::{tcgetpgrp, tcgetwinsize};
 
-/// A line at the foot of the terminal, where the standard error is one; otherwise nothing. It is gone when this is dropped.
+/// A status line on stderr, shown only on a terminal. Cleared on drop.
 pub(crate) struct StatusLine {
     shown: Cell<bool>,
 }
@@ -16,23 +16,21 @@ impl StatusLine {
         Self { shown: Cell::new(false) }
     }
 
-    /// Whether anybody would see it.
     pub(crate) fn is_visible(&self) -> bool {
         stderr().is_terminal()
     }
 
-    /// Writes it anew; not while the shell has put us into the background, where it would be written into what is typed.
+    /// Replaces the line. Does nothing in the background, where output would mix with typed input.
     pub(crate) fn show(&self, text: &str) {
         if !self.is_visible() || tcgetpgrp(stderr()).is_ok_and(|foreground| foreground != getpgrp()) {
             return;
         }
         let text = truncate_to_width(text, tcgetwinsize(stderr()).map_or(0, |size| size.ws_col));
-        // Back to the margin, the text, and nothing behind it.
+        // Go to the left margin, write the text, and clear the rest of the line.
         let _ = write_now(&format!("\r{text}\x1b[K"));
         self.shown.set(true);
     }
 
-    /// Takes it away, until it is shown again.
     pub(crate) fn clear(&self) {
         if self.shown.take() {
             let _ = write_now("\r\x1b[K");
@@ -52,7 +50,7 @@ fn write_now(text: &str) -> io::Result<()> {
     terminal.flush()
 }
 
-/// As much as fits: a line that is broken could not be taken back. A terminal of no width does not tell it.
+/// Truncates `text`, because a wrapped line cannot be erased. A width of 0 means unknown.
 pub(crate) fn truncate_to_width(text: &str, columns: u16) -> String {
     match usize::from(columns).checked_sub(1) {
         Some(room) if text.chars().count() > room => {

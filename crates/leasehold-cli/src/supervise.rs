@@ -1,4 +1,4 @@
-//! A command under what is held.
+//! Supervision of a command while a lock is held.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -14,59 +14,56 @@ use crate::lock_request::AnyGuard;
 use crate::output::note;
 use crate::signals::Signals;
 
-/// What to do with the command when the lock is lost.
+/// The action when the lock is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnLost {
-    /// SIGTERM, and SIGKILL after the grace
+    /// SIGTERM, then SIGKILL after the grace period
     Term,
     /// SIGKILL at once
     Kill,
-    /// Say so and let it go on
+    /// Print a warning and let the command continue
     Warn,
 }
 
-/// What to do with the command when the lock is asked for.
+/// The action when another process asks for the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnAsked {
     /// SIGTERM
     Term,
-    /// Say so and let it go on
+    /// Print a note and let the command continue
     Ignore,
 }
 
-/// How long the command may go on.
+/// Conditions for terminating the command.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Limits {
-    /// End the command if it has not ended by then, and release after that
+    /// Terminate the command after this time, then release the lock
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     max_hold: Option<Duration>,
-    /// What becomes of the command when the lock is lost
+    /// Action on the command when the lock is lost
     #[arg(long, value_name = "HOW", value_enum, default_value_t = OnLost::Term)]
     on_lost: OnLost,
-    /// What becomes of the command when the lock is asked for, by leasehold ask
-    /// or by leasehold force-release
+    /// Action on the command when leasehold ask or leasehold force-release asks for the lock
     #[arg(long, value_name = "HOW", value_enum, default_value_t = OnAsked::Term)]
     on_asked: OnAsked,
-    /// Between SIGTERM and SIGKILL when the lock is lost
+    /// Time between SIGTERM and SIGKILL when the lock is lost
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5s")]
     grace: Duration,
 }
 
-/// A duration on the command line.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
         .map_err(|_| "expected a time with a unit, such as 30s, 500ms or 1h30m".to_owned())
 }
 
-/// How the command came to its end.
 enum CommandOutcome {
-    /// By itself, in that way.
+    /// The command exited by itself.
     Exited(Exit),
-    /// It has to be ended, for this reason.
+    /// The command must be terminated for this reason.
     MustTerminate(String),
 }
 
-/// Runs the command, for as long as the lock is held; releases, and answers how to end.
+/// Runs the command while the lock is held, then releases the lock.
 pub(crate) async fn run(
     name: &str,
     guard: AnyGuard,
@@ -81,7 +78,7 @@ pub(crate) async fn run(
         Err(error) if error.is_lost() && lost => outcome.and_then(|_| {
             Err(CliError::new(LOST, format!("{name:?} was lost before the command had ended")))
         }),
-        // It was told by the outcome, or is of no interest.
+        // The outcome already reports the loss, or the loss does not matter.
         Err(error) if error.is_lost() => outcome,
         Err(error) => {
             note(&CliError::from(error).message);
@@ -113,16 +110,17 @@ async fn supervise(
     let (mut warned, mut asked) = (false, false);
     let outcome = loop {
         tokio::select! {
-            // A command that has ended while we were stopped was not ended by the loss; a loss is looked for below.
+            // Check the child first: if it exited while this process was stopped, the loss did not
+            // end it. `run` checks for a loss afterwards.
             biased;
             event = child.next_event() => match event? {
                 ChildEvent::Exited(exit) => break CommandOutcome::Exited(exit),
-                // Whoever has continued us meanwhile has continued both.
+                // A SIGCONT has cancelled the stop request for both processes.
                 ChildEvent::Stopped { requested: true } if !signals.is_stop_requested() => child.resume(),
                 ChildEvent::Stopped { .. } => {
                     child.suspend_parent();
                     signals.mark_continued();
-                    // It was not stopped for so long that it may go on in any case.
+                    // The lock may have expired during the stop.
                     if limits.on_lost != OnLost::Warn && !guard.is_held() {
                         break CommandOutcome::MustTerminate(lost(guard.lost().await));
                     }
@@ -133,12 +131,12 @@ async fn supervise(
                 if limits.on_lost != OnLost::Warn {
                     break CommandOutcome::MustTerminate(lost(reason));
                 }
-                note(&format!("{}; the command goes on without it", lost(reason)));
+                note(&format!("{}; the command continues without the lock", lost(reason)));
                 warned = true;
             }
             () = &mut max_hold_elapsed => {
                 let most = humantime::format_duration(limits.max_hold.unwrap_or_default());
-                break CommandOutcome::MustTerminate(format!("{name:?} was held for {most}, the most that was asked for"));
+                break CommandOutcome::MustTerminate(format!("{name:?} was held for {most}, the limit of --max-hold"));
             }
             who = guard.asked_to_release(), if !asked => {
                 let asker = who.escape_debug();
@@ -147,7 +145,7 @@ async fn supervise(
                         note(&format!("{name:?} is asked for by {asker}; the command is sent SIGTERM"));
                         child.forward_signal(Signal::TERM);
                     }
-                    OnAsked::Ignore => note(&format!("{name:?} is asked for by {asker}; the command goes on")),
+                    OnAsked::Ignore => note(&format!("{name:?} is asked for by {asker}; the command continues")),
                 }
                 asked = true;
             }
@@ -163,7 +161,7 @@ async fn supervise(
             note(&format!("{why}; ending the command"));
             let grace = (limits.on_lost != OnLost::Kill).then_some(limits.grace);
             child.terminate(grace).await?;
-            // Again: a command that had the screen may have taken the first away.
+            // Repeat the reason: a full-screen command may have erased the first message.
             Err(CliError::new(LOST, format!("{why}; the command was ended")))
         }
     }

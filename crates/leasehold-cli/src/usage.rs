@@ -1,4 +1,4 @@
-//! Reads the command line; what is wrong with it is told in one line.
+//! Parses the command line, and reports usage errors in a single line.
 
 use std::ffi::OsString;
 
@@ -9,7 +9,7 @@ use crate::args::Cli;
 use crate::exit::{CliError, CliResult, Exit};
 use crate::output;
 
-/// The command line, or how the program ends at once.
+/// Parses the command line. `Err` means the program must exit at once with this result.
 pub(crate) fn parse_args() -> Result<Cli, CliResult> {
     Cli::try_parse().map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
@@ -19,7 +19,7 @@ pub(crate) fn parse_args() -> Result<Cli, CliResult> {
     })
 }
 
-/// What is wrong and what would be right, without the usage that stands below.
+/// Formats the error and its hint as a single line, without clap's usage text.
 fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> String {
     let arguments: Vec<OsString> = arguments.collect();
     let message = error.render().to_string();
@@ -39,17 +39,17 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
     {
         if arguments.iter().any(|word| word == "--") {
             return format!(
-                "{word:?} is one word too many: one NAME stands before --, and a value with spaces needs quotes (see {command} --help)"
+                "{word:?} is one word too many: only one NAME comes before --, and a value with spaces needs quotes (see {command} --help)"
             );
         }
         return format!(
-            "the command to run stands behind --, as in: {command} NAME -- {word} (see {command} --help)"
+            "the command to run comes after --, as in: {command} NAME -- {word} (see {command} --help)"
         );
     }
     let end = usage.or_else(|| message.find("\n\nFor more information"));
     let told = &message[..end.unwrap_or(message.len())];
     let told = told.strip_prefix("error: ").unwrap_or(told);
-    // After a misspelt option, clap also tells how to run a command of that name.
+    // After a misspelt option, clap also explains how to run a command of that name.
     let is_close = match (error.get(ContextKind::InvalidArg), error.get(ContextKind::SuggestedArg)) {
         (Some(ContextValue::String(wrong)), Some(ContextValue::String(right))) => {
             strsim::osa_distance(wrong, right) * 4 < wrong.len()
@@ -78,7 +78,7 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
     format!("{text} (see {command} --help)")
 }
 
-/// Options of `flock`, `etcdctl` and `timeout`, and ours.
+/// Options of `flock`, `etcdctl` and `timeout`, with their leasehold equivalents.
 const OTHER_TOOLS: [(&str, &str); 5] = [
     ("--try", "no-wait"),
     ("--nonblock", "no-wait"),

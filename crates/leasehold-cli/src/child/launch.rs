@@ -1,13 +1,15 @@
-//! What the command is before it is the command: a process of our own program, which becomes it.
+//! The launcher: a process of this program that replaces itself with the command.
 //!
 //! # Implementation
 //!
-//! The [watchdog](super::watchdog) can be told of the command's group only once that is there, and we may be killed before it was told. So the process
-//! that is to become the command first asks the kernel to be killed with its parent, which holds across `exec`; and since the
-//! parent may have ended before it asked, it looks afterwards whether that is still its parent. What the command starts is the watchdog's
-//! to end. The kernel counts the end of the thread that has started us as the end of the parent: that is the main thread.
+//! 1. The [watchdog](super::watchdog) learns the command's process group only after the group
+//!    exists. The parent may be killed before then.
+//! 2. So the launcher asks the kernel for SIGKILL when the parent exits. The setting survives
+//!    `exec`. The kernel tracks the spawning thread, which is the parent's main thread.
+//! 3. The parent may have exited before step 2, so the launcher then checks its parent's id.
+//! 4. The command's own children are left to the watchdog.
 //!
-//! Elsewhere than on Linux the command may go on when we are killed in that moment.
+//! Step 2 needs Linux. Elsewhere the command may survive if the parent is killed in step 1.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt;
@@ -18,20 +20,20 @@ use std::{fs, io};
 use crate::args::LAUNCH_ARG;
 use crate::exit::{CliError, CliResult, Exit, NOT_EXECUTABLE, NOT_FOUND};
 
-/// The file of this program. After an upgrade has replaced it, the old one is left to its processes, by another name.
+/// Returns the path of this program, or `/proc/self/exe` if an upgrade has replaced the file.
 pub(super) fn own_program() -> io::Result<PathBuf> {
     let program = std::env::current_exe()?;
     Ok(if program.exists() { program } else { "/proc/self/exe".into() })
 }
 
-/// The command, to be started.
+/// Returns a `Command` that runs `command` through the launcher.
 pub(super) fn command(command: &[OsString]) -> io::Result<Command> {
     let mut launch = Command::new(own_program()?);
     launch.arg(LAUNCH_ARG).arg(std::process::id().to_string()).args(command);
     Ok(launch)
 }
 
-/// The other process: becomes the command that stands in its arguments behind the id of its parent.
+/// Runs the launcher. The arguments are the parent's process id, followed by the command.
 pub(crate) fn launch(mut arguments: impl Iterator<Item = OsString>) -> CliResult {
     let parent = arguments.next();
     let program = arguments.next().ok_or_else(|| CliError::usage("no command is given"))?;
@@ -88,7 +90,7 @@ fn find_executable(program: &str) -> Option<PathBuf> {
         .find(|file| file.is_file() && rustix::fs::access(file, rustix::fs::Access::EXEC_OK).is_ok())
 }
 
-/// From now on this process ends with its parent; `false` if that has ended already.
+/// Makes this process die with its parent. Returns `false` if the parent has already exited.
 #[cfg(target_os = "linux")]
 fn exit_with_parent(parent: Option<i32>) -> Result<bool, CliError> {
     use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};

@@ -2,15 +2,19 @@
 //!
 //! # Implementation
 //!
-//! The child is a process group of its own, so that what it starts is ended with it. Who has the terminal, the [terminal](terminal) says:
-//! where it is the child's group, Ctrl-C and Ctrl-Z go there and to nobody else. Whatever we are sent is passed on to the group by us;
-//! either way, each of its processes gets a signal once. A child that is stopped by Ctrl-Z stops us too, so that the shell
-//! takes over, and is continued with us, unless the lock is gone by then. What the terminal did to the child's group is done to
-//! ours, which would have had the terminal without us: a script around us stops and ends with the command.
-//!
-//! Its end is looked for at each SIGCHLD, and seen before it is collected: until then its id, and so the
-//! group's, cannot become another's. The [watchdog](watchdog) ends the group should we be killed; the [launch](launch), should that happen
-//! before the watchdog knows the group.
+//! 1. The child has its own process group, so its descendants are terminated with it.
+//! 2. The [terminal](terminal) module chooses the foreground group, which alone receives Ctrl-C and
+//!    Ctrl-Z. This process forwards its own signals to the child's group. Either way, each process
+//!    receives a signal once.
+//! 3. When Ctrl-Z stops the child, this process stops too, so the shell takes over. Both continue
+//!    together, unless the lock was lost meanwhile.
+//! 4. When the terminal stops or interrupts the child's group, this process does the same to its
+//!    own group, which would normally own the terminal. So a calling script stops and exits with
+//!    the command.
+//! 5. Each SIGCHLD triggers an exit check, which does not reap the child. Until the child is
+//!    reaped, its process id, and so the group id, cannot be reused.
+//! 6. If this process is killed, the [watchdog](watchdog) kills the group. The [launch](launch)
+//!    module covers the time before the watchdog knows the group.
 
 pub(crate) mod launch;
 mod terminal;
@@ -36,39 +40,38 @@ use crate::exit::{CliError, Exit};
 use crate::output::note;
 use crate::signals::{is_orphaned, signal_our_group, stop_our_group, stop_ourselves};
 
-/// How long those that a child has left behind may take to end once they were told to, between two looks. Nobody is told of the end of
-/// a process that is not its child.
+/// Interval for polling the processes that the child left behind. Only a parent is notified when a
+/// process exits.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Said of processes that another user owns.
 const OTHER_USER_MESSAGE: &str =
-    "the command runs as another user and cannot be ended from here; waiting for its end";
+    "the command runs as another user and cannot be terminated; waiting for it to exit";
 
-/// A command that was started.
+/// A running command.
 pub(crate) struct Child {
     group: Pid,
     sigchld: unix::Signal,
     terminal: Option<Terminal>,
-    /// Whether we have asked it to stop.
+    /// `true` if this process has asked the child to stop.
     stop_requested: bool,
-    /// Whether it has stopped because it lacks the terminal.
+    /// `true` if the child stopped because it needs the terminal.
     lacks_terminal: bool,
     watchdog: Watchdog,
 }
 
-/// What became of it.
+/// A state change of the child.
 pub(crate) enum ChildEvent {
-    /// It has ended, and so should we.
+    /// The child exited. This process should exit the same way.
     Exited(Exit),
-    /// It has stopped as we are to: [`Child::suspend_parent`], and [`Child::resume`] after that.
+    /// The child stopped. Call [`Child::suspend_parent`], then [`Child::resume`].
     Stopped {
-        /// Because we have told it to, as we were told.
+        /// `true` if this process forwarded the stop signal.
         requested: bool,
     },
 }
 
 impl Child {
-    /// Starts a command with more variables in its environment, and without those that have no value.
+    /// Starts a command. Sets the variables in `environment`, or removes them if they are `None`.
     pub(crate) fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
@@ -96,15 +99,15 @@ impl Child {
             child.reap(true);
             return Err(CliError::os("cannot bind the command to this process", error));
         }
-        // It may have been stopped for reading before it had the terminal.
+        // The child may have been stopped for reading before it had the terminal.
         child.resume();
         Ok(child)
     }
 
-    /// Waits for what becomes of it next.
+    /// Waits until the child exits or stops.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub(crate) async fn next_event(&mut self) -> Result<ChildEvent, CliError> {
         loop {
             if let Some(exit) = try_wait(self.group, WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)? {
@@ -126,14 +129,14 @@ impl Child {
         }
     }
 
-    /// Stops us; returns when we are continued.
+    /// Stops this process until SIGCONT arrives.
     pub(crate) fn suspend_parent(&mut self) {
         let lacked_it = std::mem::take(&mut self.lacks_terminal);
         let had_it = self.terminal.as_ref().is_some_and(|terminal| terminal.take_back_from(self.group));
         if had_it || lacked_it { stop_our_group() } else { stop_ourselves() }
     }
 
-    /// Lets it go on, with the terminal if it is to have it and we have it.
+    /// Continues the child. Hands over the terminal first if the child wants it.
     pub(crate) fn resume(&mut self) {
         self.stop_requested = false;
         if let Some(terminal) = self.terminal.as_ref().filter(|terminal| terminal.is_wanted_by_child()) {
@@ -142,20 +145,20 @@ impl Child {
         self.signal_group(Signal::CONT);
     }
 
-    /// Passes a signal on to all of its processes.
+    /// Forwards a signal to the child's process group.
     pub(crate) fn forward_signal(&mut self, signal: Signal) {
         self.stop_requested |= signal == Signal::TSTP;
         self.signal_group(signal);
     }
 
-    /// Ends it: asks first where there is a grace, and ends by force whatever of the group is left after that.
+    /// Kills the child's process group. With a grace period, sends SIGTERM first.
     pub(crate) async fn terminate(mut self, grace: Option<Duration>) -> Result<(), CliError> {
-        // A grace that no clock reaches is as good as a year's.
+        // Use a year if the grace period overflows the clock.
         let limit = |grace| Instant::now().checked_add(grace);
         let deadline = grace.map(|grace| limit(grace).or_else(|| limit(Duration::from_secs(31_536_000))));
         if let Some(Some(deadline)) = deadline {
             self.signal_group(Signal::TERM);
-            // Whoever is stopped hears nothing.
+            // A stopped process cannot handle SIGTERM.
             self.signal_group(Signal::CONT);
             if timeout_at(deadline, self.wait_for_exit()).await.is_ok() {
                 self.reap(true);
@@ -177,7 +180,7 @@ impl Child {
         Ok(())
     }
 
-    /// Waits while processes of other users are left: the next holder must not begin beside them.
+    /// Waits until other users' processes exit, so they do not overlap with the next holder.
     async fn wait_for_other_users_processes(&self) {
         if self.is_owned_by_other_user() {
             note(OTHER_USER_MESSAGE);
@@ -187,12 +190,12 @@ impl Child {
         }
     }
 
-    /// Whether there are only processes of other users, as of sudo.
+    /// Returns `true` if the group has only processes of other users, for example after sudo.
     fn is_owned_by_other_user(&self) -> bool {
         test_kill_process_group(self.group) == Err(Errno::PERM)
     }
 
-    /// It has ended by itself, in that way; what it has left behind goes on.
+    /// Cleans up after the child has exited by itself. Its descendants keep running.
     pub(crate) fn handle_exit(&self, exit: Exit) {
         let had_terminal = self.reap(!matches!(exit, Exit::Status(0..128)));
         if let Exit::Signal(signal @ (Signal::INT | Signal::QUIT)) = exit
@@ -202,7 +205,8 @@ impl Child {
         }
     }
 
-    /// Nobody else collects it. `forcibly` if it could not tidy up. Whether it had the terminal.
+    /// Reaps the child, and returns `true` if it had the terminal. `forcibly` means the child could
+    /// not restore the terminal modes itself.
     fn reap(&self, forcibly: bool) -> bool {
         let _ = waitid(WaitId::Pid(self.group), WaitIdOptions::EXITED);
         let Some(terminal) = &self.terminal else { return false };
@@ -213,7 +217,7 @@ impl Child {
         had_it
     }
 
-    /// Waits for its end, and lets it stop no more.
+    /// Waits until the child exits, and continues it after every stop.
     async fn wait_for_exit(&mut self) -> Result<(), CliError> {
         while let ChildEvent::Stopped { .. } = self.next_event().await? {
             self.signal_group(Signal::CONT);
@@ -221,7 +225,7 @@ impl Child {
         Ok(())
     }
 
-    /// Whether we are to stop as it did; if not, what is to be done is done.
+    /// Handles a stop of the child. Returns `true` if this process must stop too.
     fn handle_stop(&mut self, signal: Option<Signal>, requested: bool) -> bool {
         let asks_for_terminal = matches!(signal, Some(Signal::TTIN | Signal::TTOU));
         let Some(terminal) = &mut self.terminal else { return requested };
@@ -231,7 +235,7 @@ impl Child {
                 self.signal_group(Signal::CONT);
                 return false;
             }
-            // It is asked for where only a shell could give it. Without one it never comes.
+            // Only a shell could hand over the terminal now, and an orphaned group has no shell.
             if is_orphaned() {
                 self.signal_group(Signal::HUP);
                 self.signal_group(Signal::CONT);
@@ -240,22 +244,24 @@ impl Child {
             self.lacks_terminal = true;
             return true;
         }
-        // Where it has the terminal, that is the terminal's Ctrl-Z; elsewhere somebody has stopped it who will continue it.
+        // If the child has the terminal, the cause was Ctrl-Z. Otherwise another process stopped
+        // the child and will continue it.
         requested || terminal.is_wanted_by_child()
     }
 
     fn signal_group(&self, signal: Signal) {
-        // There may be nobody left.
+        // The group may be empty.
         let _ = kill_process_group(self.group, signal);
     }
 }
 
-/// What is to be told of a child, if it is one of these.
+/// Returns the child's pending state change of the kinds in `at`, without blocking.
 fn try_wait(child: Pid, at: WaitIdOptions) -> Result<Option<WaitIdStatus>, CliError> {
     match waitid(WaitId::Pid(child), at | WaitIdOptions::NOHANG) {
-        // It has ended since that was looked for, and to whoever does not ask for its end it is none any more. The SIGCHLD is yet to be heard.
+        // The child exited after the exit check. `waitid` without `EXITED` does not see an exited
+        // child. The SIGCHLD is still pending.
         Err(Errno::CHILD) if !at.contains(WaitIdOptions::EXITED) => Ok(None),
-        looked => looked.map_err(|error| CliError::os("cannot look for the end of the command", error)),
+        looked => looked.map_err(|error| CliError::os("cannot check whether the command has exited", error)),
     }
 }
 
@@ -272,6 +278,6 @@ mod tests {
         assert!(try_wait(id, WaitIdOptions::STOPPED).unwrap().is_none());
         assert_eq!(try_wait(id, END).unwrap().unwrap().exit_status(), Some(0));
         child.wait().unwrap();
-        try_wait(id, END).expect_err("it was collected");
+        try_wait(id, END).expect_err("the child was reaped");
     }
 }

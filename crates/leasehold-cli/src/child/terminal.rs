@@ -1,11 +1,13 @@
-//! Who has the terminal.
+//! Ownership of the controlling terminal.
 //!
 //! # Implementation
 //!
-//! The command's group gets the terminal at once where nobody else of our group could want it: a shell has started us as a job by
-//! ourselves, and we read from the terminal and write to it. In a script or a pipeline the terminal stays with our group, where Ctrl-C and
-//! Ctrl-Z also reach the others, and the command gets it when it asks for it: whoever reads from the terminal, or sets it up, without having
-//! it is stopped by SIGTTIN or SIGTTOU. It keeps it then until it stops or ends.
+//! 1. The command gets the terminal at once if no other process of our group can need it: a shell
+//!    started this process as its own job, and stdin and stdout are the terminal.
+//! 2. In a script or pipeline our group keeps the terminal, so Ctrl-C and Ctrl-Z reach the whole
+//!    group. The command gets the terminal on demand: SIGTTIN or SIGTTOU stops a background process
+//!    that reads or configures the terminal.
+//! 3. The command then keeps the terminal until it stops or exits.
 
 use std::fs::{File, OpenOptions};
 use std::io::{IsTerminal, stdin, stdout};
@@ -14,18 +16,18 @@ use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{Pid, getpgrp, getpid};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
-/// The terminal that our session has.
+/// The controlling terminal.
 pub(super) struct Terminal {
     terminal: File,
     own_group: Pid,
-    /// How it was set up when we started.
+    /// The terminal modes before the command started.
     modes: Option<Termios>,
-    /// Whether the command is to have it whenever we could have it.
+    /// `true` if the command should have the terminal whenever this job is in the foreground.
     wanted_by_child: bool,
 }
 
 impl Terminal {
-    /// `None` if there is no terminal.
+    /// Returns `None` if there is no terminal.
     pub(super) fn open_controlling() -> Option<Self> {
         let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").ok()?;
         let modes = tcgetattr(&terminal).ok();
@@ -33,12 +35,10 @@ impl Terminal {
         Some(Self { terminal, own_group: getpgrp(), modes, wanted_by_child: alone })
     }
 
-    /// Whether the command is to have it whenever we could have it.
     pub(super) fn is_wanted_by_child(&self) -> bool {
         self.wanted_by_child
     }
 
-    /// From now on it is.
     pub(super) fn mark_wanted_by_child(&mut self) {
         self.wanted_by_child = true;
     }
@@ -47,16 +47,18 @@ impl Terminal {
         tcgetpgrp(&self.terminal).is_ok_and(|foreground| foreground == group)
     }
 
-    /// Hands it over, if it is ours; whether the group has it now.
+    /// Hands the terminal to `group` if our group owns it. Returns `true` if `group` is now in the
+    /// foreground.
     pub(super) fn give_to(&self, group: Pid) -> bool {
         if self.is_foreground(self.own_group) {
-            // Without it, the group is stopped when it reads, and we with it.
+            // On failure, the group and this process stop when the group reads.
             let _ = tcsetpgrp(&self.terminal, group);
         }
         self.is_foreground(group)
     }
 
-    /// Takes it back, if that group has it: by now it may be the shell's. Whether it had it.
+    /// Takes the terminal back from `group`. Returns `false` if another group, such as the shell's,
+    /// owns the terminal.
     pub(super) fn take_back_from(&self, group: Pid) -> bool {
         let had = self.is_foreground(group);
         if had {
@@ -65,7 +67,7 @@ impl Terminal {
         had
     }
 
-    /// Sets it up as it was, after a command that could not do so itself.
+    /// Restores the terminal modes after a command that could not do so itself.
     pub(super) fn restore(&self) {
         if let Some(modes) = self.modes.as_ref().filter(|_| self.is_foreground(self.own_group)) {
             with_sigttou_blocked(|| tcsetattr(&self.terminal, OptionalActions::Now, modes));
@@ -73,7 +75,7 @@ impl Terminal {
     }
 }
 
-/// Who does such a thing from the background is stopped by SIGTTOU, if that is not blocked.
+/// Blocks SIGTTOU during `work`. The signal stops a background process that changes the terminal.
 fn with_sigttou_blocked(work: impl FnOnce() -> rustix::io::Result<()>) {
     let mut output = SigSet::empty();
     output.add(Signal::SIGTTOU);

@@ -1,11 +1,14 @@
-//! What ends the command should we be killed.
+//! A helper process that kills the command if this process is killed.
 //!
 //! # Implementation
 //!
-//! A process of our own program holds the reading end of a pipe whose other end is ours alone. When we end, of whatever, the pipe ends,
-//! and it kills the group that it was told. It is a process group of its own, so that nothing that is meant for us or for the
-//! command reaches it. When the command has ended first, it is killed itself. It knows no group until the command has
-//! been started; what happens when we are killed before, the [launch](super::launch) says.
+//! 1. The watchdog runs this program and reads from a pipe. Only its parent has the write end.
+//! 2. When the parent exits for any reason, the pipe closes. The watchdog then kills the process
+//!    group named in the pipe.
+//! 3. The watchdog has its own process group, so it gets no signals meant for the parent or
+//!    command.
+//! 4. If the command exits first, the parent kills the watchdog.
+//! 5. The [launch](super::launch) module covers the time before the watchdog knows the group.
 
 use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
@@ -17,13 +20,13 @@ use super::launch::own_program;
 use crate::args::WATCHDOG_ARG;
 use crate::exit::{CliError, CliResult, Exit};
 
-/// Our end.
+/// The parent's handle to the watchdog.
 pub(super) struct Watchdog {
     process: Child,
 }
 
 impl Watchdog {
-    /// It holds nothing yet.
+    /// Starts a watchdog without a group to kill yet.
     pub(super) fn spawn() -> Result<Self, CliError> {
         let process = own_program().and_then(|program| {
             Command::new(program)
@@ -34,12 +37,11 @@ impl Watchdog {
                 .stderr(Stdio::null())
                 .spawn()
         });
-        let process =
-            process.map_err(|error| CliError::os("cannot start a second process of ours", error))?;
+        let process = process.map_err(|error| CliError::os("cannot start the watchdog process", error))?;
         Ok(Self { process })
     }
 
-    /// From now on this group ends with us.
+    /// Makes the watchdog kill `group` when this process dies.
     pub(super) fn watch(&mut self, group: Pid) -> io::Result<()> {
         match &mut self.process.stdin {
             Some(pipe) => writeln!(pipe, "{}", group.as_raw_nonzero()),
@@ -50,20 +52,21 @@ impl Watchdog {
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        // Before the pipe ends, so that it kills nobody. It fails only on one that has ended.
+        // Kill the watchdog before the pipe closes, so the group survives. This fails only if the
+        // watchdog has exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// The other process: waits for the end of its input and kills the group that stands there.
+/// Runs the watchdog: reads a process group id until stdin closes, then kills the group.
 pub(crate) fn run_watchdog() -> CliResult {
     let mut input = String::new();
     io::stdin()
         .read_to_string(&mut input)
         .map_err(|error| CliError::os("cannot read the standard input", error))?;
     if let Some(group) = input.trim().parse().ok().and_then(Pid::from_raw) {
-        // It may have ended just before.
+        // The group may have just exited.
         let _ = kill_process_group(group, Signal::KILL);
     }
     Ok(Exit::SUCCESS)

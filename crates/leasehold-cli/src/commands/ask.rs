@@ -16,12 +16,12 @@ use crate::output::{self, Format};
 /// unless it was started with --on-asked ignore. leasehold elect without a
 /// command resigns. An application decides by itself. leasehold force-release
 /// takes the lock from a holder that does not release it. The exit status is 1
-/// when nobody holds.
+/// if the lock has no holder.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Of which recipe, where several have a holder
+    /// The recipe, if several recipes of this name have a holder
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
     #[command(flatten)]
@@ -47,7 +47,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         output::json(&json!({ "name": name, "asked": asked }))?;
     } else {
         output::line(&match asked {
-            0 => format!("nobody holds {name:?}"),
+            0 => format!("{name:?} has no holder"),
             1 => format!("{name:?}: its holder was asked to release it"),
             _ => format!("{name:?}: its {asked} holders were asked to release it"),
         })?;

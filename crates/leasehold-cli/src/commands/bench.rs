@@ -12,18 +12,17 @@ use crate::exit::{CliError, CliResult, Exit, OS};
 use crate::output::{self, Format};
 use crate::supervise::parse_duration;
 
-/// Measure what the service gives, in a quick way
+/// Quickly measure the latency and throughput of the service
 ///
-/// Half of the time one session locks and unlocks a lock that nobody else
-/// wants; in the other half several sessions want one lock all the time. It
-/// tells of this service from this machine; the crate leasehold-bench compares
-/// with other clients, side by side.
+/// In the first half of the time, a single session acquires and releases an uncontended lock. In
+/// the second half, several sessions compete for the same lock. The results apply to this service
+/// and this machine. The crate leasehold-bench compares leasehold with other clients.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// How long to measure
+    /// Duration of the measurement
     #[arg(long, value_name = "TIME", default_value = "4s", value_parser = parse_duration)]
     time: Duration,
-    /// How many sessions want the lock in the second half
+    /// Number of competing sessions in the second half
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
     contenders: u16,
     #[command(flatten)]
@@ -45,7 +44,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     let mut counts = Vec::new();
     while let Some(ended) = tasks.join_next().await {
         let times =
-            ended.map_err(|error| CliError::new(OS, format!("a task of the measurement broke: {error}")))?;
+            ended.map_err(|error| CliError::new(OS, format!("a measurement task failed: {error}")))?;
         counts.push(times?.len());
     }
     let took = begun.elapsed();
@@ -60,7 +59,7 @@ fn bench_mutex(coordinator: &Coordinator, what: &str) -> Mutex {
     coordinator.mutex(format!("leasehold bench/{}-{what}", std::process::id()))
 }
 
-/// Locks and unlocks until the time is over, at least once; how long each time took.
+/// Acquires and releases for `time`, at least once. Returns the sorted cycle durations.
 async fn measure_lock_cycles(mutex: Mutex, time: Duration) -> Result<Vec<Duration>, CliError> {
     let (begun, mut times) = (Instant::now(), Vec::new());
     loop {
@@ -83,7 +82,7 @@ fn report(
     let percentile = |percent: usize| uncontended[(uncontended.len() - 1) * percent / 100];
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let total: usize = counts.iter().sum();
-    #[allow(clippy::cast_precision_loss)] // nobody counts that far
+    #[allow(clippy::cast_precision_loss)] // the count is far below 2^52
     let per_second = total as f64 / took.as_secs_f64();
     let (least, most) =
         (counts.iter().min().copied().unwrap_or(0), counts.iter().max().copied().unwrap_or(0));
@@ -104,13 +103,13 @@ fn report(
         }));
     }
     output::line(&format!(
-        "alone:    lock and unlock in {} µs (median), {} µs (99 %), of {}",
+        "alone:    lock and unlock in {} µs (median), {} µs (99 %), {} samples",
         micros(percentile(50)),
         micros(percentile(99)),
         uncontended.len()
     ))?;
     output::line(&format!(
-        "together: {} sessions have the lock {per_second:.0} times a second in all; each {least} to {most} times",
+        "together: {} sessions, {per_second:.0} acquisitions per second in total; each session acquired {least} to {most} times",
         counts.len()
     ))
 }

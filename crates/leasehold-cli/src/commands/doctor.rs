@@ -11,34 +11,32 @@ use crate::exit::{CliError, CliResult, Exit, NO_PERMISSION, SOFTWARE, UNAVAILABL
 use crate::output::{self, Format};
 use crate::supervise::parse_duration;
 
-/// How many locks are taken and released to see how long it takes.
+/// Number of lock cycles in the latency check.
 const LATENCY_SAMPLES: usize = 20;
 
-/// A clock that is off by less disturbs nobody who reads times.
+/// A smaller clock skew does not matter for displayed times.
 const CLOCK_SKEW_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// Look for what is wrong with the service, and say what helps
+/// Check the service for problems, and suggest remedies
 ///
-/// Looks whether the service is reached, what its servers are and which known
-/// bugs they have, what they promise, which TTL they grant, how their clocks
-/// stand to this machine's, and how long a lock takes that nobody else wants.
+/// Checks the connection, the servers' versions, known bugs and guarantees, the granted TTL, the
+/// clock skew to this machine, and the latency of an uncontended lock.
 ///
-/// The exit status is 70 if there is a problem, and 0 if there are notes and
-/// warnings alone.
+/// The exit status is 70 if there is a problem, and 0 if there are only notes and warnings.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// The TTL to ask for; without it the URL's, else 15s
+    /// The TTL to request; defaults to the URL's TTL, or 15s
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     #[command(flatten)]
     format: Format,
 }
 
-/// What was seen so far.
+/// A summary of the findings printed so far.
 struct Findings {
     format: Format,
     worst: Option<Severity>,
-    /// Whether a server has said what it is.
+    /// `true` if a server has reported its version.
     server_responded: bool,
 }
 
@@ -58,7 +56,7 @@ impl Findings {
         self.print_finding(check, &severity.to_string(), what, remedy)
     }
 
-    /// Tells a problem that a request has met.
+    /// Reports a failed request as a problem.
     fn report_error(&mut self, check: &str, error: &CliError) -> Result<(), CliError> {
         let (cause, remedy) = error.cause_and_remedy();
         self.report_issue(
@@ -83,14 +81,14 @@ impl Findings {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let mut findings = Findings { format: arguments.format, worst: None, server_responded: false };
-    // First, and without waiting for a session: the servers say the most when none can be opened.
+    // Do not wait for a session: the server reports matter most when no session can be opened.
     let lazy = connection.builder()?.connect_lazy()?;
     let server_report_error = report_servers(&lazy, &mut findings).await?;
     close_session(&lazy).await;
     let begun = Instant::now();
     let coordinator = match connection.connect(arguments.ttl, Some("leasehold doctor")).await {
         Ok(coordinator) => coordinator,
-        // It is the command line that is wrong.
+        // The command line is wrong, not the service.
         Err(error) if error.status == USAGE && !findings.server_responded && findings.worst.is_none() => {
             return Err(error);
         }
@@ -102,7 +100,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         }
     };
     if let Some(error) = server_report_error {
-        let what = format!("the servers do not say what they are: {}", error.cause_and_remedy().0);
+        let what = format!("cannot read the server reports: {}", error.cause_and_remedy().0);
         findings.report_issue(Severity::Note, "servers", &what, remedy_of(error.status, true))?;
     }
     let status = coordinator.status().borrow().clone();
@@ -132,7 +130,7 @@ async fn run_session_checks(
     }
 }
 
-/// Tells what the servers say of themselves. Returns why they were not asked, if so.
+/// Prints the server reports. Returns `Some(error)` if they could not be read.
 async fn report_servers(
     coordinator: &Coordinator,
     findings: &mut Findings,
@@ -173,7 +171,8 @@ fn report_server(backend: &str, server: &ServerReport, findings: &mut Findings) 
         None => findings.report_ok("clock", &format!("{at}: its clock agrees with this machine's")),
         Some((by, how)) => {
             let what = format!("{at}: its clock is {:?} {how} this machine's", rounded(by));
-            let remedy = "keep both by NTP; deadlines are counted by each for itself, but the times that are shown are off";
+            let remedy =
+                "synchronise both clocks with NTP; the skew affects displayed times, but not deadlines";
             findings.report_issue(Severity::Note, "clock", &what, remedy)
         }
     }
@@ -182,7 +181,7 @@ fn report_server(backend: &str, server: &ServerReport, findings: &mut Findings) 
 fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
     let (promises, remedy) = (
         coordinator.capabilities(),
-        "hand the fencing token to what the lock protects; where that is not enough, etcd and ZooKeeper promise it",
+        "pass the fencing token to the protected resource; if that is not enough, use etcd or ZooKeeper",
     );
     if !promises.safe_deadline {
         let what =
@@ -204,16 +203,16 @@ fn report_ttl(
     let Some(granted) = coordinator.status().borrow().ttl else { return Ok(()) };
     match asked {
         Some(asked) if asked != granted => {
-            let what = format!("it grants a TTL of {granted:?} where {asked:?} was asked for");
-            let remedy = "the bounds are the servers': two to twenty ticks of ZooKeeper, one and a half election time-outs of \
-                          etcd at least, whole seconds";
+            let what = format!("the service grants a TTL of {granted:?} instead of the requested {asked:?}");
+            let remedy = "the servers limit the TTL: ZooKeeper grants between 2 and 20 ticks; etcd grants whole \
+                          seconds, and at least 1.5 election timeouts";
             findings.report_issue(Severity::Note, "ttl", &what, remedy)
         }
-        _ => findings.report_ok("ttl", &format!("it grants a TTL of {granted:?}")),
+        _ => findings.report_ok("ttl", &format!("the service grants a TTL of {granted:?}")),
     }
 }
 
-/// Takes and releases a lock that nobody else wants; how long each time took.
+/// Acquires and releases an uncontended lock. Returns the sorted cycle durations.
 async fn measure_lock_cycles(coordinator: &Coordinator) -> Result<Vec<Duration>, Error> {
     let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
     let mutex = coordinator.mutex(format!("leasehold doctor/{}-{since}", std::process::id()));
@@ -234,15 +233,14 @@ fn report_latency(
 ) -> Result<(), CliError> {
     let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
     let what = format!(
-        "a lock is taken and released in {:?}, {:?} at worst of {}",
+        "a lock is acquired and released in {:?} (median), {:?} (slowest of {})",
         rounded(median),
         rounded(worst),
         times.len()
     );
     let ttl = coordinator.status().borrow().ttl.unwrap_or(Duration::MAX);
     if worst > ttl / 3 {
-        let remedy =
-            "a renewal that takes as long loses what is held: a longer TTL, faster disks, a nearer service";
+        let remedy = "such a slow renewal can lose locks; use a longer TTL, faster disks or a nearer service";
         findings.report_issue(Severity::Warning, "lock", &what, remedy)
     } else {
         findings.report_ok("lock", &what)
@@ -255,20 +253,20 @@ fn remedy_of(status: u8, server_responded: bool) -> &'static str {
             "a server responds, but the request is not served: see the server's log; writes may be paused or slow, or a cluster may lack its majority"
         }
         UNAVAILABLE => {
-            "see whether the service runs with a majority of its servers, whether this port is reached from here and is its port, and whether it uses TLS as the URL says"
+            "check that a majority of the servers runs, the port is correct and reachable from here, and the URL matches the service's use of TLS"
         }
         NO_PERMISSION => {
             "check the user, password and client certificate in the URL, and which commands, keys and channels this user may use"
         }
         UNTRUSTED => {
-            "see the authorities that are trusted (tls_ca), and the server's certificate: its hosts, its dates, who signed it, and whether it may be used as a server certificate"
+            "check the trusted authorities (tls_ca) and the server's certificate: its hosts, dates and issuer, and whether it may be used as a server certificate"
         }
         USAGE => "correct the URL or the options",
         _ => "see the log of the service",
     }
 }
 
-/// Short enough to read.
+/// Rounds a duration down for display.
 fn rounded(time: Duration) -> Duration {
     let unit = if time >= Duration::from_secs(1) { 10_000_000 } else { 10_000 };
     Duration::from_nanos(u64::try_from(time.as_nanos() / unit * unit).unwrap_or(u64::MAX))

@@ -17,25 +17,23 @@ use crate::service::Service;
 use crate::signals::Signals;
 use crate::supervise::{self, Limits, parse_duration};
 
-/// Stand for election, and lead
+/// Campaign in an election, and lead
 ///
-/// Stands for the election NAME until it leads, and proclaims a value that
-/// observers see. With a command, it runs the command for as long as it leads
-/// and then resigns; the command's exit status is this one's. Without one it
-/// leads until it is sent a signal, and prints a line when it leads, when it
-/// has lost the leadership and when it has resigned.
+/// Waits to become the leader of the election NAME, and publishes a value for observers. With a
+/// command: runs the command while leading, resigns, and exits with the command's status. Without a
+/// command: leads until a signal arrives, and prints a line on winning, losing and resigning the
+/// leadership.
 ///
-/// A leadership that is lost ends the command and this one, with status 74:
-/// whoever starts it again stands again.
+/// If the leadership is lost, the command is terminated and the exit status is 74. Run leasehold
+/// elect again to campaign again.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// What observers see while it leads, such as an address
+    /// The leader's value for observers, such as an address
     #[arg(long, value_name = "TEXT")]
     value: String,
-    /// How long the service keeps the leadership of a process that it does not
-    /// hear of; without it the URL's, else 15s
+    /// Time until an unresponsive process loses the leadership; defaults to the URL's TTL, or 15s
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -88,7 +86,7 @@ async fn wait_for_signal_or_release_request(leadership: &AnyGuard, signals: &mut
     }
 }
 
-/// Leads until it is told to end, is asked to resign, or has lost the leadership.
+/// Leads until a signal or a release request arrives, or the leadership is lost.
 async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Signals) -> CliResult {
     let token = leadership.fencing_token().map(|token| token.to_string()).unwrap_or_default();
     let leading = if format.json {
@@ -97,7 +95,7 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
         output::line(&format!("leading {name:?} with token {token}"))
     };
     if let Err(error) = leading {
-        // Nobody hears of it, so it is led by nobody.
+        // The caller cannot learn of the leadership, so resign.
         leadership.release().await?;
         return Err(error);
     }

@@ -16,22 +16,21 @@ use crate::supervise::parse_duration;
 
 /// Take a lock from its holder
 ///
-/// The holder is asked first, as by leasehold ask, and has the grace to end its
-/// work. Then the lock is taken, and the output says so. A holder that is cut
-/// off or paused learns of it late: what the lock protects must reject it by its
-/// fencing token. A lock of another program's client is taken at once, since that
-/// client cannot be asked.
+/// First asks the holder, like leasehold ask, and waits up to the grace period. Then takes the
+/// lock, and reports the result. A disconnected or paused holder notices the loss late, so the
+/// protected resource must reject its fencing token. Clients of other libraries cannot be asked, so
+/// their locks are taken at once.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Of which recipe, where several have a holder
+    /// The recipe, if several recipes of this name have a holder
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
     /// Do not ask for a confirmation
     #[arg(long)]
     yes: bool,
-    /// How long the holder has to end its work; with 0s it is not asked
+    /// Time for the holder to finish its work; with 0s the holder is not asked
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
     grace: Duration,
     #[command(flatten)]
@@ -87,12 +86,12 @@ async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) 
         output::note("nothing was released");
         return Ok(Exit::SUCCESS);
     }
-    // Nobody can be asked by a key, so that there is no grace.
+    // The holder of a single key cannot be asked, so there is no grace period.
     let removed = lock.force_release(&holder).await?;
     print_outcome(lock.key(), if removed { Released::ByForce } else { Released::ByHolder }, arguments.format)
 }
 
-/// Names this process to the holder that it asks.
+/// Returns the name of this process for a release request.
 pub(crate) fn requester_name(command: &str) -> String {
     let us = HolderInfo::this_process();
     format!("leasehold {command} on {} pid {}", us.host, us.pid)
@@ -100,9 +99,9 @@ pub(crate) fn requester_name(command: &str) -> String {
 
 fn print_outcome(name: &str, outcome: Released, format: Format) -> CliResult {
     let (word, text) = match outcome {
-        Released::WasFree => ("was-free", "it had no holder"),
-        Released::ByHolder => ("by-holder", "it was released within the grace"),
-        Released::ByForce => ("by-force", "it was taken from its holder, which may have been at work"),
+        Released::WasFree => ("was-free", "the lock had no holder"),
+        Released::ByHolder => ("by-holder", "the lock was released within the grace period"),
+        Released::ByForce => ("by-force", "the lock was taken from its holder, which may still be working"),
     };
     if format.json {
         output::json(&json!({ "name": name, "released": word }))?;

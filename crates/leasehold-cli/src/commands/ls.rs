@@ -8,19 +8,19 @@ use crate::contender::RecipeArg;
 use crate::exit::{CliError, CliResult, Exit};
 use crate::output::{self, Format};
 
-/// List the names that somebody holds or waits for
+/// List the names that have a holder or a waiter
 ///
-/// Only those of the URL's namespace: other programs' locks, which the others
-/// find by --path and --layout, bear no mark by which they could be listed.
+/// Lists only the URL's namespace. Other programs' locks (--path and --layout) cannot be listed,
+/// because nothing marks them as locks.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// Only names that begin with this text
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Only those of one recipe
+    /// Only names of this recipe
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
-    /// Nobody knows which paths and keys are other programs' locks
+    /// Always refused: other programs' locks cannot be listed
     #[arg(long, hide = true, value_name = "LAYOUT")]
     layout: Option<String>,
     #[command(flatten)]
@@ -30,7 +30,7 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     if let Some(layout) = &arguments.layout {
         return Err(CliError::usage(format!(
-            "the locks of {layout:?} bear no mark by which they could be listed; ask for one: leasehold who --path \
+            "the locks of {layout:?} cannot be listed, as nothing marks them; query a single lock: leasehold who --path \
              PATH --layout {layout}"
         )));
     }

@@ -11,9 +11,9 @@ use crate::exit::{CliError, CliResult, EXIT_STATUS_HELP, Exit};
 use crate::output;
 
 const ENVIRONMENT: &str = "\
-LEASEHOLD_URL    the service, where --url does not name it
-LEASEHOLD_NAME   for the command that is run: the name of the lock
-LEASEHOLD_TOKEN  for the command that is run: its fencing token";
+LEASEHOLD_URL    the service, if --url is not given
+LEASEHOLD_NAME   set for the command: the name of the lock
+LEASEHOLD_TOKEN  set for the command: the fencing token";
 
 const EXAMPLES: &str = "\
 export LEASEHOLD_URL=etcd://127.0.0.1:2379/prod
@@ -54,7 +54,7 @@ fn page() -> io::Result<Vec<u8>> {
         man.render_synopsis_section(&mut sections)?;
         man.render_description_section(&mut sections)?;
         man.render_options_section(&mut sections)?;
-        // Sections of the page become parts of the subcommand's.
+        // Turn the sections into subsections of the subcommand.
         let sections = String::from_utf8_lossy(&sections).replace(".SH ", ".SS ");
         page.extend_from_slice(sections.as_bytes());
     }
@@ -65,12 +65,12 @@ fn page() -> io::Result<Vec<u8>> {
     Ok(page)
 }
 
-/// What the help says of them, without its own heading.
+/// Returns the exit status help without its heading.
 fn statuses() -> &'static str {
     EXIT_STATUS_HELP.split_once('\n').map_or(EXIT_STATUS_HELP, |(_, lines)| lines)
 }
 
-/// Lines that are set as they stand.
+/// Writes a section of preformatted lines.
 fn section(page: &mut Vec<u8>, title: &str, lines: &str) -> io::Result<()> {
     let mut roff = Roff::new();
     roff.control("SH", [title]).control("nf", []);

@@ -1,4 +1,4 @@
-//! The subcommands, a file each.
+//! The subcommands.
 
 pub(crate) mod ask;
 pub(crate) mod bench;

@@ -9,15 +9,15 @@ use crate::exit::{CliResult, Exit};
 use crate::lock_target::LockTarget;
 use crate::output::{self, Format, format_timestamp};
 
-/// Show who leads an election, now and from now on
+/// Show the leader of an election, and every change
 ///
-/// Prints the leader's value, and prints again whenever the leader or the value
-/// has changed; a line with a dash while nobody leads.
+/// Prints the leader's value now and whenever the leader or the value changes. Prints a dash if
+/// there is no leader.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Print who leads now, and end
+    /// Print the current leader, and exit
     #[arg(long)]
     once: bool,
     #[command(flatten)]
@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     if arguments.lock_target.is_single_key() {
-        return Err(arguments.lock_target.unsupported("a leader", "observe an election by its name"));
+        return Err(arguments.lock_target.unsupported("leader election", "observe an election by its name"));
     }
     let coordinator = connection.connect(None, None).await?;
     let election = arguments.lock_target.election(&coordinator)?;
@@ -47,7 +47,7 @@ fn print(name: &str, leader: Option<&Leader>, format: Format) -> Result<(), crat
         return output::json(&json!({ "name": name, "leader": leader.map(leader_json) }));
     }
     match leader {
-        // Others wrote it: it must not break the line.
+        // Another process wrote the value, so escape line breaks.
         Some(leader) => output::line(&String::from_utf8_lossy(leader.value()).escape_debug().to_string()),
         None => output::line("-"),
     }

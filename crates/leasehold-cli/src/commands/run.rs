@@ -17,44 +17,41 @@ use crate::supervise::{self, Limits, parse_duration};
 
 /// Run a command under a lock
 ///
-/// Waits for the lock NAME, runs the command, and releases the lock when the
-/// command has ended. Its exit status is this command's. Signals are passed on
-/// to it and to all that it has started.
+/// Waits for the lock NAME, runs the command, releases the lock, and exits with the command's
+/// status. Signals are forwarded to the command's process group.
 ///
-/// The command finds the fencing token in LEASEHOLD_TOKEN and the name in
-/// LEASEHOLD_NAME. Hand the token to whatever the lock protects, and let that
-/// reject lower ones: a machine that sleeps keeps a command from noticing that
-/// its lock was given away.
+/// The command gets the fencing token in LEASEHOLD_TOKEN and the name in LEASEHOLD_NAME. Pass the
+/// token to the protected resource, and make the resource reject lower tokens: on a suspended
+/// machine, a command cannot notice the loss of its lock.
 ///
-/// When the lock is lost, the command is ended and the exit status is 74. When
-/// this process is killed, the command is killed with it.
+/// If the lock is lost, the command is terminated and the exit status is 74. If this process is
+/// killed, the command is killed too.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Wait no longer than that for the lock, and for a service that is not
-    /// reached; without it, as long as the lock takes
+    /// Maximum time to wait for the lock, and for an unreachable service; by default the wait for
+    /// the lock is unlimited
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// Do not wait at all
     #[arg(long)]
     no_wait: bool,
-    /// How long the service keeps the lock of a process that it does not hear
-    /// of; without it the URL's, else 15s
+    /// Time until an unresponsive process loses the lock; defaults to the URL's TTL, or 15s
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// As a reader of the read/write lock NAME: readers hold it together.
-    /// A read/write lock and the lock of the same name are two locks
+    /// Acquire the read/write lock NAME as a reader, shared with other readers. The plain lock of
+    /// the same name is a separate lock
     #[arg(long, conflicts_with_all = ["exclusive", "permits"])]
     shared: bool,
-    /// As a writer of the read/write lock NAME
+    /// Acquire the read/write lock NAME as a writer
     #[arg(long, conflicts_with = "permits")]
     exclusive: bool,
-    /// Take K of the N permits of the semaphore NAME
+    /// Acquire K of the N permits of the semaphore NAME
     #[arg(long, value_name = "K/N", value_parser = parse_permits)]
     permits: Option<(u32, u32)>,
-    /// What others read beside the lock; without it, the command's name.
-    /// Another program's PATH has no room for it
+    /// Description shown with the lock; defaults to the command's name. Another program's layout
+    /// cannot store it
     #[arg(long, value_name = "TEXT", conflicts_with = "layout")]
     purpose: Option<String>,
     #[command(flatten)]
@@ -71,7 +68,7 @@ fn parse_permits(text: &str) -> Result<(u32, u32), String> {
     if (1..=limit).contains(&count) { Ok((count, limit)) } else { Err(wrong()) }
 }
 
-/// What others read of a command: the name of its program. Its arguments may hold secrets.
+/// Returns the default purpose: the program's name. The arguments may contain secrets.
 pub(crate) fn purpose_of(command: &[OsString]) -> String {
     let program = command.first().map(|program| Path::new(program).file_name().unwrap_or(program));
     program.map(|program| program.to_string_lossy().into_owned()).unwrap_or_default()

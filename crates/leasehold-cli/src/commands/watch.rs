@@ -15,18 +15,18 @@ use crate::lock_target::LockTarget;
 use crate::output::{self, Format, format_timestamp};
 use crate::status_line::truncate_to_width;
 
-/// How often the ages on the screen are counted on.
+/// Interval for updating the displayed ages.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Show a queue, and every change of it
+/// Show a queue and its changes
 ///
-/// On a terminal it is a live view, of as much as there is room for. Elsewhere
-/// it prints the queue anew after each change. It ends when it is interrupted.
+/// On a terminal, shows a live view that is cut to the window. Otherwise prints the queue after
+/// each change. Runs until interrupted.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Of which recipe
+    /// The recipe
     #[arg(long, value_enum, value_name = "RECIPE", default_value = "mutex")]
     recipe: RecipeArg,
     #[command(flatten)]
@@ -35,9 +35,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     if arguments.lock_target.is_single_key() {
-        return Err(arguments
-            .lock_target
-            .unsupported("a queue that tells of its changes", "look at it with who"));
+        return Err(arguments.lock_target.unsupported("watching", "use leasehold who"));
     }
     let coordinator = connection.connect(None, None).await?;
     let admin = arguments.lock_target.admin(&coordinator);
@@ -59,7 +57,6 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     }
 }
 
-/// Counts the ages on to now.
 fn update_ages(contenders: &mut [ContenderInfo]) {
     for details in contenders.iter_mut().filter_map(|contender| contender.details.as_mut()) {
         details.age = SystemTime::now().duration_since(details.since).unwrap_or_default();
@@ -71,21 +68,22 @@ fn render_queue(arguments: &Arguments, contenders: &[ContenderInfo]) -> String {
     if arguments.format.json {
         return format!("{}\n", contender::queue_json(kind, name, contenders));
     }
-    let body = if contenders.is_empty() { "nobody\n".to_owned() } else { contender::table(contenders) };
+    let body =
+        if contenders.is_empty() { "no holder or waiter\n".to_owned() } else { contender::table(contenders) };
     format!("{} {name:?} at {}\n{body}", kind.cli_name(), format_timestamp(SystemTime::now()))
 }
 
-/// A text in the place of the one before, as much of it as the terminal has room for.
+/// Returns output that replaces the screen with `text`, cut to the terminal's size.
 fn frame(text: &str, size: Option<Winsize>) -> String {
     let (rows, columns) = size.map_or((0, 0), |size| (usize::from(size.ws_row), size.ws_col));
     let mut lines: Vec<_> = text.lines().map(|line| truncate_to_width(line, columns)).collect();
-    // The last line is the cursor's.
+    // The last line is reserved for the cursor.
     if let Some(room) = rows.checked_sub(1).filter(|room| (1..lines.len()).contains(room)) {
         let hidden = lines.len() - room + 1;
         lines.truncate(room - 1);
         lines.push(format!("… and {hidden} more"));
     }
-    // From the corner on; each line up to its end, and all below the last.
+    // Start at the top left. Clear the rest of each line, then the rest of the screen.
     let lines: String = lines.iter().map(|line| format!("{line}\x1b[K\n")).collect();
     format!("\x1b[H{lines}\x1b[J")
 }

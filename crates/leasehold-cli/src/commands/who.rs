@@ -9,18 +9,17 @@ use crate::exit::{CliResult, Exit, NO_HOLDER};
 use crate::lock_target::LockTarget;
 use crate::output::{self, Format};
 
-/// Show who holds a name and who waits for it
+/// Show the holders and waiters of a name
 ///
-/// Prints the queue: host, process id, how long it has been there, mode, token
-/// and purpose of each, by its own account. The lock, the read/write lock, the
-/// semaphore and so on of one name are different things; those that have a
-/// queue are shown. A key of redis-py's tells its holder's token and when it
-/// expires, and no more. The exit status is 1 when nobody holds.
+/// Prints the queue: each contender's host, process id, age, mode, token and purpose, as stated by
+/// the contender. Each recipe (lock, read/write lock, semaphore and so on) has its own queue for a
+/// name. Empty queues are omitted. A redis-py key shows only the holder's token and the expiry. The
+/// exit status is 1 if there is no holder.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Only that of one recipe
+    /// Only the queue of this recipe
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
     #[command(flatten)]
@@ -35,13 +34,13 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     }
     let coordinator = connection.connect(None, None).await?;
     let (admin, name) = (arguments.lock_target.admin(&coordinator), arguments.lock_target.name_or_path());
-    let (mut nobody, mut is_held) = (true, false);
+    let (mut is_empty, mut is_held) = (true, false);
     for kind in arguments.lock_target.recipes(arguments.recipe) {
         let contenders = admin.contenders(kind.recipe(), name).await?;
         if contenders.is_empty() {
             continue;
         }
-        nobody = false;
+        is_empty = false;
         is_held |= contenders.iter().any(ContenderInfo::holds);
         if arguments.format.json {
             output::json(&contender::queue_json(kind, name, &contenders))?;
@@ -50,8 +49,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
             output::write(&contender::table(&contenders))?;
         }
     }
-    if nobody && !arguments.format.json {
-        output::line(&format!("nobody holds or waits for {name:?}"))?;
+    if is_empty && !arguments.format.json {
+        output::line(&format!("{name:?} has no holder or waiter"))?;
     }
     close_session(&coordinator).await;
     Ok(exit_for(is_held))
@@ -79,8 +78,10 @@ async fn show_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> 
                 summary(holder)
             ))?;
         }
-        None => output::line(&format!("nobody holds {:?}", lock.key()))?,
+        None => output::line(&format!("{:?} has no holder", lock.key()))?,
     }
-    output::line("a key does not tell who holds it, since when, or whether anybody waits")?;
+    output::line(
+        "a redis-py key does not record the holder's identity, the acquisition time or the waiters",
+    )?;
     Ok(exit_for(holder.is_some()))
 }

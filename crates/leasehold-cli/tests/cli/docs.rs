@@ -1,4 +1,4 @@
-//! Help, manual page and completions: each subcommand is there, in 80 columns, in a form that their readers take.
+//! Help, manual page and completions: completeness, valid syntax and a width of 80 columns.
 
 use std::process::Stdio;
 
@@ -62,7 +62,7 @@ async fn the_manual_page_renders_without_warnings_in_80_columns() {
         async move { input.write_all(page.as_bytes()).await.unwrap() },
         timeout(TEST_TIMEOUT, groff.wait_with_output())
     );
-    let set = set.expect("it ends").unwrap();
+    let set = set.expect("the process exits").unwrap();
     assert_eq!(text(&set.stderr), "");
     let shown = text(&set.stdout);
     assert_fits_80_columns("the page", &shown);
@@ -74,7 +74,7 @@ async fn the_manual_page_renders_without_warnings_in_80_columns() {
     }
 }
 
-/// Bash is there wherever the tests run; the others' scripts are read by nobody here.
+/// Only the Bash script is executed, because the remaining shells may not be installed.
 #[tokio::test(flavor = "multi_thread")]
 async fn completions_load_and_complete() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
@@ -83,7 +83,7 @@ async fn completions_load_and_complete() {
             assert!(script.contains(subcommand), "{shell}: {subcommand}");
         }
         for hidden in ["__leash", "__launch"] {
-            assert!(!script.contains(hidden), "{shell}: what is hidden is not completed");
+            assert!(!script.contains(hidden), "{shell}: internal arguments are not completed");
         }
     }
     let script = stdout_of(&["completions", "bash"]).await;
@@ -97,6 +97,6 @@ async fn completions_load_and_complete() {
         printf '%s\n' "${COMPREPLY[@]}""#;
     let mut bash = Command::new("bash");
     bash.args(["-c", &format!("{script}\n{ask}")]).stdin(Stdio::null()).kill_on_drop(true);
-    let message = timeout(TEST_TIMEOUT, bash.output()).await.expect("it ends").unwrap();
+    let message = timeout(TEST_TIMEOUT, bash.output()).await.expect("the process exits").unwrap();
     assert_eq!(text(&message.stdout), "force-release\nterm\nkill\nwarn\n", "{}", text(&message.stderr));
 }

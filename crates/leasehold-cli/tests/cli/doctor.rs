@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use crate::support::{TEST_TIMEOUT, output};
 
-/// What the doctor says, and its exit status.
+/// Returns the findings and the exit status.
 async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<i32>) {
     let mut arguments = vec!["doctor", "--json"];
     arguments.extend(more);
@@ -22,7 +22,7 @@ async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<i32>) {
     (findings, output.status.code())
 }
 
-/// The findings of one check, with this severity and these words.
+/// Counts the findings of `check` with this severity and these words.
 fn count(findings: &[Value], check: &str, severity: &str, words: &str) -> usize {
     let such = |finding: &&Value| {
         finding["check"] == check
@@ -32,13 +32,13 @@ fn count(findings: &[Value], check: &str, severity: &str, words: &str) -> usize 
     findings.iter().filter(such).count()
 }
 
-/// What a service that works has in any case.
+/// Asserts the findings common to every healthy service.
 fn assert_healthy(findings: &[Value], status: Option<i32>, server: &str) {
     assert_eq!(status, Some(0), "{findings:?}");
     assert_eq!(count(findings, "reach", "ok", "opens a session"), 1, "{findings:?}");
     assert_eq!(count(findings, "server", "ok", server), 1, "{findings:?}");
     assert_eq!(count(findings, "ttl", "ok", "15s"), 1, "{findings:?}");
-    // How long it takes is the machine's, and may be worth a warning.
+    // A slow machine may cause a latency warning.
     let locks = count(findings, "lock", "ok", "of 20") + count(findings, "lock", "warning", "of 20");
     assert_eq!(locks, 1, "{findings:?}");
 }
@@ -50,7 +50,7 @@ async fn reports_healthy_etcd_and_unreachable_member() {
     assert_healthy(&findings, status, &format!("{} is etcd 3.", server.endpoint()));
     assert_eq!(count(&findings, "server", "ok", "leader"), 1);
 
-    // Port 1 is nobody's.
+    // No server listens on port 1.
     let url = format!("etcd://{},127.0.0.1:1/doctor", server.endpoint());
     let (findings, status) = run_doctor(&url, &[]).await;
     assert_eq!(status, Some(70), "{findings:?}");
@@ -65,7 +65,7 @@ async fn reports_lost_etcd_quorum_and_unreachable_members() {
         format!("etcd://{}/doctor?connect_timeout=2s&request_timeout=2s", cluster.endpoints().join(","));
     cluster.node(1).kill().await;
     cluster.node(2).pause();
-    // The member that is left does not know at once that it has lost the others.
+    // The remaining member needs time to notice the lost majority.
     let findings = timeout(TEST_TIMEOUT, async {
         loop {
             let (findings, status) = run_doctor(&url, &[]).await;
@@ -103,7 +103,7 @@ async fn reports_healthy_zookeeper_and_capped_ttl() {
     assert_eq!(status, Some(0), "{findings:?}");
     assert_eq!(count(&findings, "server", "ok", &format!("{} is zookeeper 3.", server.endpoint())), 1);
     assert_eq!(count(&findings, "server", "ok", "standalone"), 1, "{findings:?}");
-    assert_eq!(count(&findings, "ttl", "note", "where 86400s was asked for"), 1, "{findings:?}");
+    assert_eq!(count(&findings, "ttl", "note", "the requested 86400s"), 1, "{findings:?}");
 }
 
 #[tokio::test]
@@ -145,7 +145,7 @@ async fn reports_unreachable_service_once_and_exits_69() {
     let (findings, status) = run_doctor("etcd://127.0.0.1:1", &[]).await;
     assert_eq!(status, Some(69), "{findings:?}");
     assert_eq!(count(&findings, "server", "problem", "127.0.0.1:1: "), 1, "{findings:?}");
-    assert_eq!(findings.len(), 1, "it is told once: {findings:?}");
+    assert_eq!(findings.len(), 1, "the problem is reported once: {findings:?}");
     let output = output("ectd://127.0.0.1:1", &["doctor"]).await;
     assert_eq!(output.status.code(), Some(64), "the command line is wrong, not the service");
 }

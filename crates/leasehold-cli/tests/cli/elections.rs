@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::support::{json_output, spawn_cli, status, wait_for_exit_code};
 
-/// Leaders without a command: each says what becomes of it, one in lines and the next in JSON.
+/// Leaders without a command print their events: the first as text, the second as JSON.
 async fn check_elections(url: &str) {
     let mut observer = spawn_cli(url, &["observe", "boss"]);
     observer.expect("-").await;
@@ -16,7 +16,7 @@ async fn check_elections(url: &str) {
     let leader = json_output(url, &["observe", "boss", "--once", "--json"]).await;
     assert_eq!((&leader["leader"]["value"], &leader["leader"]["token"]), (&"a:1".into(), &token.into()));
 
-    // A signal ends a leadership in order.
+    // A signal makes the leader resign.
     first.terminate();
     first.expect("resigned \"boss\"").await;
     assert_eq!(wait_for_exit_code(&mut first).await, Some(0));
@@ -24,7 +24,7 @@ async fn check_elections(url: &str) {
     assert_eq!((&leading["event"], &leading["name"]), (&"leading".into(), &"boss".into()));
     observer.expect("b:2").await;
 
-    // One that is taken away is told.
+    // A forced release is reported as a loss.
     let taken = ["force-release", "boss", "--recipe", "election", "--yes", "--grace", "0s"];
     assert_eq!(status(url, &taken).await, Some(0));
     let lost: Value = serde_json::from_str(&second.line().await.unwrap()).unwrap();
@@ -34,7 +34,7 @@ async fn check_elections(url: &str) {
     assert_eq!(wait_for_exit_code(&mut second).await, Some(74));
     observer.expect("-").await;
 
-    // One that is asked for is resigned.
+    // A release request makes the leader resign.
     let mut third = spawn_cli(url, &["elect", "boss", "--value", "d"]);
     observer.expect("d").await;
     assert_eq!(status(url, &["ask", "boss"]).await, Some(0));
@@ -42,7 +42,7 @@ async fn check_elections(url: &str) {
     assert_eq!(wait_for_exit_code(&mut third).await, Some(0));
     observer.expect("-").await;
 
-    // With a command, its status is ours, and the leadership is over with it.
+    // The leadership ends with the command, and the command's status is passed on.
     let command = ["--", "sh", "-c", "echo in $LEASEHOLD_NAME; read line; exit 4"];
     let mut led = spawn_cli(url, &[&["elect", "boss", "--value", "c"][..], &command].concat());
     assert_eq!(led.expect("in ").await, "boss");

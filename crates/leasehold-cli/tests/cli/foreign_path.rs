@@ -1,4 +1,4 @@
-//! `leasehold` at a path of another program's: `etcdctl lock` is on the other side.
+//! `leasehold` at a path shared with `etcdctl lock`.
 
 use std::process::{Output, Stdio};
 
@@ -13,7 +13,7 @@ const TARGET_ARGS: [&str; 4] = ["--path", "/app/lock", "--layout", "etcd-v3"];
 
 async fn run_to_end(mut command: Command) -> Output {
     command.stdin(Stdio::null()).kill_on_drop(true);
-    timeout(TEST_TIMEOUT, command.output()).await.expect("it ends").unwrap()
+    timeout(TEST_TIMEOUT, command.output()).await.expect("the process exits").unwrap()
 }
 
 fn leasehold(server: &EtcdServer, arguments: &[&str]) -> Command {
@@ -32,7 +32,7 @@ fn etcdctl(server: &EtcdServer, arguments: &[&str]) -> Command {
 #[tokio::test]
 async fn etcdctl_and_the_command_keep_each_other_out() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    // Ours inside theirs: it is taken, and somebody is there.
+    // While etcdctl holds the lock, `run` fails and the holder is listed.
     let script = format!(
         "{BINARY} run {place} --no-wait -- true; echo $?; {BINARY} who {place} --json",
         place = TARGET_ARGS.join(" ")
@@ -46,7 +46,7 @@ async fn etcdctl_and_the_command_keep_each_other_out() {
     assert_eq!(shown["queue"].as_array().map(Vec::len), Some(1), "{shown}");
     assert_eq!(shown["queue"][0]["holds"], true);
 
-    // Theirs while ours runs: it waits until that one has ended.
+    // While leasehold holds the lock, etcdctl waits.
     let mut holding = leasehold(
         &server,
         &[&["run"], &TARGET_ARGS[..], &["--", "sh", "-c", "echo in; read line; echo out"]].concat(),
@@ -69,10 +69,10 @@ async fn etcdctl_and_the_command_keep_each_other_out() {
     })
     .await
     .expect("etcdctl waits in the queue");
-    assert!(waiting.try_wait().unwrap().is_none(), "it waits");
+    assert!(waiting.try_wait().unwrap().is_none(), "etcdctl waits");
     holding.send("go on").await;
     holding.expect("out").await;
-    let theirs = timeout(TEST_TIMEOUT, waiting.wait_with_output()).await.expect("it gets its turn").unwrap();
+    let theirs = timeout(TEST_TIMEOUT, waiting.wait_with_output()).await.expect("etcdctl acquires").unwrap();
     assert_eq!(String::from_utf8_lossy(&theirs.stdout).trim(), "theirs");
     assert_eq!(timeout(TEST_TIMEOUT, holding.wait()).await.unwrap().code(), Some(0));
 }

@@ -1,4 +1,4 @@
-//! What becomes of the command when the lock is lost or held for too long, and the locks that several have together.
+//! Termination of the command after a loss or `--max-hold`, and locks with several holders.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -15,10 +15,10 @@ use crate::support::{
     wait_until_exited, wait_until_queued,
 };
 
-/// A command that says when it is asked to end, and goes on.
+/// A script that prints `asked` on SIGTERM and continues.
 const IGNORE_SIGTERM_SCRIPT: &str = "trap 'echo asked' TERM; echo pid $$; while :; do sleep 0.05; done";
 
-/// Starts the stubborn command; its process id.
+/// Runs the script under a lock. Also returns the script's process id.
 async fn spawn_ignoring_sigterm(url: &str, name: &str, more: &[&str]) -> (Worker, u32) {
     let mut worker =
         spawn_cli(url, &[&["run", name], more, &["--", "sh", "-c", IGNORE_SIGTERM_SCRIPT]].concat());
@@ -26,7 +26,6 @@ async fn spawn_ignoring_sigterm(url: &str, name: &str, more: &[&str]) -> (Worker
     (worker, pid)
 }
 
-/// The rest of what it says.
 async fn remaining_lines(worker: &mut Worker) -> Vec<String> {
     let mut lines = Vec::new();
     while let Some(line) = worker.line().await {
@@ -45,7 +44,7 @@ async fn on_lost_option_terminates_kills_or_warns() {
     let url = &format!("redis://{}/limits", server.endpoint());
     let grace = Duration::from_millis(500);
 
-    // Asked first, and killed when the grace is over.
+    // SIGTERM first, then SIGKILL after the grace period.
     let (mut run, child) = spawn_ignoring_sigterm(url, "term", &["--grace", "500ms"]).await;
     let lost = Instant::now();
     assert_eq!(status(url, &["force-release", "term", "--yes", "--grace", "0s"]).await, Some(0));
@@ -55,14 +54,14 @@ async fn on_lost_option_terminates_kills_or_warns() {
     assert!(said.iter().any(|line| line.contains("\"term\" was lost")), "{said:?}");
     wait_until_exited(child).await;
 
-    // Killed at once, whatever the grace.
+    // SIGKILL at once, despite the grace period.
     let (mut run, child) = spawn_ignoring_sigterm(url, "kill", &["--on-lost", "kill", "--grace", "1h"]).await;
     assert_eq!(status(url, &["force-release", "kill", "--yes", "--grace", "0s"]).await, Some(0));
     let said = remaining_lines(&mut run).await;
     assert_eq!((wait_for_exit_code(&mut run).await, count_sigterms(&said)), (Some(74), 0), "{said:?}");
     wait_until_exited(child).await;
 
-    // Told to people, and no more: others have the lock while it goes on, and its status is ours.
+    // Only a warning: the command continues without the lock, and its status is passed on.
     let command = ["--", "sh", "-c", "echo pid $$; read line; exit 7"];
     let mut run = spawn_cli(url, &[&["run", "warn", "--on-lost", "warn"][..], &command].concat());
     let child = run.expect("pid ").await.parse().unwrap();
@@ -78,15 +77,15 @@ async fn on_lost_option_terminates_kills_or_warns() {
 async fn on_asked_option_sends_sigterm_or_ignores_the_request() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
-    assert_eq!(status(url, &["ask", "term"]).await, Some(1), "nobody holds it");
+    assert_eq!(status(url, &["ask", "term"]).await, Some(1), "there is no holder");
 
-    // The command may end its work.
+    // The command may finish its work.
     let command = "trap 'echo asked; read line; exit 7' TERM; echo pid $$; while :; do sleep 0.05; done";
     let mut run = spawn_cli(url, &["run", "term", "--", "sh", "-c", command]);
     run.expect("pid ").await;
     assert_eq!(json_output(url, &["ask", "term", "--json"]).await["asked"], 1);
     run.expect("asked").await;
-    assert_eq!(status(url, &["run", "term", "--no-wait", "--", "true"]).await, Some(75), "it is still held");
+    assert_eq!(status(url, &["run", "term", "--no-wait", "--", "true"]).await, Some(75), "still held");
     run.send("end").await;
     assert_eq!(wait_for_exit_code(&mut run).await, Some(7));
 
@@ -112,10 +111,10 @@ async fn max_hold_terminates_the_command_and_releases_the_lock() {
     assert!(begun.elapsed() >= Duration::from_millis(500), "{:?}", begun.elapsed());
     assert!(said.iter().any(|line| line.contains("held for 300ms")), "{said:?}");
     wait_until_exited(child).await;
-    assert_eq!(status(url, &["run", "long", "--no-wait", "--", "true"]).await, Some(0), "it was released");
-    // Who ends in time is not ended.
+    assert_eq!(status(url, &["run", "long", "--no-wait", "--", "true"]).await, Some(0), "released");
+    // A command that exits in time is not terminated.
     assert_eq!(status(url, &["run", "long", "--max-hold", "1h", "--", "sh", "-c", "exit 3"]).await, Some(3));
-    // No clock reaches these.
+    // These durations overflow the clock.
     let far = ["--max-hold", "500000000000y", "--grace", "500000000000y", "--wait", "500000000000y"];
     assert_eq!(status(url, &[&["run", "long"], &far[..], &["--", "true"]].concat()).await, Some(0));
 }
@@ -133,7 +132,7 @@ async fn readers_hold_together_and_a_writer_alone() {
     let who = json_output(url, &["who", "table", "--recipe", "rw-lock", "--json"]).await;
     let modes: Vec<&Value> = who["queue"].as_array().unwrap().iter().map(|entry| &entry["mode"]).collect();
     assert_eq!(modes, ["shared", "shared"], "{who}");
-    // Another lock than the mutex of that name.
+    // The mutex of the same name is a separate lock.
     assert_eq!(status(url, &["run", "table", "--no-wait", "--", "true"]).await, Some(0));
     one.kill().await;
     two.terminate();
@@ -167,7 +166,7 @@ async fn permits_are_shared_and_a_differing_limit_is_refused() {
     assert_eq!(now("3/3").await.status.code(), Some(0));
 }
 
-/// Killed before the watchdog knew of the command, or with it: the kernel ends the command.
+/// The kernel kills the command if the watchdog is dead or does not know the command yet.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn command_dies_with_leasehold_even_without_the_watchdog() {
@@ -175,18 +174,18 @@ async fn command_dies_with_leasehold_even_without_the_watchdog() {
     let url = &format!("redis://{}/limits", server.endpoint());
     let (mut run, child) = spawn_holder(url, "a", &[]).await;
     let words = |pid: u32| fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    assert!(words(child).starts_with("sh\0"), "it has become the command: {:?}", words(child));
-    let us = run.pid().expect("it runs");
+    assert!(words(child).starts_with("sh\0"), "the launcher has become the command: {:?}", words(child));
+    let us = run.pid().expect("the process runs");
     let children = fs::read_to_string(format!("/proc/{us}/task/{us}/children")).expect("Linux has it");
     let children = children.split_whitespace().map(|pid| pid.parse().expect("a number"));
-    let leash = children.into_iter().find(|pid| words(*pid).contains("__leash")).expect("a leash");
+    let leash = children.into_iter().find(|pid| words(*pid).contains("__leash")).expect("a watchdog");
     let killed = Pid::from_raw(i32::try_from(leash).expect("small")).expect("not zero");
-    kill_process(killed, Signal::KILL).expect("it runs");
+    kill_process(killed, Signal::KILL).expect("the process runs");
     wait_until_exited(leash).await;
     assert!(is_running(child));
     run.kill().await;
     wait_until_exited(child).await;
-    // At the first word that it says.
+    // Kill leasehold right after the command's first output.
     for round in 0..10 {
         let (mut run, child) = spawn_holder(url, &format!("round {round}"), &[]).await;
         run.kill().await;
@@ -194,7 +193,7 @@ async fn command_dies_with_leasehold_even_without_the_watchdog() {
     }
 }
 
-/// As sudo does: the command runs as root, and leasehold does not.
+/// As with sudo, the command runs as root and leasehold does not.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_of_another_user_is_waited_for() {
@@ -209,7 +208,7 @@ async fn a_command_of_another_user_is_waited_for() {
         copy
     };
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    // It becomes root, whoever starts it.
+    // The copy of setpriv is setuid root.
     let (leasehold, as_root) = (copy(BINARY, 0o755), copy("/usr/bin/setpriv", 0o4755));
     let mut run = tokio::process::Command::new(leasehold);
     run.args(["run", "a", "--max-hold", "1s", "--grace", "100ms", "--"]).arg(as_root);

@@ -1,4 +1,4 @@
-//! What is said when nothing can be done: the cause, once, and what helps.
+//! Error messages: each states the cause once, and a remedy.
 
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 
@@ -37,8 +37,8 @@ async fn an_error_is_one_line_with_cause_and_remedy() {
         (run(&format!("redis://app:wrong@{at}")), 77, "WRONGPASS", &at),
         (run(&format!("redis://reader:pw@{at}/team")), 77, "NOPERM", "+@scripting"),
         (run(&format!("redis://app:pw@{at}/other")), 77, "NOPERM", "~{other}:*"),
-        (run(&format!("redis+cluster://{at}")), 64, "no node of a cluster", &at),
-        (run(&format!("redis+sentinel://{at}/main")), 64, "no sentinel", "26379"),
+        (run(&format!("redis+cluster://{at}")), 64, "not a cluster node", &at),
+        (run(&format!("redis+sentinel://{at}/main")), 64, "not a sentinel", "26379"),
         (call(&["run"]), 64, "<NAME>", "leasehold run --help"),
         (call(&["run", "x", "echo", "hi"]), 64, "--", "leasehold run NAME -- echo"),
         (call(&["run", "x", "--wait", "5", "--", "true"]), 64, "'5'", "30s"),

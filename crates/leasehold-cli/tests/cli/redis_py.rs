@@ -1,4 +1,4 @@
-//! `leasehold` at a key that is shared with redis-py: a program in Python is on the other side.
+//! `leasehold` at a key shared with a Python program that uses redis-py.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -16,12 +16,12 @@ const TARGET_ARGS: [&str; 4] = ["--path", "reports:nightly", "--layout", "redis-
 
 const KEY: &str = TARGET_ARGS[1];
 
-/// The arguments with the place after the subcommand.
+/// Inserts the target after the subcommand.
 fn args_with_target<'a>(subcommand: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     [&[subcommand], &TARGET_ARGS[..], more].concat()
 }
 
-/// A program in Python, that is connected.
+/// Starts the Python worker and waits until it is connected.
 async fn python(server: &RedisServer) -> Worker {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let made = Command::new(root.join("ci/python-venv.sh")).stderr(Stdio::inherit()).output();
@@ -37,7 +37,7 @@ async fn python(server: &RedisServer) -> Worker {
 
 async fn request(python: &mut Worker, line: &str) -> String {
     python.send(line).await;
-    python.line().await.expect("it has ended")
+    python.line().await.expect("the Python worker replies")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,7 +50,7 @@ async fn python_and_the_command_keep_each_other_out() {
     let url = &format!("redis://{}/namespace", server.endpoint());
     let mut python = python(&server).await;
 
-    // Theirs: ours waits in vain, and sees what the key tells.
+    // While Python holds the lock, leasehold cannot acquire, and shows the key's content.
     assert_eq!(request(&mut python, &format!("acquire {KEY} 30 0")).await, "got");
     assert_eq!(
         output(url, &args_with_target("run", &["--no-wait", "--", "true"])).await.status.code(),
@@ -65,10 +65,10 @@ async fn python_and_the_command_keep_each_other_out() {
     assert_eq!((&who["queue"][0]["owner"], &who["queue"][0]["holds"]), (&value.clone().into(), &true.into()));
     assert!(who["queue"][0]["expires_in_seconds"].as_f64().is_some_and(|left| (1.0..=30.0).contains(&left)));
     let who = text(&output(url, &args_with_target("who", &[])).await.stdout);
-    assert!(who.contains(&value) && who.contains("does not tell"), "{who}");
+    assert!(who.contains(&value) && who.contains("does not record"), "{who}");
     assert_eq!(request(&mut python, "release").await, "released");
 
-    // Ours: theirs waits, for longer than our TTL.
+    // While leasehold holds the lock, Python waits, even beyond the TTL.
     let child = ours.expect("pid ").await.parse().unwrap();
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 3")).await, "busy");
     ours.send("end").await;
@@ -76,7 +76,7 @@ async fn python_and_the_command_keep_each_other_out() {
     assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "got");
     wait_until_exited(child).await;
 
-    // Theirs is taken away, and nobody else's is.
+    // A forced release removes Python's lock. The second attempt finds the key free.
     let forced = json_output(url, &args_with_target("force-release", &["--yes", "--json"])).await;
     assert_eq!(forced["released"], "by-force");
     assert_eq!(request(&mut python, "release").await, "not owned");
@@ -91,13 +91,13 @@ async fn a_key_is_kept_lost_and_given_up() {
     let url = &format!("redis://{}/3?ttl=2s", server.endpoint());
     let hold = ["--", "sh", "-c", "echo pid $$; sleep 60; true"];
 
-    // There is no token, also where that of a lock around it stands in the environment.
+    // `LEASEHOLD_TOKEN` is unset, even if an outer lock has set it.
     let shown = ["--", "sh", "-c", "echo $LEASEHOLD_NAME-${LEASEHOLD_TOKEN-none}"];
     let mut inner = command(url, &args_with_target("run", &shown));
     inner.env("LEASEHOLD_TOKEN", "an outer one");
     assert_eq!(text(&inner.output().await.unwrap().stdout).trim(), format!("{KEY}-none"));
 
-    // Removed: noticed at the next renewal.
+    // The holder notices a deleted key at the next renewal.
     let mut lost = spawn_cli(url, &args_with_target("run", &hold));
     let child = lost.expect("pid ").await.parse().unwrap();
     let forced = json_output(url, &args_with_target("force-release", &["--yes", "--json"])).await;
@@ -106,7 +106,7 @@ async fn a_key_is_kept_lost_and_given_up() {
     assert_eq!(wait_for_exit_code(&mut lost).await, Some(74));
     wait_until_exited(child).await;
 
-    // Killed: free within the TTL, and the command is gone at once.
+    // SIGKILL: the command dies at once, and the lock is free within the TTL.
     let mut killed = spawn_cli(url, &args_with_target("run", &hold));
     let child = killed.expect("pid ").await.parse().unwrap();
     let mut next = spawn_cli(url, &args_with_target("run", &["--", "echo", "in"]));
@@ -117,7 +117,7 @@ async fn a_key_is_kept_lost_and_given_up() {
     assert!(since.elapsed() < Duration::from_millis(3500), "{:?}", since.elapsed());
     assert_eq!(wait_for_exit_code(&mut next).await, Some(0));
 
-    // Stopped beyond the TTL: it has lost the key, and ends the command.
+    // Stopped beyond the TTL: leasehold loses the key and terminates the command.
     let mut stopped = spawn_cli(url, &args_with_target("run", &hold));
     let child = stopped.expect("pid ").await.parse().unwrap();
     stopped.pause();
@@ -128,12 +128,12 @@ async fn a_key_is_kept_lost_and_given_up() {
     stopped.resume();
     assert_eq!(wait_for_exit_code(&mut stopped).await, Some(74));
     wait_until_exited(child).await;
-    // Nobody is left, in that database and in no other.
+    // No key remains in any database.
     assert_eq!(server.command(&["DBSIZE"]).await.text(), "0");
     let kept = server.command(&["INFO", "keyspace"]).await.text();
     assert!(!kept.contains("keys="), "{kept}");
     let free = output(url, &args_with_target("who", &[])).await;
-    assert_eq!((free.status.code(), text(&free.stdout).contains("nobody holds")), (Some(1), true));
+    assert_eq!((free.status.code(), text(&free.stdout).contains("no holder")), (Some(1), true));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! Services that have to be convinced, by the command: passwords that stand elsewhere, certificates, and what is told where they are wrong.
+//! Passwords from files and variables, certificates, and their error messages.
 
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ServerT
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// Longer than anything that is waited for here takes.
+/// Longer than any expected wait in this file.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn output(url: &str, arguments: &[&str]) -> Output {
@@ -18,7 +18,7 @@ async fn output(url: &str, arguments: &[&str]) -> Output {
         .env("APP_PASSWORD", "hunter2-of-the-command")
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    timeout(TEST_TIMEOUT, command.output()).await.expect("it ends").unwrap()
+    timeout(TEST_TIMEOUT, command.output()).await.expect("the process exits").unwrap()
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -34,7 +34,7 @@ async fn a_password_is_in_no_process_list() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("password");
     std::fs::write(&file, "hunter2-of-the-command\n").unwrap();
-    // What all processes were started with, as everybody on the machine sees it.
+    // Prints the command lines of all processes, which every user can read.
     let list = "cat /proc/[0-9]*/cmdline | tr '\\0' ' '";
     for option in ["password_env=APP_PASSWORD".to_owned(), format!("password_file={}", file.display())] {
         let url = format!("redis://app@{}?{option}", server.endpoint());

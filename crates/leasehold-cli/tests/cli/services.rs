@@ -1,4 +1,4 @@
-//! What is the same over every service: turns, deaths, losses, signals.
+//! Behaviour common to all services: exclusion, killed holders, lost locks and signals.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -12,13 +12,13 @@ use crate::support::{
     wait_until_exited, wait_until_queued,
 };
 
-/// What the holders ask for that are killed and stopped.
+/// The TTL of the holders that are killed or stopped.
 const TTL: Duration = Duration::from_secs(2);
 
-/// By when after the TTL another has what a killed one held: the services look for the dead in steps.
+/// Extra time after the TTL for a takeover. The services check for expiry only periodically.
 const SLACK: Duration = Duration::from_millis(2500);
 
-/// Two that run at once would find each other's directory.
+/// If two commands overlap, `mkdir` fails.
 async fn check_mutual_exclusion(url: &str, directory: &Path) {
     let inside = directory.join("inside");
     let script = format!("mkdir {0} && date && sleep 0.3 && rmdir {0}", inside.display());
@@ -34,7 +34,6 @@ async fn check_mutual_exclusion(url: &str, directory: &Path) {
     }
 }
 
-/// What is the same over every service.
 async fn check_common_behaviour(url: &str) {
     let directory = tempfile::tempdir().unwrap();
     check_mutual_exclusion(url, directory.path()).await;
@@ -58,18 +57,18 @@ async fn check_common_behaviour(url: &str) {
     let names = text(&output(url, &["ls", "ta"]).await.stdout);
     assert!(names.contains("mutex") && names.contains("taken"), "{names}");
 
-    // Killed: the command goes with it at once, and the lock is free within the TTL.
+    // SIGKILL: the command dies at once, and the lock is free within the TTL.
     let mut next = spawn_cli(url, &["run", "taken", "--", "echo", "in"]);
     wait_until_queued(url, "taken", 2).await;
     first.kill().await;
     let killed = Instant::now();
     wait_until_exited(child).await;
-    assert!(killed.elapsed() < TTL, "it is not the TTL that ends the command: {:?}", killed.elapsed());
+    assert!(killed.elapsed() < TTL, "the command dies before the TTL: {:?}", killed.elapsed());
     next.expect("in").await;
     assert!(killed.elapsed() < TTL + SLACK, "{:?}", killed.elapsed());
     assert_eq!(wait_for_exit_code(&mut next).await, Some(0));
 
-    // Stopped beyond the TTL: others get the lock, and it hears of that when it goes on.
+    // Stopped beyond the TTL: the lock passes on, and the old holder notices after SIGCONT.
     let (mut stopped, child) = spawn_holder(url, "stopped", &["--ttl", "2s", "--grace", "1s"]).await;
     stopped.pause();
     assert_eq!(status(url, &["run", "stopped", "--wait", "25s", "--", "true"]).await, Some(0));
@@ -77,7 +76,7 @@ async fn check_common_behaviour(url: &str) {
     assert_eq!(wait_for_exit_code(&mut stopped).await, Some(74));
     wait_until_exited(child).await;
 
-    // Asked for: the command is sent SIGTERM, and nothing is taken from it.
+    // Release request: the command gets SIGTERM, and no force is needed.
     let (mut asked, child) = spawn_holder(url, "asked", &[]).await;
     let released = json_output(url, &["force-release", "asked", "--yes", "--grace", "1h", "--json"]).await;
     assert_eq!(released["released"], "by-holder");
@@ -91,7 +90,7 @@ async fn check_common_behaviour(url: &str) {
     assert_eq!(wait_for_exit_code(&mut broken).await, Some(74));
     wait_until_exited(child).await;
 
-    // A signal is passed on, once, to all that the command has started; who was ended by it ends us by it.
+    // A signal is forwarded once to the command's group. leasehold then dies by the same signal.
     let (mut message, child) = spawn_holder(url, "told", &[]).await;
     message.terminate();
     let ended = timeout(TEST_TIMEOUT, message.wait()).await.unwrap();
@@ -106,8 +105,8 @@ async fn check_common_behaviour(url: &str) {
     let led =
         output(url, &["elect", "boss", "--value", "a:1", "--", BINARY, "observe", "boss", "--once"]).await;
     assert_eq!(text(&led.stdout).trim(), "a:1", "{}", text(&led.stderr));
-    let nobody = json_output(url, &["observe", "boss", "--once", "--json"]).await;
-    assert_eq!(nobody["leader"], serde_json::Value::Null);
+    let vacant = json_output(url, &["observe", "boss", "--once", "--json"]).await;
+    assert_eq!(vacant["leader"], serde_json::Value::Null);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,7 +127,7 @@ async fn over_redis() {
     check_common_behaviour(&format!("redis://{}/cli", server.endpoint())).await;
 }
 
-/// The time that is given covers an outage of the service too.
+/// `--wait` also covers an outage of the service.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_that_comes_back_is_waited_for() {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -137,7 +136,7 @@ async fn a_service_that_comes_back_is_waited_for() {
     assert_eq!(status(&url, &["run", "a", "--", "true"]).await, Some(69));
     assert_eq!(status(&url, &["run", "a", "--wait", "1s", "--", "true"]).await, Some(69));
     let mut waiting = spawn_cli(&url, &["run", "a", "--wait", "10m", "--", "true"]);
-    // It has been refused by then.
+    // Let the first connection attempt fail.
     tokio::time::sleep(Duration::from_secs(1)).await;
     server.restart().await;
     assert_eq!(wait_for_exit_code(&mut waiting).await, Some(0));

@@ -1,4 +1,4 @@
-//! What the tests share: runs of the command, and looks at what it has started.
+//! Helpers to run `leasehold` and inspect its child processes.
 
 use std::fs;
 use std::process::{Output, Stdio};
@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_leasehold");
 
-/// Longer than anything that is waited for here takes.
+/// Longer than any expected wait in these tests.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The command without anything that it could read.
+/// Returns the command with an empty stdin.
 pub(crate) fn command(url: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
     command.args(arguments).env("LEASEHOLD_URL", url).stdin(Stdio::null()).kill_on_drop(true);
@@ -36,21 +36,21 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// The one document that it prints.
+/// Runs the command and parses its output as a single JSON document.
 pub(crate) async fn json_output(url: &str, arguments: &[&str]) -> Value {
     let output = output(url, arguments).await;
     assert_eq!(output.status.code(), Some(0), "{arguments:?}: {}", text(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// A run that is talked to; its two outputs are one.
+/// Starts an interactive run, with stderr merged into stdout.
 pub(crate) fn spawn_cli(url: &str, arguments: &[&str]) -> Worker {
     let mut command = Command::new("sh");
     command.args(["-c", r#"exec "$0" "$@" 2>&1"#, BINARY]).args(arguments).env("LEASEHOLD_URL", url);
     Worker::spawn(command)
 }
 
-/// Starts a holder that says when its command runs, and the process id of that.
+/// Starts a holder and waits until its command runs. Also returns the command's process id.
 pub(crate) async fn spawn_holder(url: &str, name: &str, more: &[&str]) -> (Worker, u32) {
     let command = ["--", "sh", "-c", "echo pid $$; sleep 60; true"];
     let mut worker = spawn_cli(url, &[&["run", name], more, &command].concat());
@@ -58,12 +58,11 @@ pub(crate) async fn spawn_holder(url: &str, name: &str, more: &[&str]) -> (Worke
     (worker, pid)
 }
 
-/// How it ends.
 pub(crate) async fn wait_for_exit_code(worker: &mut Worker) -> Option<i32> {
-    timeout(TEST_TIMEOUT, worker.wait()).await.expect("it ends").code()
+    timeout(TEST_TIMEOUT, worker.wait()).await.expect("the process exits").code()
 }
 
-/// Whether a process is there and has not ended.
+/// Returns `true` if the process exists and has not exited.
 pub(crate) fn is_running(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
@@ -72,12 +71,12 @@ pub(crate) fn is_running(pid: u32) -> bool {
 pub(crate) async fn wait_until_exited(pid: u32) {
     let deadline = Instant::now() + TEST_TIMEOUT;
     while is_running(pid) {
-        assert!(Instant::now() < deadline, "process {pid} goes on");
+        assert!(Instant::now() < deadline, "process {pid} is still running");
         sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// Waits until so many are in the queue of that mutex.
+/// Waits until the mutex has `count` contenders.
 pub(crate) async fn wait_until_queued(url: &str, name: &str, count: usize) {
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
@@ -86,6 +85,6 @@ pub(crate) async fn wait_until_queued(url: &str, name: &str, count: usize) {
         if queue["queue"].as_array().map_or(0, Vec::len) == count {
             return;
         }
-        assert!(Instant::now() < deadline, "{count} are never in the queue: {queue}");
+        assert!(Instant::now() < deadline, "the queue never has {count} entries: {queue}");
     }
 }

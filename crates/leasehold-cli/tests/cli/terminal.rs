@@ -1,5 +1,5 @@
-//! The command on a terminal: Ctrl-C, Ctrl-Z and `fg` while it waits and while it runs something, in a shell, a script and a pipeline; what is
-//! shown meanwhile, and what is asked.
+//! Terminal behaviour: progress, prompts, and Ctrl-C, Ctrl-Z and `fg` in a shell, a script and a
+//! pipeline.
 
 use std::os::unix::process::ExitStatusExt;
 
@@ -16,16 +16,16 @@ async fn server() -> (RedisServer, String) {
     (server, url)
 }
 
-/// A command that says this and stays. It is one process when it says so: a shell that is about to start another may lose a signal (dash
-/// 0.5.12 does).
+/// Returns a command that prints `word` and sleeps in a single process. A shell about to start a
+/// child may lose a signal (dash 0.5.12 does).
 fn print_and_sleep_command(word: &str) -> String {
     format!(r#"perl -e "print STDERR qq({word}\n); sleep 60""#)
 }
 
-/// A command that says which process it is, reads a line and says that.
+/// A command that prints its process id, then reads and prints a line.
 const READER: &str = r#"sh -c 'echo has-$$-; read line; echo got-$line'"#;
 
-/// Waits until it reads.
+/// Waits until `READER` reads from the terminal.
 fn wait_for_reader(shell: &mut Shell) {
     shell.expect("has-");
     let process = shell.expect("-").parse().expect("a process id");
@@ -48,10 +48,10 @@ async fn ctrl_c_reaches_the_command_once_and_its_status_is_ours() {
     shell.expect("has-2");
     shell.interrupt();
     assert_eq!(shell.status().0, 130);
-    assert!(text(&output(&url, &["who", "a"]).await.stdout).contains("nobody"));
+    assert!(text(&output(&url, &["who", "a"]).await.stdout).contains("no holder or waiter"));
 }
 
-/// A loop that Ctrl-C ends, as it would without us.
+/// Checks that Ctrl-C ends a shell loop, as without leasehold.
 async fn check_ctrl_c_ends_loop(start: &str, end: &str) {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
@@ -61,7 +61,7 @@ async fn check_ctrl_c_ends_loop(start: &str, end: &str) {
     shell.expect("round-1");
     let before = shell.interrupt();
     assert_eq!((shell.status().0, before.contains("round-2")), (130, false), "{before}");
-    assert!(text(&output(&url, &["who", "a"]).await.stdout).contains("nobody"));
+    assert!(text(&output(&url, &["who", "a"]).await.stdout).contains("no holder or waiter"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -79,7 +79,7 @@ async fn ctrl_c_ends_a_loop_in_a_script_of_sh() {
     check_ctrl_c_ends_loop("sh -c '", "'").await;
 }
 
-/// Ctrl-Z stops it and all around it, `fg` has it all go on, and it reads from the terminal after that.
+/// Checks that Ctrl-Z stops the whole job, and the command can read the terminal after `fg`.
 fn check_stop_and_resume(shell: &mut Shell, line: &str) {
     shell.type_line(line);
     wait_for_reader(shell);
@@ -131,12 +131,12 @@ async fn a_command_stopped_beyond_the_ttl_is_terminated_on_fg() {
 async fn a_pipeline_shares_the_terminal() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
-    // The command reads what is typed although it is not alone.
+    // The command reads the terminal from within a pipeline.
     shell.type_line(&format!("leasehold run a -- {READER} | sed s/got/heard/"));
     shell.expect("has-");
     shell.type_line("word");
     shell.expect("heard-word");
-    // And so does the other while the command runs.
+    // So does the pipeline's second process while the command runs.
     let other = "sh -c 'head -1; read answer </dev/tty; echo answered-$answer'";
     shell.type_line(&format!(
         "leasehold run a -- sh -c 'echo has-$((1+1)); sleep 2' | {other}; echo after-$((1+1))"
@@ -145,7 +145,7 @@ async fn a_pipeline_shares_the_terminal() {
     shell.type_line("yes");
     shell.expect("answered-yes");
     shell.expect("after-2");
-    // Ctrl-C is for all.
+    // Ctrl-C reaches the whole pipeline.
     shell.type_line(&format!("leasehold run a -- {} | cat", print_and_sleep_command("has-2")));
     shell.expect("has-2");
     shell.interrupt();
@@ -158,7 +158,7 @@ async fn a_shell_below_the_lock_has_jobs_of_its_own() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
     shell.type_line("leasehold run a -- bash --norc --noediting -i");
-    // It tells of itself, so that it is what has the terminal by then.
+    // Once the inner job prints, it has the terminal.
     shell.type_line("sh -c 'echo inner-$LEASEHOLD_NAME; read line; echo got-$line'");
     shell.expect("inner-a");
     shell.type_text(CTRL_Z);
@@ -180,7 +180,7 @@ async fn a_background_command_stops_on_terminal_read_until_fg() {
     first.terminate();
     wait_for_exit_code(&mut first).await;
     let before = shell.expect("has-");
-    assert!(!before.contains("waiting for"), "nothing is written into what others type: {before}");
+    assert!(!before.contains("waiting for"), "a background job shows no progress: {before}");
     shell.expect("Stopped");
     shell.expect("waited-2");
     shell.type_line("fg");
@@ -203,7 +203,7 @@ async fn waiting_is_shown_and_can_be_stopped_and_ended() {
     shell.expect(&line);
     shell.type_text(CTRL_Z);
     let before = shell.expect("Stopped");
-    assert!(before.contains("\r\x1b[K"), "the line is taken away first: {before:?}");
+    assert!(before.contains("\r\x1b[K"), "the line is cleared first: {before:?}");
     shell.type_line("fg");
     shell.expect(&line);
     let before = shell.interrupt();
@@ -222,7 +222,7 @@ async fn waiting_is_shown_and_can_be_stopped_and_ended() {
     let before = shell.expect("has-2");
     assert!(before.ends_with("\r\x1b[K"), "the line is gone when the command begins: {before:?}");
     assert_eq!(shell.status().0, 0);
-    // Where nobody looks, nothing is shown.
+    // No progress is shown without a terminal.
     let (mut first, _) = spawn_holder(&url, "a", &[]).await;
     shell.type_line("leasehold run a --wait 1500ms -- true 2>&1 | sed s/^/piped:/; echo over-$((1+1))");
     let before = shell.expect("over-2");
@@ -257,7 +257,7 @@ async fn force_release_prompts_for_confirmation() {
     }
     assert_eq!(first.wait().await.signal(), Some(15));
     wait_until_exited(child).await;
-    // Where the question would not be seen, it is not asked.
+    // There is no prompt if stderr is not a terminal.
     shell.type_line("leasehold force-release a 2>/dev/null");
     assert_eq!(shell.status().0, 64);
 }
@@ -267,20 +267,20 @@ async fn a_queue_is_watched_live() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
     shell.type_line("leasehold watch a");
-    shell.expect("nobody");
+    shell.expect("no holder or waiter");
     let (mut first, _) = spawn_holder(&url, "a", &["--purpose", "backup"]).await;
     shell.expect("backup");
-    // It is counted on without a change.
+    // The age advances without a change of the queue.
     shell.expect("3s");
     first.terminate();
     wait_for_exit_code(&mut first).await;
-    shell.expect("nobody");
+    shell.expect("no holder or waiter");
     shell.interrupt();
     assert_eq!(shell.status().0, 130);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_terminal_is_as_it_was_after_a_command_that_was_killed() {
+async fn terminal_modes_are_restored_after_a_killed_command() {
     let (_server, url) = server().await;
     let mut shell = Shell::start(&url);
     let directory = tempfile::tempdir().unwrap();

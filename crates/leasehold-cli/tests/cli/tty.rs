@@ -1,4 +1,4 @@
-//! A terminal: what is typed, and what is seen.
+//! A pseudo-terminal for typing input and reading output.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -16,17 +16,17 @@ use crate::support::{BINARY, TEST_TIMEOUT};
 pub(crate) const CTRL_C: &str = "\x03";
 pub(crate) const CTRL_Z: &str = "\x1a";
 
-/// A shell with job control on a terminal of its own, which echoes nothing. It ends with this.
+/// A shell with job control on its own terminal, without echo. Killed on drop.
 pub(crate) struct Shell {
     terminal: File,
     shell: Child,
     output: Arc<(Mutex<String>, Condvar)>,
-    /// How much of it was looked at.
+    /// Bytes of `output` already consumed.
     read_offset: usize,
 }
 
 impl Shell {
-    /// Bash, with `leasehold` in the search path and this URL in its environment.
+    /// Starts Bash with `leasehold` in the search path and this URL in its environment.
     pub(crate) fn start(url: &str) -> Self {
         let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
         grantpt(&terminal).unwrap();
@@ -37,7 +37,8 @@ impl Shell {
             rustix::fs::open(name, OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty()).unwrap();
         let stdio = |end: &OwnedFd| Stdio::from(end.try_clone().unwrap());
         let directory = std::path::Path::new(BINARY).parent().unwrap().display();
-        // Whoever runs the tests in the background has them ignore what is typed, and a shell keeps to that.
+        // Tests started in the background ignore terminal signals, and the shell would inherit
+        // this.
         let shell = Command::new("env")
             .args(["--default-signal", "setsid", "--ctty"])
             .args(["bash", "--norc", "--noprofile", "--noediting", "-i"])
@@ -54,7 +55,7 @@ impl Shell {
         let (mut reader, writer) = (terminal.try_clone().unwrap(), seen.clone());
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
-            // The other end is closed by the last who has it open.
+            // Reading ends when the last process closes the terminal.
             while let Ok(count @ 1..) = reader.read(&mut bytes) {
                 writer.0.lock().unwrap().push_str(&String::from_utf8_lossy(&bytes[..count]));
                 writer.1.notify_all();
@@ -74,14 +75,14 @@ impl Shell {
         self.type_text(&format!("{line}\n"));
     }
 
-    /// Ctrl-C, until the shell asks for the next line: what is typed together with it is the terminal's to drop. Answers what was seen
-    /// until then.
+    /// Types Ctrl-C and waits for the prompt, because the terminal may drop earlier input. Returns
+    /// the output before the prompt.
     pub(crate) fn interrupt(&mut self) -> String {
         self.type_text(CTRL_C);
         self.expect("$ ")
     }
 
-    /// Waits until this is seen, after what was looked at before; answers what stands before it.
+    /// Waits for `text` in the unconsumed output, and returns the output before it.
     pub(crate) fn expect(&mut self, text: &str) -> String {
         let deadline = Instant::now() + TEST_TIMEOUT;
         let mut seen = self.output.0.lock().unwrap();
@@ -92,13 +93,14 @@ impl Shell {
                 return before;
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            assert!(!left.is_zero(), "{text:?} is never seen, but {:?}", &seen[self.read_offset..]);
+            assert!(!left.is_zero(), "expected {text:?}, got {:?}", &seen[self.read_offset..]);
             seen = self.output.1.wait_timeout(seen, left.min(Duration::from_secs(1))).unwrap().0;
         }
     }
 
-    /// Waits until this process reads from the terminal and whoever has given it that waits for it. A Ctrl-Z before that may meet it while it is
-    /// stopped for want of the terminal: to be continued undoes a stop that was sent meanwhile, as it does in every shell.
+    /// Waits until `process` reads from the terminal and its parent sleeps. An earlier Ctrl-Z could
+    /// arrive while the process is stopped for lack of the terminal. SIGCONT would then cancel the
+    /// Ctrl-Z, as in every shell.
     pub(crate) fn wait_until_reading(&self, process: i32) {
         let deadline = Instant::now() + TEST_TIMEOUT;
         let reads = || {
@@ -112,7 +114,7 @@ impl Shell {
         }
     }
 
-    /// The status of what has just ended, and what was seen until then.
+    /// Returns the last command's status and the output so far.
     pub(crate) fn status(&mut self) -> (i32, String) {
         self.type_line("echo status:$?:");
         let before = self.expect("status:");
@@ -120,7 +122,7 @@ impl Shell {
     }
 }
 
-/// Whether a process sleeps, and its parent.
+/// Returns whether the process sleeps, and its parent's id.
 fn state(process: i32) -> Option<(bool, i32)> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     let (_, fields) = stat.rsplit_once(") ")?;
@@ -130,7 +132,7 @@ fn state(process: i32) -> Option<(bool, i32)> {
 
 impl Drop for Shell {
     fn drop(&mut self) {
-        // Of what it has started, all that has the terminal is told that the terminal is gone as its end closes.
+        // The shell's children get a hangup when the terminal closes.
         let _ = self.shell.kill();
         let _ = self.shell.wait();
     }

@@ -1,4 +1,4 @@
-//! What cannot be used is told in a line, and whatever stands on the command line, nothing breaks.
+//! Invalid input causes a single error line and never a panic.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -10,7 +10,6 @@ use tokio::time::timeout;
 
 use crate::support::{TEST_TIMEOUT, command, output, text};
 
-/// Nobody listens there.
 const UNREACHABLE_URL: &str = "redis://127.0.0.1:1";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,8 +53,8 @@ async fn invalid_urls_and_arguments_exit_64_with_one_line() {
         assert!(message.contains(hint) && message.lines().count() == 1, "{url} {arguments:?}: {message}");
         assert!(ended.stdout.is_empty(), "{url} {arguments:?}");
     }
-    let nobody = output(UNREACHABLE_URL, &["who", "a"]).await;
-    assert_eq!((nobody.status.code(), text(&nobody.stderr).lines().count()), (Some(69), 1));
+    let refused = output(UNREACHABLE_URL, &["who", "a"]).await;
+    assert_eq!((refused.status.code(), text(&refused.stderr).lines().count()), (Some(69), 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,11 +77,11 @@ async fn invalid_names_and_ttls_exit_64_with_one_line() {
     }
 }
 
-/// With arguments that are no text.
+/// Runs the command with arguments that need not be UTF-8.
 async fn run_with_os_args(arguments: &[&OsStr], url: &OsStr) -> Output {
     let mut command = command("", &[]);
     command.args(arguments).env("LEASEHOLD_URL", url).env("RUST_BACKTRACE", "1");
-    timeout(TEST_TIMEOUT, command.output()).await.expect("it ends").unwrap()
+    timeout(TEST_TIMEOUT, command.output()).await.expect("the process exits").unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -127,13 +126,13 @@ async fn unrunnable_command_exits_126_or_127_and_releases_lock() {
     }
 }
 
-/// What is printed goes there.
+/// Runs the command with stdout redirected to `place`.
 async fn printing_to(place: Stdio, url: &str, arguments: &[&str]) -> Output {
     let mut command = command(url, arguments);
     let child = command.stdout(place).stderr(Stdio::piped()).spawn().unwrap();
-    // Its own end of a pipe is still the command's.
+    // `command` still owns a copy of the pipe's write end.
     drop(command);
-    timeout(TEST_TIMEOUT, child.wait_with_output()).await.expect("it ends").unwrap()
+    timeout(TEST_TIMEOUT, child.wait_with_output()).await.expect("the process exits").unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,18 +142,18 @@ async fn broken_pipe_exits_silently_and_write_error_exits_71() {
     for arguments in
         [&["man"][..], &["--help"], &["ls", "--json"], &["who", "a"], &["elect", "a", "--value", "x"]]
     {
-        // As of a reader that has ended: `leasehold man | head -1`.
+        // The reader has exited, as in `leasehold man | head -1`.
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let ended = printing_to(Stdio::from(writer), url, arguments).await;
         let message = text(&ended.stderr);
-        // Of no names there is nothing to print.
+        // `ls` prints nothing without names.
         let status = if arguments[0] == "ls" { 0 } else { 141 };
         assert_eq!((ended.status.code(), &*message), (Some(status), ""), "{arguments:?}");
     }
-    // The leadership that nobody heard of is nobody's.
+    // `elect` resigned because it could not print.
     let free = output(url, &["who", "a"]).await;
-    assert!(text(&free.stdout).contains("nobody"), "{}", text(&free.stdout));
+    assert!(text(&free.stdout).contains("no holder or waiter"), "{}", text(&free.stdout));
     assert_eq!(free.status.code(), Some(1));
 
     let full = File::options().write(true).open("/dev/full").unwrap();
