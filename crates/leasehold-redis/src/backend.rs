@@ -1,4 +1,4 @@
-//! The way to Redis.
+//! The backend: opens sessions and inspects servers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use crate::session::recent_withdrawals::RecentWithdrawals;
 use crate::session::{RedisSession, SessionContext};
 use crate::{diagnostics, scripts};
 
-/// Of a smaller one, the local deadline's margin and a round trip would leave too little.
+/// A shorter TTL leaves too little time after the deadline's margin and a round trip.
 pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
 
-/// Beyond it (a year), sums of times would not be exact in the scripts.
+/// A year. With a longer TTL, sums of times would not be exact in the scripts.
 pub(crate) const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// A way to Redis: to one server, to the primary that sentinels watch, or to a cluster. Cheap to clone.
+/// The Redis backend, for a single server, Sentinel or Cluster. Cheap to clone.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }
@@ -48,26 +48,31 @@ pub struct RedisBackend {
 }
 
 impl RedisBackend {
-    /// From a configuration. Every session makes a connection of its own, and a second one while somebody waits in it.
+    /// Creates a backend without connecting. Each session opens its own connection, and a second
+    /// connection while it has waiters.
     ///
     /// # Errors
-    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if an endpoint is none by its form, or there is none, if a user or the name that
-    /// sentinels know is empty, or the certificates or the key for TLS cannot be used. Nothing is sent.
+    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if an endpoint is malformed or missing, a
+    /// user name or the Sentinel master name is empty, or a TLS certificate or key is unusable.
     pub fn new(config: RedisConfig) -> Result<Self, BackendError> {
         Ok(Self { dialer: Dialer::new(config)? })
     }
 
-    /// Asks the servers for what decides about safety, within `limit`: the primary, in a cluster all of them. A session
-    /// is refused where a server says that a lock would be given away; what else it says (whether a crash loses
-    /// something, whether there are replicas) is the application's to judge.
+    /// Reads the safety-related settings of the primary, or of all primaries of a cluster, within
+    /// `limit`.
+    ///
+    /// Opening a session already fails on settings that would give locks away. The application must
+    /// judge the rest, such as persistence and Redis replicas.
     ///
     /// # Errors
-    /// `Unavailable`, `Unauthenticated`; `PermissionDenied` if `INFO` is not allowed to us; `InvalidConfig` if the
-    /// sentinels or nodes are none, or know no such primary.
+    /// `Unavailable` or `Unauthenticated`; `PermissionDenied` if the user may not run `INFO`;
+    /// `InvalidConfig` if the endpoints are not sentinels or cluster nodes as configured, or do not
+    /// know the primary.
     ///
     /// # Panics
-    /// When it is polled outside of a Tokio runtime: whoever polls it makes the requests.
-    /// ([`Coordinator::server_reports`](leasehold_core::Coordinator::server_reports) has them made on the library's own thread.)
+    /// If polled outside a Tokio runtime, because the calling task makes the requests.
+    /// [`Coordinator::server_reports`](leasehold_core::Coordinator::server_reports) uses the
+    /// library's own thread instead.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connections.
@@ -101,8 +106,8 @@ impl LockBackend for RedisBackend {
         self.dialer.config().endpoint()
     }
 
-    /// The tokens are not durable: a failover may lose the newest, and only clocks keep them rising then. The
-    /// deadline is not safe: Redis expires by a clock that may be set.
+    /// Tokens are not durable: a failover may lose the newest, and then only clocks keep them
+    /// increasing. The deadline is not safe: Redis expires keys by a clock that can jump.
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens = false;
@@ -150,13 +155,13 @@ impl RedisBackend {
         options: &SessionOptions,
     ) -> Result<SessionContext, BackendError> {
         let id = random_id()?;
-        // The scripts count in milliseconds; what is less is not believed either.
+        // The scripts use whole milliseconds, so round down for the local deadline too.
         let ttl = Duration::from_millis(u64::try_from(options.ttl.as_millis()).unwrap_or(u64::MAX));
         let keyspace = Keyspace::new(&options.namespace, self.dialer.config().database_number(), &id);
         let millis = ttl.as_millis().to_string();
         let (what, script) = ("opening of a session", &scripts::OPEN);
         let args = [id.as_bytes(), millis.as_bytes()];
-        // A session that is opened without our knowing has nothing, and expires.
+        // If the reply is lost, the session is empty and expires.
         let (keys, effect) = (keyspace.script_keys(), Idempotency::ReadOnly);
         let sent_at = options.clock.now();
         let call = Call { what, effect, script, keys: &keys, args: &args };

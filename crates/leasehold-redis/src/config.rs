@@ -1,4 +1,4 @@
-//! Where Redis is, who we are there, and what is accepted of it.
+//! The backend's configuration.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use leasehold_tls::Tls;
 
 use crate::connection::address;
 
-/// Where Redis is, who we are there, and what is accepted of it.
+/// Endpoints, credentials and safety options for Redis.
 ///
 /// ```
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }
@@ -19,8 +19,11 @@ use crate::connection::address;
 /// assert!(!format!("{config:?}").contains("secret"));
 /// let backend = RedisBackend::new(config)?;
 ///
-/// let watched = RedisConfig::sentinel("mymaster", ["10.0.0.1:26379", "10.0.0.2:26379", "10.0.0.3:26379"]);
-/// let backend = RedisBackend::new(watched.password("of the servers").sentinel_password("of the sentinels"))?;
+/// let sentinels = ["10.0.0.1:26379", "10.0.0.2:26379", "10.0.0.3:26379"];
+/// let watched = RedisConfig::sentinel("mymaster", sentinels)
+///     .password("server secret")
+///     .sentinel_password("sentinel secret");
+/// let backend = RedisBackend::new(watched)?;
 ///
 /// let cluster = RedisConfig::cluster(["10.0.0.1:6379", "10.0.0.2:6379"]);
 /// let backend = RedisBackend::new(cluster)?;
@@ -38,7 +41,7 @@ pub struct RedisConfig {
     tls: Option<Tls>,
 }
 
-/// Which servers there are, and so how the primary is found.
+/// The configured servers, which determine how the primary is found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Servers {
     Single(String),
@@ -46,7 +49,7 @@ pub(crate) enum Servers {
     Cluster(Vec<String>),
 }
 
-/// A user, or the default one, and the password. `Debug` shows the name.
+/// Credentials of a named user or the default user. `Debug` shows only the name.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct User {
     pub(crate) name: Option<String>,
@@ -60,13 +63,15 @@ impl fmt::Debug for User {
 }
 
 impl RedisConfig {
-    /// One server, as `host:port`; `[address]:port` for IPv6.
+    /// Configures a single server, as `host:port` or `[address]:port` for IPv6.
     pub fn new(endpoint: impl Into<String>) -> Self {
         Self::of(Servers::Single(endpoint.into()))
     }
 
-    /// The primary that sentinels watch by the name `master`, and these sentinels, as `host:port` each. Whenever a
-    /// connection is made, they are asked where the primary is, and the server is asked whether it is one.
+    /// Configures the primary that `sentinels` (each `host:port`) monitor under the name `master`.
+    ///
+    /// Each new connection asks the sentinels for the primary's address, then checks the server's
+    /// role.
     pub fn sentinel(
         master: impl Into<String>,
         sentinels: impl IntoIterator<Item = impl Into<String>>,
@@ -75,8 +80,9 @@ impl RedisConfig {
         Self::of(Servers::Sentinel { master: master.into(), sentinels, user: None })
     }
 
-    /// A cluster, and some of its nodes, as `host:port` each; they tell of the others. All keys of a namespace are on
-    /// the primary of one slot, and that is where sessions connect.
+    /// Configures a cluster from some of its nodes (each `host:port`). The rest are discovered.
+    ///
+    /// All keys of a namespace share a slot. Sessions connect to the slot's primary.
     pub fn cluster(nodes: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self::of(Servers::Cluster(nodes.into_iter().map(Into::into).collect()))
     }
@@ -93,34 +99,43 @@ impl RedisConfig {
         }
     }
 
-    /// The number of the database that the keys are in; 0 if not set. A cluster has no other one.
+    /// Sets the database number. Defaults to 0, the only database of a cluster.
     pub fn database(mut self, number: u32) -> Self {
         self.database = number;
         self
     }
 
-    /// A user of Redis's access control lists, and the password. It needs `+@read +@write +@scripting +@pubsub
-    /// +@connection -@dangerous +time +info`, in a cluster also `+cluster|slots`, the keys `~{<namespace>}:*` and the channels
-    /// `&{<namespace>}:*`; in the database 3 these are `~{<namespace>}@3:*` and `&{<namespace>}@3:*`. Without `-@dangerous`, which has to stand behind the others, the users of one server can flush it and end each
-    /// other's connections. The names of all keys can be seen by any of them.
+    /// Sets the ACL user and password.
+    ///
+    /// The user needs:
+    ///
+    /// * the commands `+@read +@write +@scripting +@pubsub +@connection` and then
+    ///   `-@dangerous +time +info`; in a cluster also `+cluster|slots`;
+    /// * the keys `~{<namespace>}:*`, or `~{<namespace>}@3:*` in database 3;
+    /// * the channels `&{<namespace>}:*`, or `&{<namespace>}@3:*` in database 3.
+    ///
+    /// `-@dangerous` must follow the allowed categories. Without this rule, users can flush the
+    /// server and close each other's connections. Every user can see the names of all keys.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.user = Some(User { name: Some(name.into()), password: password.into() });
         self
     }
 
-    /// The password of the default user (`requirepass`).
+    /// Sets the password of the default user (`requirepass`).
     pub fn password(mut self, password: impl Into<Secret>) -> Self {
         self.user = Some(User { name: None, password: password.into() });
         self
     }
 
-    /// A user of the sentinels themselves, and the password. It needs `+sentinel|get-master-addr-by-name`. The one of
-    /// the servers is not shown to sentinels. Without sentinels this is ignored.
+    /// Sets the user and password for the sentinels. Ignored without sentinels.
+    ///
+    /// The user needs `+sentinel|get-master-addr-by-name`. The servers' credentials are never sent
+    /// to sentinels.
     pub fn sentinel_user(self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.with_sentinel_credentials(Some(name.into()), password.into())
     }
 
-    /// The password of the sentinels' default user. Without sentinels this is ignored.
+    /// Sets the password of the sentinels' default user. Ignored without sentinels.
     pub fn sentinel_password(self, password: impl Into<Secret>) -> Self {
         self.with_sentinel_credentials(None, password.into())
     }
@@ -132,30 +147,32 @@ impl RedisConfig {
         self
     }
 
-    /// The server that sentinels or a cluster's nodes tell of as `advertised` is reached at `actual`, both `host:port`: behind
-    /// an address translation, servers know other addresses of each other than we can use.
+    /// Connects to `actual` when sentinels or cluster nodes report `advertised` (both `host:port`).
+    ///
+    /// Use this behind NAT, where clients cannot reach the addresses that the servers know.
     pub fn map_address(mut self, advertised: impl Into<String>, actual: impl Into<String>) -> Self {
         self.address_map.insert(advertised.into(), actual.into());
         self
     }
 
-    /// Has all connections secured by TLS, those to sentinels included.
+    /// Enables TLS for all connections, including connections to sentinels.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// Whether to use a server that may evict our keys: one with `maxmemory` and a `maxmemory-policy` other than
-    /// `noeviction`. Unless this says so, sessions are not opened there. If the server evicts the key of a session, a
-    /// lock is given away while its holder believes to hold it; if it evicts a counter, only the server's clock keeps
-    /// tokens rising.
+    /// Allows sessions on a server that may evict keys. Defaults to `false`.
+    ///
+    /// Such a server has `maxmemory` set, and its `maxmemory-policy` is not `noeviction`. Evicting
+    /// a session key gives a lock away while the holder still considers it held. After a counter is
+    /// evicted, only the server's clock keeps tokens increasing.
     pub fn accept_eviction(mut self, accept: bool) -> Self {
         self.accept_eviction = accept;
         self
     }
 
-    /// What is called Redis in errors: where it is, or how it is found.
+    /// Returns the description of the service for error messages.
     pub(crate) fn endpoint(&self) -> String {
         match &self.servers {
             Servers::Single(endpoint) => endpoint.clone(),
@@ -185,17 +202,17 @@ impl RedisConfig {
         self.accept_eviction
     }
 
-    /// Where a server is reached that is said to be there.
+    /// Returns the address to use for an advertised address.
     pub(crate) fn mapped_address<'a>(&'a self, advertised: &'a str) -> &'a str {
         self.address_map.get(advertised).map_or(advertised, String::as_str)
     }
 
-    /// As this one, for one of its servers.
+    /// Returns a copy that connects only to `endpoint`.
     pub(crate) fn for_endpoint(&self, endpoint: String) -> Self {
         Self { servers: Servers::Single(endpoint), ..self.clone() }
     }
 
-    /// Checks what can be checked without a connection.
+    /// Validates the configuration without connecting.
     pub(crate) fn validate(&self) -> Result<(), BackendError> {
         let invalid = |why: &str| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
         if self.database > 0 && matches!(self.servers, Servers::Cluster(_)) {

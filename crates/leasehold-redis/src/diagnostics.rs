@@ -1,4 +1,4 @@
-//! What the servers' reports mean for people who look for what is wrong.
+//! Findings and remedies derived from server settings.
 
 use std::time::SystemTime;
 
@@ -6,7 +6,7 @@ use leasehold_core::{ClockSkew, Finding, ServerReport, Severity};
 
 use crate::server_settings::ServerSettings;
 
-/// The same for people, of a server that was asked between these two times of this machine.
+/// Builds a server's report. `sent_at` and `received_at` are local times of the request.
 pub(crate) fn server_report(
     report: &ServerSettings,
     sent_at: SystemTime,
@@ -19,7 +19,7 @@ pub(crate) fn server_report(
     });
     diagnosis.role = Some(if report.primary { "primary" } else { "replica" }.to_owned());
     diagnosis.clock_skew = report.time.map(|time| {
-        // Later than the answer, or earlier than the question: it cannot be the same clock.
+        // Only a server time outside the round trip proves a skew.
         match (time.duration_since(received_at), sent_at.duration_since(time)) {
             (Ok(ahead), _) if !ahead.is_zero() => ClockSkew::Ahead(ahead),
             (_, Ok(behind)) if !behind.is_zero() => ClockSkew::Behind(behind),
@@ -31,27 +31,23 @@ pub(crate) fn server_report(
     };
     if report.may_evict() {
         let what = format!(
-            "it may evict the keys of locks when it is short of memory (maxmemory-policy {})",
+            "the server may evict the keys of locks when it is short of memory (maxmemory-policy {})",
             report.eviction_policy
         );
         find(Severity::Warning, &what, "set maxmemory-policy noeviction");
     }
     if !report.append_only {
-        let what = "it keeps no append-only file: a crash loses locks and counters of tokens since the last snapshot";
-        find(
-            Severity::Warning,
-            what,
-            "set appendonly yes and appendfsync always, or rely on nothing but fencing",
-        );
+        let what = "the server has no append-only file: a crash loses the locks and token counters written since the last snapshot";
+        find(Severity::Warning, what, "set appendonly yes and appendfsync always, or rely only on fencing");
     } else if !report.is_durable() {
-        let how = report.append_fsync.as_deref().unwrap_or("unknown to us");
-        let what = format!("a crash of its machine loses what it answered last (appendfsync {how})");
+        let how = report.append_fsync.as_deref().unwrap_or("unknown");
+        let what = format!("a machine crash loses the latest acknowledged writes (appendfsync {how})");
         find(Severity::Note, &what, "set appendfsync always, which costs a disk write each time");
     }
     if report.replicas == 0 && report.primary && !report.cluster {
         find(
             Severity::Note,
-            "it has no replica: while it is down nobody locks",
+            "the server has no replica: no lock can be acquired while it is down",
             "add replicas and sentinels",
         );
     }

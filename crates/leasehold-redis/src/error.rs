@@ -1,10 +1,12 @@
-//! What the client's errors mean.
+//! Classification of client errors by whether the request may have been applied.
 //!
-//! The one question that matters is whether a request may have been applied. An error reply of the server is an
-//! answer: the scripts read before they write and begin their writes with one that is refused whole, so whatever they
-//! answer with an error has changed nothing that counts; the exception, in a cluster, is a script that meets a key
-//! which is just being moved. Without an answer, a request that was sent may have been applied. Nothing is repeated
-//! here; whether a connection is used again is decided by [`ErrorClass::breaks_connection`].
+//! * An error reply means nothing relevant changed: scripts read before they write, and their first
+//!   write is refused as a whole. The exception is a script that accesses a key during a cluster's
+//!   slot migration.
+//! * A sent request without a reply may have been applied.
+//!
+//! This module does not retry. [`ErrorClass::breaks_connection`] decides whether a connection is
+//! reused.
 
 use std::io;
 
@@ -12,27 +14,28 @@ pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
 use redis::{ErrorKind, RedisError};
 
-/// What an error says about the request.
+/// The state of a request after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
-    /// There was no connection to send it over.
+    /// There was no connection.
     NotSent,
-    /// The script is not known to this server: it was restarted, or is another one.
+    /// The server does not know the script, after a restart or a change of server.
     UnknownScript,
-    /// The server refused it.
+    /// The server refused the request.
     Refused(BackendErrorKind),
-    /// The server refused it, and may be the wrong one by now, or not know us any more: a new connection may help.
+    /// The server refused the request. Its role or our authentication may have changed, so a new
+    /// connection may help.
     RefusedNeedsReconnect(BackendErrorKind),
-    /// The keys are on another server of the cluster; this one has done nothing.
+    /// The keys are on another cluster node. Nothing was applied.
     WrongServer,
-    /// The keys are just being moved to another server of the cluster; this one has done nothing.
+    /// The keys are moving to another cluster node. Nothing was applied.
     SlotMigrating,
-    /// It may have been applied.
+    /// The request may have been applied.
     Unanswered,
 }
 
 impl ErrorClass {
-    /// Of an error of a request over a connection that was there.
+    /// Classifies an error on an established connection.
     pub(crate) fn of(error: &RedisError) -> Self {
         use BackendErrorKind as Kind;
         match error.kind() {
@@ -41,36 +44,35 @@ impl ErrorClass {
                 Self::of_reply(code, detail)
             }
             ErrorKind::Io | ErrorKind::Parse => ErrorClass::Unanswered,
-            // An answer that is not of the expected form.
             ErrorKind::UnexpectedReturnType => ErrorClass::Refused(Kind::Corrupt),
-            // Made before anything is sent.
+            // Raised before anything is sent.
             ErrorKind::InvalidClientConfig | ErrorKind::RESP3NotSupported | ErrorKind::Client => {
                 ErrorClass::Refused(Kind::InvalidConfig)
             }
             ErrorKind::AuthenticationFailed => ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated),
-            // Of parts of the client that are not used here.
+            // Raised only by unused parts of the client.
             ErrorKind::MasterNameNotFoundBySentinel
             | ErrorKind::NoValidReplicasFoundBySentinel
             | ErrorKind::EmptySentinelList
             | ErrorKind::ClusterConnectionNotFound => ErrorClass::NotSent,
-            // The client may learn of more; what is not known may have been applied.
+            // The client may add kinds. Assume the request may have been applied.
             _ => ErrorClass::Unanswered,
         }
     }
 
-    /// Of an error reply, by its first word and the rest.
+    /// Classifies an error reply by its first word and the remaining text.
     pub(crate) fn of_reply(code: &str, detail: &str) -> Self {
         use BackendErrorKind as Kind;
         match code {
             "NOSCRIPT" => ErrorClass::UnknownScript,
             "NOAUTH" | "WRONGPASS" => ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated),
             "NOPERM" => ErrorClass::Refused(Kind::PermissionDenied),
-            // A replica: it was the primary before a failover, or will be one. Or a primary that is cut off from its
-            // replicas or its cluster: there may be another one by now.
+            // The server is a Redis replica (a former or future primary), or a primary cut off from
+            // its replicas or cluster. There may be a new primary.
             "READONLY" | "MASTERDOWN" | "NOREPLICAS" | "CLUSTERDOWN" => {
                 ErrorClass::RefusedNeedsReconnect(Kind::Unavailable)
             }
-            // Loading its data, busy with somebody's script, unable to persist: it passes.
+            // Transient: loading data, busy with a script, or unable to persist.
             "LOADING" | "BUSY" | "MISCONF" => ErrorClass::Refused(Kind::Unavailable),
             "OOM" => ErrorClass::Refused(Kind::TooLarge),
             "MOVED" => ErrorClass::WrongServer,
@@ -82,15 +84,16 @@ impl ErrorClass {
         }
     }
 
-    /// By the texts of Redis 6 to 8 and Valkey. Redis 6 puts the code of an error within a script behind the script's position.
+    /// Classifies the messages of Redis 6 to 8 and Valkey. For an error in a script, Redis 6 puts
+    /// the code after the script's position.
     fn of_message(detail: &str) -> Self {
         use BackendErrorKind as Kind;
         const WITHIN: [&str; 6] = ["WRONGTYPE", "NOPERM", "READONLY", "OOM", "MISCONF", "NOREPLICAS"];
         if detail.contains("LEASEHOLD-CORRUPT") {
             return ErrorClass::Refused(Kind::Corrupt);
         }
-        // A key that the script finds by itself has already been moved to another server of the cluster. What the script had
-        // written until then stays.
+        // An undeclared key has already moved to another cluster node. The script's earlier writes
+        // remain.
         if detail.contains("cript attempted to ") {
             return ErrorClass::Unanswered;
         }
@@ -119,16 +122,16 @@ impl ErrorClass {
         }
     }
 
-    /// Of an error before the connection was made.
+    /// Classifies an error while connecting.
     pub(crate) fn of_dial(error: &io::Error) -> Self {
         match error.kind() {
-            // The name of a host that cannot be one.
+            // The host name is invalid.
             io::ErrorKind::InvalidInput => ErrorClass::Refused(BackendErrorKind::InvalidConfig),
             _ => ErrorClass::NotSent,
         }
     }
 
-    /// Whether the connection must not be used again.
+    /// Returns `true` if the connection must not be used again.
     pub(crate) fn breaks_connection(self) -> bool {
         matches!(
             self,
@@ -148,7 +151,7 @@ impl ErrorClass {
     }
 }
 
-/// The error of a request that `what` describes.
+/// Converts the client error of the operation `what`.
 pub(crate) fn backend_error(
     what: &str,
     endpoint: &str,
@@ -162,7 +165,7 @@ pub(crate) fn backend_error(
         .with_source(error)
 }
 
-/// What the server says, and what helps.
+/// Fragments of error messages, with their remedies.
 const REMEDIES: [(&str, &str); 9] = [
     ("OOM", "raise the server's maxmemory, or remove data from it"),
     ("NOREPLICAS", "bring its replicas back, or see min-replicas-to-write"),
@@ -178,10 +181,10 @@ const REMEDIES: [(&str, &str); 9] = [
     ("unexpected end of file", "see which program answers at this port"),
 ];
 
-/// What went wrong, in the words of whoever noticed it.
+/// Returns the server's or client's message without its technical suffix.
 fn detail(error: &RedisError) -> String {
     match (error.code(), error.detail()) {
-        // Behind an error within a script stand the script's hash and line.
+        // A script error ends with the script's hash and line.
         (Some(code), Some(detail)) => {
             if let Some((_, odd)) = detail.split_once("LEASEHOLD-CORRUPT ") {
                 return odd.split(" script: ").next().unwrap_or(odd).trim_end_matches('.').to_owned();
@@ -193,7 +196,7 @@ fn detail(error: &RedisError) -> String {
     }
 }
 
-/// An answer that breaks the protocol, or data that is not of our making.
+/// Returns the error for a protocol violation, or for data not created by leasehold.
 pub(crate) fn corrupt(what: &str) -> BackendError {
     BackendError::new(
         BackendErrorKind::Corrupt,
@@ -221,7 +224,7 @@ mod tests {
 
     #[test]
     fn every_error_has_its_kind() {
-        // What came | kind of a write | kind of a read | whether the connection is left.
+        // Error | kind for a write | kind for a read | whether the connection is discarded.
         let table = [
             (reply("NOSCRIPT No matching script."), Kind::Unavailable, Kind::Unavailable, false),
             (reply("NOAUTH Authentication required."), Kind::Unauthenticated, Kind::Unauthenticated, true),

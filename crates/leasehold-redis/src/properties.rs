@@ -1,6 +1,7 @@
-//! What must hold of whatever bytes a decoder is given: its properties.
+//! Properties of the decoders that hold for any input.
 //!
-//! Each check takes any bytes, returns whether the decoder accepts them, and panics if it accepts what it should not.
+//! Each check returns `true` if the decoder accepts the bytes, and panics if it accepts invalid
+//! input.
 
 use leasehold_core::replica::{EntryChange, ListedEntry};
 
@@ -8,10 +9,10 @@ use crate::connection::resp_parser::matches_client_parser;
 use crate::queue::codec;
 use crate::server_settings::ServerSettings;
 
-/// A message of a queue's channel.
+/// Checks a message of a queue's channel.
 fn change(message: &[u8]) -> bool {
     let Some(change) = codec::parse_change(message) else { return false };
-    let text = std::str::from_utf8(message).expect("ours are text");
+    let text = std::str::from_utf8(message).expect("valid messages are UTF-8");
     // Numbers may have any width.
     let words: Vec<&str> = text.split(' ').collect();
     match change {
@@ -48,14 +49,14 @@ fn assert_numbers<const N: usize>(numbers: [(&str, u64); N]) {
     }
 }
 
-/// A number, as a channel tells a register's version or as a script answers one.
+/// Checks a number from a register's channel or a script's reply.
 fn number(bytes: &[u8]) -> bool {
     let Some(number) = codec::parse_number(bytes) else { return false };
     assert_numbers([(std::str::from_utf8(bytes).expect("digits"), number)]);
     true
 }
 
-/// What a script answers: fields, here with a NUL between any two.
+/// Checks a script's reply, given as NUL-separated fields.
 fn rows(bytes: &[u8]) -> bool {
     let fields: Vec<Vec<u8>> = bytes.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
     let (rows, entries) = (codec::parse_listing(&fields), codec::parse_entries(&fields));
@@ -71,7 +72,7 @@ fn rows(bytes: &[u8]) -> bool {
     rows.is_some_and(|rows| !rows.is_empty()) || entries.is_some_and(|entries| !entries.is_empty())
 }
 
-/// The answer to `INFO`.
+/// Checks a reply to `INFO`.
 fn report(bytes: &[u8]) -> bool {
     let info = String::from_utf8_lossy(bytes);
     let Some(report) = ServerSettings::parse("host:1", &info, None) else { return false };

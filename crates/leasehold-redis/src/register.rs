@@ -30,7 +30,7 @@ pub(crate) async fn read(
 }
 
 fn foreign_key_error(what: &str, key: &str) -> BackendError {
-    let message = format!("{what}: {key} is no register of our making");
+    let message = format!("{what}: {key} is not a register created by leasehold");
     BackendError::new(BackendErrorKind::Corrupt, message)
 }
 

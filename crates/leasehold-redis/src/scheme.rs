@@ -7,9 +7,14 @@ use leasehold_core::{BackendError, BackendErrorKind, LockBackend, Scheme, Servic
 use crate::backend::RedisBackend;
 use crate::config::RedisConfig;
 
-/// The scheme `redis://USER:PASSWORD@HOST:PORT/DATABASE/NAMESPACE?accept_eviction=false`: one server, the primary; `redis+sentinel://` and
-/// `redis+cluster://`, which take several hosts; and with the feature `tls` the same three with `rediss`. A path that begins with a number
-/// names a database, as in other clients' URLs.
+/// The Redis URL schemes.
+///
+/// * `redis://USER:PASSWORD@HOST:PORT/DATABASE/NAMESPACE?accept_eviction=false` names a single
+///   primary.
+/// * `redis+sentinel://` and `redis+cluster://` take several hosts.
+/// * With the feature `tls`, each scheme has a `rediss` variant.
+///
+/// A number at the start of the path selects the database, as in other clients' URLs.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RedisScheme;
 
@@ -33,7 +38,7 @@ impl Scheme for RedisScheme {
     }
 }
 
-/// What a URL of ours says of the servers.
+/// Builds the configuration from a URL.
 pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> {
     let servers = url.scheme().split_once('+').map(|(_, servers)| servers.to_owned());
     let config = match servers.as_deref() {

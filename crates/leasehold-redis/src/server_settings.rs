@@ -1,56 +1,57 @@
-//! What a server says of itself that decides about safety.
+//! Safety-related server settings.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
 use leasehold_core::{BackendError, BackendErrorKind};
 
-/// Scripts before it replicate themselves instead of their effects; and it is the oldest that is tested for.
+/// The oldest tested version. Older servers may replicate scripts instead of their effects.
 const MIN_VERSION: (u32, u32) = (6, 0);
 
-/// What a server says of itself that decides what can be promised over it; see the crate's documentation.
+/// The server settings that affect the guarantees of a lock; see the crate documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerSettings {
-    /// Where it is.
+    /// The server's address.
     pub endpoint: String,
-    /// The version of Redis that it implements, such as `7.0.15`.
+    /// The implemented Redis version, such as `7.0.15`.
     pub version: String,
-    /// Its own version, if it is Valkey.
+    /// The Valkey version, if the server is Valkey.
     pub valkey_version: Option<String>,
-    /// Whether it is a primary: a replica takes no writes.
+    /// `true` if the server is a primary. A Redis replica refuses writes.
     pub primary: bool,
-    /// Whether it is a node of a cluster.
+    /// `true` if the server is a cluster node.
     pub cluster: bool,
-    /// How many replicas are connected. What they take over in a failover lags behind.
+    /// The number of connected Redis replicas. Their data may lag behind in a failover.
     pub replicas: u32,
-    /// Whether it keeps an append-only file. Without one, a crash loses the locks and the counters since the last
-    /// snapshot.
+    /// `true` if the append-only file is enabled. Otherwise a crash loses the locks and counters
+    /// written since the last snapshot.
     pub append_only: bool,
-    /// When it syncs that file: `always`, `everysec` or `no`; `None` if it does not tell us. With anything but
-    /// `always`, a crash of the machine loses what was answered last.
+    /// The `appendfsync` setting: `always`, `everysec` or `no`; `None` if not reported. Except with
+    /// `always`, a machine crash loses the latest acknowledged writes.
     pub append_fsync: Option<String>,
-    /// Its `maxmemory` in bytes; 0 is no limit, and [`u64::MAX`] that it does not tell: then the policy alone decides.
+    /// `maxmemory` in bytes, or 0 for no limit. [`u64::MAX`] if not reported; then the eviction
+    /// policy alone decides.
     pub max_memory: u64,
-    /// Its `maxmemory-policy`; `unknown` if it does not tell.
+    /// `maxmemory-policy`, or `unknown` if not reported.
     pub eviction_policy: String,
-    /// Its wall clock when it answered, where it tells.
+    /// The server's wall clock at the time of the reply, if reported.
     pub time: Option<SystemTime>,
 }
 
 impl ServerSettings {
-    /// Whether a crash of the server loses nothing that it has answered.
+    /// Returns `true` if a crash loses no acknowledged write.
     pub fn is_durable(&self) -> bool {
         self.append_only && self.append_fsync.as_deref() == Some("always")
     }
 
-    /// Whether the server may evict our keys when it is short of memory. Those of sessions expire, so the policies
-    /// that look for such keys hit them first.
+    /// Returns `true` if the server may evict leasehold's keys when short of memory. Session keys
+    /// have an expiry, so the `volatile-*` policies evict them first.
     pub fn may_evict(&self) -> bool {
         self.max_memory > 0 && self.eviction_policy != "noeviction"
     }
 
-    /// Reads the answer to `INFO`, and what `CONFIG GET appendfsync` told.
+    /// Parses the replies to `INFO` and `CONFIG GET appendfsync`.
     pub(crate) fn parse(endpoint: &str, info: &str, append_fsync: Option<String>) -> Option<Self> {
         let fields: HashMap<&str, &str> =
             info.lines().filter_map(|line| line.trim().split_once(':')).collect();
@@ -64,7 +65,7 @@ impl ServerSettings {
             replicas: fields.get("connected_slaves").and_then(|count| count.parse().ok()).unwrap_or(0),
             append_only: flag("aof_enabled"),
             append_fsync,
-            // Servers that do not tell have no limit to tell of, or a proxy hides it: then the policy counts.
+            // The server has no limit, or a proxy hides the field. Let the policy decide.
             max_memory: fields.get("maxmemory").map_or(Some(u64::MAX), |bytes| bytes.parse().ok())?,
             eviction_policy: (*fields.get("maxmemory_policy").unwrap_or(&"unknown")).to_owned(),
             time: fields.get("server_time_usec").and_then(|micros| {
@@ -73,7 +74,7 @@ impl ServerSettings {
         })
     }
 
-    /// Refuses a server over which sessions would break what is promised. `in_cluster` is what it was said to be.
+    /// Rejects a server that cannot give the guarantees. `in_cluster` comes from the configuration.
     pub(crate) fn check(&self, in_cluster: bool, accept_eviction: bool) -> Result<(), BackendError> {
         let refuse = |kind, why: String, remedy| {
             let error = BackendError::new(kind, format!("Redis at {} {why}", self.endpoint));
@@ -88,13 +89,13 @@ impl ServerSettings {
             return refuse(BackendErrorKind::Unsupported, why, "use redis+cluster:// in the URL");
         }
         if !self.primary {
-            // It may be promoted, or the name lead to the primary later.
+            // Transient: the server may be promoted, or its name may resolve to the primary later.
             let remedy = "name the primary, or its sentinels by redis+sentinel://";
             return refuse(BackendErrorKind::Unavailable, "is a replica".into(), remedy);
         }
         if self.may_evict() && !accept_eviction {
             let why = format!("may evict the keys of locks (maxmemory-policy {})", self.eviction_policy);
-            let remedy = "set it to noeviction, or accept by the option accept_eviction=true that locks are given away";
+            let remedy = "set the policy to noeviction, or set the option accept_eviction=true to accept that held locks can be lost";
             return refuse(BackendErrorKind::InvalidConfig, why, remedy);
         }
         Ok(())

@@ -1,15 +1,17 @@
-//! The form of an endpoint.
+//! Endpoint syntax.
 
 use leasehold_core::{BackendError, BackendErrorKind};
 
-/// Refuses what is not `host:port` or `[address]:port`. No endpoint that may hold a secret is repeated.
+/// Accepts only `host:port` and `[address]:port`. Errors never quote a possible secret.
 pub(crate) fn check(what: &str, endpoint: &str) -> Result<(), BackendError> {
     let invalid = |why: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
     if endpoint.contains('@') {
-        return invalid(format!("the endpoint of {what} holds a user's name; give it beside the endpoint"));
+        return invalid(format!(
+            "the endpoint of {what} contains a user name; configure the user separately"
+        ));
     }
     match syntax_error(endpoint) {
-        Some(why) => invalid(format!("{endpoint:?} is no endpoint of {what}: {why}")),
+        Some(why) => invalid(format!("{endpoint:?} is not a valid endpoint of {what}: {why}")),
         None => Ok(()),
     }
 }
@@ -17,7 +19,7 @@ pub(crate) fn check(what: &str, endpoint: &str) -> Result<(), BackendError> {
 fn syntax_error(endpoint: &str) -> Option<&'static str> {
     let Some((host, port)) = endpoint.rsplit_once(':') else { return Some("the port is missing") };
     if !port.bytes().all(|b| b.is_ascii_digit()) || !port.parse::<u16>().is_ok_and(|port| port != 0) {
-        return Some("the port is no number of 1 to 65535");
+        return Some("the port is not a number from 1 to 65535");
     }
     let in_brackets = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let sound = match in_brackets {
@@ -30,12 +32,12 @@ fn syntax_error(endpoint: &str) -> Option<&'static str> {
     (!sound).then_some("the host is neither a name nor an address; IPv6 goes into brackets")
 }
 
-/// The endpoint of a host and a port as servers tell them, IPv6 without brackets.
+/// Builds an endpoint from a server's reply, where IPv6 addresses have no brackets.
 pub(crate) fn join(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// The host of an endpoint, without brackets.
+/// Returns the host of an endpoint, without brackets.
 pub(crate) fn host(endpoint: &str) -> &str {
     let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
     host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host)

@@ -1,10 +1,10 @@
-//! Opens connections to servers, and asks them single questions.
+//! Opens connections to servers, and sends single requests.
 //!
 //! # Implementation
 //!
-//! Sockets are opened here, for the sake of the server's own words when it refuses the password, which the client
-//! drops. A socket without TLS is used directly ([`crate::connection::direct`]). Nothing here has a limit of its own; whoever calls
-//! has one, and dropping a future closes the socket.
+//! This module opens the sockets itself, because the `redis` crate drops the server's message for a
+//! rejected password. A socket without TLS uses [`crate::connection::direct`]. Callers set the
+//! timeouts. Dropping a future closes its socket.
 
 use std::io;
 use std::net::SocketAddr;
@@ -36,15 +36,15 @@ use crate::error::{ErrorClass, Idempotency, backend_error};
 /// The time between the attempts at two addresses of a host, as recommended by RFC 8305.
 const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// The longest line that is read before the client takes over.
+/// The longest reply line during the handshake.
 const MAX_LINE_BYTES: u64 = 4096;
 
-/// What a connection begins with: the password was given already.
+/// Returns the client's settings, without credentials: the socket is already authenticated.
 fn connection_info(database: u32) -> RedisConnectionInfo {
     RedisConnectionInfo::default().set_skip_set_lib_name().set_db(database.into())
 }
 
-/// A connection that takes any number of requests at once, until its task ends.
+/// A multiplexed connection, usable until its task ends.
 pub(crate) struct OpenClient {
     pub(crate) client: Client,
     task: AbortOnDrop,
@@ -59,12 +59,12 @@ impl OpenClient {
     }
 }
 
-/// What requests are made through.
+/// A handle for sending requests.
 #[derive(Clone)]
 pub(crate) enum Client {
-    /// From the caller's own thread.
+    /// Writes from the caller's thread.
     Direct(Arc<DirectConnection>),
-    /// What is encrypted goes through the client's own connection.
+    /// Uses the `redis` crate's connection.
     #[cfg(feature = "tls")]
     Tls(MultiplexedConnection),
 }
@@ -81,13 +81,13 @@ impl Client {
     }
 }
 
-/// For what the client does by itself, such as loading a script.
+/// Lets the `redis` crate make its own requests, such as loading a script.
 impl ConnectionLike for Client {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
         Box::pin(self.request(command))
     }
 
-    /// Nothing that we use makes pipelines.
+    /// Always fails: this backend uses no pipelines.
     fn req_packed_commands<'a>(
         &'a mut self,
         _pipeline: &'a Pipeline,
@@ -103,7 +103,7 @@ impl ConnectionLike for Client {
     }
 }
 
-/// The task that carries a connection's bytes; without it the connection is closed.
+/// A connection's I/O task. Aborting the task closes the connection.
 struct AbortOnDrop(JoinHandle<()>);
 
 impl Drop for AbortOnDrop {
@@ -112,7 +112,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Opens connections the way that a configuration says.
+/// A factory for connections with a given configuration.
 #[derive(Clone)]
 pub(crate) struct Dialer {
     config: RedisConfig,
@@ -166,14 +166,14 @@ impl Dialer {
         &self.config
     }
 
-    /// As this one, for one of its servers.
+    /// Returns a copy that connects only to `endpoint`.
     pub(crate) fn for_endpoint(&self, endpoint: String) -> Self {
         let mut only = self.clone();
         only.config = self.config.for_endpoint(endpoint);
         only
     }
 
-    /// Opens a connection to the server that is said to be there.
+    /// Opens a connection to the advertised `endpoint`.
     pub(crate) async fn open(&self, what: &str, endpoint: &str) -> Result<OpenClient, BackendError> {
         self.open_as(self.config.credentials(), self.config.database_number(), what, endpoint).await
     }
@@ -185,7 +185,7 @@ impl Dialer {
         connected.map_err(|error| backend_error(what, endpoint, error, Idempotency::ReadOnly))
     }
 
-    /// Asks a server one question, over a connection for that purpose.
+    /// Sends a request over a temporary connection.
     pub(crate) async fn request_once(
         &self,
         user: Option<&User>,
@@ -231,7 +231,7 @@ impl Dialer {
         }
     }
 
-    /// Opens a socket, and says who we are.
+    /// Opens a socket and authenticates.
     async fn dial(&self, user: Option<&User>, what: &str, endpoint: &str) -> Result<Stream, BackendError> {
         let endpoint = self.config.mapped_address(endpoint);
         let failed = |error: io::Error| {
@@ -246,12 +246,12 @@ impl Dialer {
                 let server = format!("{what}: Redis at {endpoint}");
                 let mut stream =
                     Box::new(tls_client.connect(&server, address::host(endpoint), socket).await?);
-                // Whether our certificate is accepted shows in the first answer only.
+                // Only the first reply shows whether the client certificate was accepted.
                 let ping = request_line(&mut *stream, &redis::cmd("PING")).await;
                 ping.map_err(|error| match TlsErrorKind::of(&error, false) {
                     TlsErrorKind::Interrupted => {
                         let kind = leasehold_core::BackendErrorKind::Unavailable;
-                        BackendError::new(kind, format!("{server}: it ends the secured connection"))
+                        BackendError::new(kind, format!("{server}: the server closed the TLS connection"))
                             .with_remedy(kind, "see which program answers at this port")
                             .with_source(error)
                     }
@@ -278,8 +278,8 @@ impl Dialer {
     }
 }
 
-/// Connects to the first of a host's addresses that accepts. The next one is tried when the one before has failed, or been silent for
-/// [`CONNECT_ATTEMPT_DELAY`].
+/// Connects to the first address that accepts. Tries the next address after a failure, or after
+/// [`CONNECT_ATTEMPT_DELAY`] without a reply.
 async fn connect(mut addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let mut attempts = FuturesUnordered::new();
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
@@ -297,12 +297,12 @@ async fn connect(mut addresses: impl Iterator<Item = SocketAddr>) -> io::Result<
     }
 }
 
-/// Sends a command that is answered by one line, and reads the line.
+/// Sends a command and reads its single-line reply.
 async fn request_line(stream: &mut dyn Socket, command: &Cmd) -> io::Result<String> {
     stream.write_all(&command.get_packed_command()).await?;
     stream.flush().await?;
     let mut line = String::new();
-    // Nothing follows the answer until the next request.
+    // Buffering loses nothing: no data follows the reply until the next request.
     BufReader::new(stream.take(MAX_LINE_BYTES)).read_line(&mut line).await?;
     if line.starts_with(['+', '-']) { Ok(line) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
@@ -313,7 +313,7 @@ mod tests {
 
     use super::*;
 
-    /// A listener that accepts nothing more: further attempts to connect are not answered.
+    /// Returns a listener with a full backlog, so connection attempts hang.
     async fn silent_listener() -> (TcpListener, Vec<TcpStream>) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -1,30 +1,28 @@
-//! A connection that takes any number of requests at once, each written to the socket by whoever makes it.
+//! A multiplexed connection where each caller writes its request to the socket itself.
 //!
-//! **What it gives.** Side by side on a machine with two cores, an uncontended lock takes 190 µs, and 225 µs over the client's own connection. A lock that
-//! two sessions want changes hands 1.15 times as often. Measured on 2026-12-23 by `leasehold-bench run redis`.
+//! **Benefit.** On two cores, an uncontended lock takes 190 µs, against 225 µs over the `redis`
+//! crate's connection. Two contending sessions hand a lock over 1.15 times as often. Measured side
+//! by side on 2026-12-23 with `leasehold-bench run redis`.
 //!
 //! # Implementation
 //!
-//! The client's own connection has a task that writes and reads, so a request from another thread wakes that task before it is
-//! even sent. Here a request is encoded and written under one short lock, on the caller's thread, by a write that does not wait;
-//! the answers are read by the connection's task, which wakes whoever asked, directly. Requests are encoded by the client, and
-//! answers read by [`RespParser`].
+//! The `redis` crate writes from a task, so a request from another thread must wake the task first.
+//! Here the caller encodes the request with the `redis` crate and does a non-blocking write. The
+//! connection's task reads replies with [`RespParser`] and wakes each caller directly.
 //!
-//! **Order.** The server answers in the order of requests. Under the lock of `state` a request takes the next place in `waiting`
-//! and its bytes the next place in the stream, so both orders are one.
-//!
-//! **A full socket, and many at once.** What the socket does not take stays in `unsent`, and the task writes it when the socket
-//! is ready; until it is empty whoever comes later only appends. While [`MAX_DIRECT_WRITES`] are unanswered, whoever comes leaves the writing
-//! to the task as well, which takes all that has come by then in one write. The lock is held for one write that does not wait,
-//! and never across an await.
-//!
-//! **The end.** The task ends when the server closes the connection, when reading or writing fails, when an answer is none, or
-//! when it is dropped; in any case the socket is let go of and everybody in `waiting` is told, in one step. Who comes later is
-//! refused by [`DirectConnection::send`]. What became of a request that nobody answered is not known here.
-//!
-//! **At each await.** [`DirectConnection::send`] has none: the request is on its way when it returns. A receiver that is dropped keeps its
-//! place, and its answer is dropped when it comes. The task's two halves, reading and writing, are dropped together, and end the
-//! connection, whoever still has the [`DirectConnection`].
+//! 1. **Order.** The server replies in request order. A request is appended to `waiting` and to the
+//!    byte stream under the `state` lock, so both orders match.
+//! 2. **Full socket.** Unwritten bytes stay in `unsent` until the task can write them. Later
+//!    callers only append until `unsent` is empty.
+//! 3. **Batching.** With [`MAX_DIRECT_WRITES`] requests pending, callers also leave the writing to
+//!    the task, which combines their requests in a single write.
+//! 4. **Locking.** The lock covers only non-blocking writes, never an await.
+//! 5. **Closing.** The task ends when the server disconnects, I/O fails, a reply is invalid, or the
+//!    task is dropped. A single step then releases the socket and fails all requests in `waiting`;
+//!    their outcome is unknown. [`DirectConnection::send`] refuses later requests.
+//! 6. **Cancellation.** [`DirectConnection::send`] has no await. A dropped receiver keeps its
+//!    position, and its reply is discarded. The task's read and write loops are dropped together,
+//!    which closes the connection even if the [`DirectConnection`] still exists.
 
 use std::collections::VecDeque;
 use std::io;
@@ -38,30 +36,30 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::connection::resp_parser::RespParser;
 
-/// With so many requests unanswered, writing them one by one costs more than the way to the task.
+/// With this many requests pending, separate writes cost more than waking the task.
 const MAX_DIRECT_WRITES: usize = 8;
 
-/// What is kept of the room for unsent bytes.
+/// Capacity in bytes that an empty `unsent` buffer keeps.
 const MAX_IDLE_CAPACITY: usize = 64 * 1024;
 
 pub(crate) struct DirectConnection {
     state: Mutex<PipelineState>,
-    /// There is something to write for the task.
+    /// Wakes the task to write `unsent`.
     to_write: Notify,
 }
 
 struct PipelineState {
-    /// Until the end.
+    /// `None` once closed.
     writer: Option<Arc<OwnedWriteHalf>>,
-    /// Who waits for an answer, in the order of the requests.
+    /// Callers waiting for a reply, in request order.
     waiting: VecDeque<oneshot::Sender<RedisResult<Value>>>,
     unsent: Vec<u8>,
-    /// Why the server refuses the connection, which it says without being asked.
+    /// The unsolicited error with which the server refused the connection.
     refusal: Option<Value>,
 }
 
 impl DirectConnection {
-    /// Over a socket on which nothing is unanswered, and the future that its task is.
+    /// Wraps a socket without pending requests. The caller must spawn the returned future.
     pub(crate) fn new(socket: TcpStream) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
         let (reader, writer) = socket.into_split();
         let writer = Arc::new(writer);
@@ -82,12 +80,11 @@ impl DirectConnection {
         })
     }
 
-    /// Whether there is nobody any more who reads answers.
     pub(crate) fn is_closed(&self) -> bool {
         self.state.lock().writer.is_none()
     }
 
-    /// Sends a request; the answer comes by the channel, which closes if none can come any more.
+    /// Sends a request. The returned channel yields the reply, or closes with the connection.
     pub(crate) fn send(&self, command: &Cmd) -> oneshot::Receiver<RedisResult<Value>> {
         let (sender, answer) = oneshot::channel();
         let mut state = self.state.lock();
@@ -100,11 +97,11 @@ impl DirectConnection {
         let is_first = state.unsent.is_empty();
         command.write_packed_command(&mut state.unsent);
         state.waiting.push_back(sender);
-        // If there was something unsent the task knows of it.
+        // If `unsent` was not empty, the task is already notified.
         if is_first {
             let written = state.waiting.len() <= MAX_DIRECT_WRITES && state.flush().unwrap_or(false);
             drop(state);
-            // An error shows there again.
+            // A write error recurs in the task.
             if !written {
                 self.to_write.notify_one();
             }
@@ -112,7 +109,7 @@ impl DirectConnection {
         answer
     }
 
-    /// Sends a request and waits for the answer.
+    /// Sends a request and waits for the reply.
     pub(crate) async fn request(&self, command: &Cmd) -> RedisResult<Value> {
         match self.send(command).await {
             Ok(answer) => answer.and_then(Value::extract_error),
@@ -120,7 +117,7 @@ impl DirectConnection {
         }
     }
 
-    /// Reads answers until there will be no more.
+    /// Dispatches replies until the connection ends.
     async fn read_loop(&self, mut reader: OwnedReadHalf) {
         let mut parser = RespParser::default();
         loop {
@@ -132,7 +129,7 @@ impl DirectConnection {
                         return;
                     };
                     drop(state);
-                    // Whoever asked may be gone.
+                    // The caller may have been cancelled.
                     let _ = caller.send(Ok(value));
                 }
                 Err(error) => return self.close(Some(error)),
@@ -140,7 +137,7 @@ impl DirectConnection {
         }
     }
 
-    /// Writes what others have left, until that fails.
+    /// Writes the bytes that callers left in `unsent`, until a write fails.
     async fn write_loop(&self, writer: &OwnedWriteHalf) -> io::Result<()> {
         loop {
             self.to_write.notified().await;
@@ -150,7 +147,7 @@ impl DirectConnection {
         }
     }
 
-    /// Nothing is answered any more. The first one who waits is told why, if that is known.
+    /// Fails all pending requests. The oldest request gets `error`, if given.
     fn close(&self, error: Option<RedisError>) {
         let waiting = {
             let mut state = self.state.lock();
@@ -165,7 +162,7 @@ impl DirectConnection {
 }
 
 impl PipelineState {
-    /// Writes as much as the socket takes; whether that is all.
+    /// Writes until the socket is full. Returns `true` if everything was written.
     fn flush(&mut self) -> io::Result<bool> {
         let Some(writer) = &self.writer else { return Err(io::ErrorKind::BrokenPipe.into()) };
         let mut sent = 0;

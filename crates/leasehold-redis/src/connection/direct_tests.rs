@@ -1,4 +1,4 @@
-//! Over a socket whose other end is held by the test, to stop and break it where it likes.
+//! Tests that play the server, and stall or break the socket.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn as_text(value: RedisResult<Value>) -> String {
     redis::from_redis_value(value.unwrap()).unwrap()
 }
 
-/// Answers each request with its last word, until the other side closes.
+/// Replies to each request with its last argument. Returns the count when the peer closes.
 async fn echo_server(socket: TcpStream) -> usize {
     let (mut reader, mut writer) = socket.into_split();
     let (mut requests, mut answered) = (RespParser::default(), 0);
@@ -54,7 +54,7 @@ async fn each_caller_gets_its_reply_despite_cancelled_requests() {
             for number in 0..REQUESTS {
                 let text = format!("{caller}/{number}");
                 if number % 3 == 0 {
-                    drop(direct.send(&echo("of nobody")));
+                    drop(direct.send(&echo("cancelled")));
                 }
                 assert_eq!(as_text(direct.request(&echo(&text)).await), text);
             }
@@ -90,7 +90,7 @@ async fn a_closed_socket_fails_pending_and_later_requests() {
     let (direct, task, socket) = pair().await;
     let answers: Vec<_> = (0..20).map(|_| direct.send(&echo("x"))).collect();
     drop(socket);
-    let all = timeout(Duration::from_secs(5), join_all(answers)).await.expect("somebody waits on");
+    let all = timeout(Duration::from_secs(5), join_all(answers)).await.expect("all pending requests end");
     assert!(all.into_iter().all(|answer| !matches!(answer, Ok(Ok(_)))));
     assert!(direct.is_closed());
     assert!(direct.request(&echo("x")).await.unwrap_err().is_io_error());

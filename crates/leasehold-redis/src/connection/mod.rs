@@ -1,20 +1,24 @@
-//! The way to Redis of one session.
+//! A session's connection to the current primary.
 //!
 //! # Implementation
 //!
-//! A connection ([`crate::connection::direct`], or the client's own by TLS) takes any number of requests at once and answers each,
-//! but it never reconnects. So a [`Connection`] owns the connection and replaces it: whoever finds none, or one whose task
-//! has ended, makes a new one, under the lock of `connect_count`, so that many who find none make one. It leads to the server
-//! that is the primary then, by the word of the [topology](crate::connection::topology). A connection that failed a request, did
-//! not answer one in time, or answered as a replica or a node without our keys does, is given up by its number: a
-//! late failure of an old one leaves its successor alone. Requests in flight keep the old one until they end. The
-//! lock of `current` is never held across an await.
+//! A socket connection ([`crate::connection::direct`], or the `redis` crate's for TLS) is
+//! multiplexed but never reconnects. [`Connection`] replaces it when needed:
 //!
-//! A request ends within its limit. What had not been sent by then was certainly not applied. A request that is
-//! dropped may have been sent; its answer is read all the same. One that a node of a cluster refuses because
-//! its keys are elsewhere, or about to be, is sent again within the limit, and nothing else is. While a slot is being
-//! moved, nothing is sent to the node that it is moved to (`ASK` is not followed): our scripts also look at keys that
-//! they are not given, by which sessions are known to live, and one that has not arrived there yet would count as gone.
+//! 1. A caller that finds no open connection connects under the `connect_count` lock, so concurrent
+//!    callers share the result. The [topology](crate::connection::topology) names the primary.
+//! 2. A connection is discarded after a failure, a timeout, or a reply from a Redis replica or the
+//!    wrong cluster node. Requests in flight keep using it.
+//! 3. Discarding compares generations, so a late failure does not affect a newer connection.
+//! 4. The `current` lock is never held across an await.
+//!
+//! For requests:
+//!
+//! 1. A request ends within its timeout. If it was not sent by then, it was not applied.
+//! 2. A dropped request may have been sent. Its reply is still read.
+//! 3. A request is retried only if a cluster node reports that the keys have moved or are moving.
+//! 4. `ASK` redirects are not followed during a slot migration. The scripts read undeclared session
+//!    keys, and a key not yet migrated would look like an expired session.
 
 pub(crate) mod address;
 pub(crate) mod dialer;
@@ -39,12 +43,12 @@ use self::topology::Topology;
 use crate::error::{ErrorClass, Idempotency, backend_error, corrupt};
 use crate::server_settings::ServerSettings;
 
-/// What a script answers: words and values.
+/// A script's reply: status words and values.
 pub(crate) type Reply = Vec<Vec<u8>>;
 
-/// A script and what it is called with.
+/// A script with its keys and arguments.
 pub(crate) struct Call<'a> {
-    /// What it does, for errors.
+    /// The operation's name for error messages.
     pub(crate) what: &'static str,
     pub(crate) effect: Idempotency,
     pub(crate) script: &'a Script,
@@ -66,23 +70,22 @@ pub(crate) struct Connection {
     connect_timeout: Duration,
     request_timeout: Duration,
     current: SyncMutex<Option<ServerConnection>>,
-    /// How many connections were made.
+    /// The number of connections made so far.
     connect_count: Mutex<u64>,
-    /// The number of the newest one, and where it leads.
+    /// The generation and endpoint of the newest connection.
     newest: watch::Sender<(u64, Option<Arc<str>>)>,
 }
 
-/// How far a request has come.
 #[derive(Default)]
 struct RequestProgress {
-    /// The connection over which it was sent and not answered yet.
+    /// The generation of the connection on which a reply is pending.
     sent: Option<u64>,
-    /// Why it was not applied so far.
+    /// The last refusal of the request.
     refusal: Option<BackendError>,
 }
 
 impl Connection {
-    /// To the primary that has the keys of this namespace. Connects to nothing yet.
+    /// Creates a lazy connection to the primary that serves `namespace`.
     pub(crate) fn new(
         dialer: Dialer,
         namespace: &Namespace,
@@ -95,24 +98,24 @@ impl Connection {
         Self { dialer, topology, name, connect_timeout, request_timeout, current, connect_count, newest }
     }
 
-    /// What is called Redis in errors.
+    /// Returns the description of the service for error messages.
     pub(crate) fn endpoint(&self) -> &str {
         &self.name
     }
 
-    /// How many connections the session's requests have gone over.
+    /// Returns the number of connections made so far.
     pub(crate) fn generation(&self) -> u64 {
         self.newest.borrow().0
     }
 
-    /// Resolves once there have been more connections than `before`, with their number.
+    /// Waits until the generation exceeds `before`, and returns the new generation.
     pub(crate) async fn wait_reconnected(&self, before: u64) -> u64 {
         let mut newest = self.newest.subscribe();
-        // The sender is there as long as the `Connection` is.
+        // The sender lives as long as the `Connection`.
         newest.wait_for(|(generation, _)| *generation > before).await.map_or(before, |newest| newest.0)
     }
 
-    /// Resolves once the session's requests go to another server than this one.
+    /// Waits until requests go to a different server than `here`.
     pub(crate) async fn wait_server_changed(&self, here: &str) {
         let mut newest = self.newest.subscribe();
         let elsewhere = |there: &Option<Arc<str>>| there.as_deref().is_some_and(|there| there != here);
@@ -123,12 +126,12 @@ impl Connection {
         self.request_timeout
     }
 
-    /// Runs a script, within the request time-out.
+    /// Runs a script within the request timeout.
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Reply, BackendError> {
         self.run_within(self.request_timeout, call).await
     }
 
-    /// As [`Connection::run`], with a limit of its own.
+    /// Runs a script like [`Connection::run`], within `limit`.
     pub(crate) async fn run_within(&self, limit: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
         let Call { what, effect, script, keys, args } = call;
         let words = keys.iter().map(|key| key.len()).chain(args.iter().map(|arg| arg.len()));
@@ -143,10 +146,10 @@ impl Connection {
         }
     }
 
-    /// Runs a script that renews for `ttl`, and waits as long for its answer. After the [renewal timeout](renewal_timeout), other requests take another
-    /// connection.
+    /// Runs a renewal script and waits up to `ttl` for the reply. After the [renewal
+    /// timeout](renewal_timeout), later requests use a new connection.
     pub(crate) async fn renew(&self, ttl: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
-        // A little earlier than the next renewal is sent, which is to take another connection.
+        // Discard shortly before the next renewal, which must use a new connection.
         let renewal_limit = renewal_timeout(ttl).mul_f32(0.9);
         let connected = timeout(renewal_limit, self.get_or_connect(call.what)).await;
         let server = connected.unwrap_or_else(|_| Err(self.not_connected_error(call.what)))?;
@@ -158,7 +161,6 @@ impl Connection {
         answer.await
     }
 
-    /// What the server says of itself.
     pub(crate) async fn server_settings(&self) -> Result<ServerSettings, BackendError> {
         const WHAT: &str = "opening of a session";
         let limit = self.request_timeout;
@@ -173,14 +175,14 @@ impl Connection {
         }
         let mut get = redis::cmd("CONFIG");
         get.arg("GET").arg("appendfsync");
-        // Many services do not allow it, and nothing depends on it but what is reported.
+        // Many services forbid `CONFIG`. The value is only used for reports.
         let reply: Result<Vec<String>, _> =
             self.exchange(limit, WHAT, Idempotency::ReadOnly, &get, None).await;
         let append_fsync = reply.ok().and_then(|reply| reply.into_iter().nth(1));
         ServerSettings::parse(&endpoint, &info, append_fsync).ok_or_else(|| corrupt(WHAT))
     }
 
-    /// Refuses a server over which the session would break what is promised.
+    /// Rejects a server that cannot give the session's guarantees.
     pub(crate) async fn check_server(&self) -> Result<(), BackendError> {
         let settings = self.server_settings().await?;
         settings.check(self.topology.is_cluster(), self.dialer.config().accepts_eviction())
@@ -203,7 +205,7 @@ impl Connection {
         }
     }
 
-    /// A connection of its own for subscriptions, to the server that the session's requests go to, and where that is.
+    /// Opens a subscription connection to the current server. Also returns the endpoint.
     pub(crate) async fn open_subscriber(&self) -> Result<(PubSub, Arc<str>), BackendError> {
         const WHAT: &str = "subscription";
         let endpoint = self.get_or_connect(WHAT).await?.endpoint;
@@ -262,7 +264,6 @@ impl Connection {
         })
     }
 
-    /// The connection, or a new one.
     async fn get_or_connect(&self, what: &str) -> Result<ServerConnection, BackendError> {
         if let Some(current) = self.usable_server() {
             return Ok(current);
@@ -284,16 +285,17 @@ impl Connection {
         Ok(server)
     }
 
-    /// Connects to whichever server is the primary now.
+    /// Connects to the current primary.
     async fn connect(&self, what: &str) -> Result<(OpenClient, String), BackendError> {
-        // Who says nothing must leave time for the others, and for the primary.
+        // A silent sentinel or node must not use up the whole timeout.
         let endpoint = self.topology.primary(&self.dialer, what, self.connect_timeout / 3).await?;
         let opening = async {
             let mut opened = self.dialer.open(what, &endpoint).await?;
             self.topology.check(what, &endpoint, &mut opened.client).await?;
             Ok(opened)
         };
-        // What is told to be the primary may be out of reach from here. Then the error names it, and not those that have answered.
+        // The advertised primary may be unreachable. A shorter timeout lets the error name the
+        // primary instead of the servers that replied.
         let limit = if endpoint == self.name { Duration::MAX } else { self.connect_timeout / 2 };
         let opened = timeout(limit, opening).await.unwrap_or_else(|_| {
             let message = format!("{what}: Redis at {endpoint} did not answer");
@@ -314,12 +316,12 @@ impl Connection {
         self.current.lock().as_ref().filter(|current| !current.opened.is_closed()).cloned()
     }
 
-    /// Whether there is a connection that has not ended, as far as is known.
+    /// Returns `true` if a connection exists and is not known to be closed.
     pub(crate) fn is_connected(&self) -> bool {
         self.usable_server().is_some()
     }
 
-    /// Nobody begins to use that connection any more.
+    /// Stops new requests from using the connection of this generation.
     fn discard(&self, generation: u64) {
         self.current.lock().take_if(|current| current.generation == generation);
     }
@@ -336,14 +338,20 @@ impl Connection {
         error
     }
 
-    /// An error about the form of what is there, with the names of the keys that are of another type.
+    /// Adds the names of keys with a wrong type to a `Corrupt` error.
     async fn diagnose_key_types(&self, error: BackendError, keys: &[&str]) -> BackendError {
         let mut odd = Vec::new();
         for key in keys {
             let mut command = redis::cmd("TYPE");
             command.arg(key);
             let reply: Result<String, _> = self
-                .exchange(self.request_timeout, "look at a key", Idempotency::ReadOnly, &command, None)
+                .exchange(
+                    self.request_timeout,
+                    "check of a key's type",
+                    Idempotency::ReadOnly,
+                    &command,
+                    None,
+                )
                 .await;
             match reply {
                 Ok(kind) if kind != "none" && kind != expected_key_type(key) => {
@@ -362,9 +370,8 @@ impl Connection {
     }
 }
 
-/// What type a key of ours has, by its name.
 fn expected_key_type(key: &str) -> &'static str {
-    // Behind the namespace may be the number of the database.
+    // The database number may follow the namespace.
     let name = key.split_once('}').and_then(|(_, rest)| rest.split_once(':')).map_or(key, |(_, name)| name);
     match name.split(':').next().unwrap_or_default() {
         "index" | "sessions" => "zset",
@@ -373,7 +380,7 @@ fn expected_key_type(key: &str) -> &'static str {
     }
 }
 
-/// Sends a command; if it runs a script that the server does not know, it is told the script first.
+/// Sends a command. If the server does not know the script, loads the script and resends.
 async fn request(
     server: &ServerConnection,
     command: &Cmd,
@@ -382,7 +389,7 @@ async fn request(
     let mut client = server.opened.client.clone();
     match (client.request(command).await, script) {
         (Err(error), Some(script)) if ErrorClass::of(&error) == ErrorClass::UnknownScript => {
-            // If that fails, the script has not run.
+            // If loading fails, the script has not run.
             script.load_async(&mut client).await?;
             client.request(command).await
         }

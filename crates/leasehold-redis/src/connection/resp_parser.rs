@@ -1,13 +1,13 @@
-//! The server's answers, read from its bytes as they come.
+//! An incremental parser for server replies.
 //!
 //! # Implementation
 //!
-//! A connection that has not asked for another protocol speaks RESP2: an answer is a line, a string whose length is told first, or an
-//! array of answers. What is complete is taken off the bytes at once, and an array that is not is kept in `open_arrays`, so nothing is looked at
-//! twice. The client exports a parser of whole answers alone. It reads the lines here, errors among them, and the tests compare
-//! the two.
+//! Connections use RESP2 by default: a reply is a line, a length-prefixed string, or an array of
+//! replies. Complete values leave the buffer at once, and incomplete arrays wait in `open_arrays`,
+//! so no value is parsed twice. The `redis` crate exports a parser for complete replies only. This
+//! module uses it for lines, including errors, and the tests compare both parsers.
 //!
-//! [`RespParser::next`] waits for bytes alone; dropped there, it has lost nothing.
+//! [`RespParser::next`] awaits only the read, so cancellation loses no data.
 
 use std::io;
 
@@ -15,35 +15,34 @@ use bytes::{Buf, BytesMut};
 use redis::{ErrorKind, RedisError, RedisResult, Value};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// How deep arrays may be within one another. None here is more than two deep.
+/// Maximum nesting of arrays. Expected replies are far shallower.
 const MAX_DEPTH: usize = 8;
 
-/// The room for what comes: at least, and what is kept of it.
+/// Minimum free buffer space for a read, in bytes.
 const MIN_READ_CAPACITY: usize = 4 * 1024;
 const MAX_IDLE_CAPACITY: usize = 64 * 1024;
 
 #[derive(Default)]
 pub(crate) struct RespParser {
     bytes: BytesMut,
-    /// From the outermost on.
+    /// Outermost first.
     open_arrays: Vec<PartialArray>,
 }
 
-/// An array that is not complete.
 struct PartialArray {
     items: Vec<Value>,
     missing: usize,
 }
 
-/// What can be taken off at once.
+/// The smallest unit removed from the buffer.
 enum Token {
     Value(Value),
-    /// The beginning of an array of so many.
+    /// The start of an array of this length.
     ArrayHeader(usize),
 }
 
 impl RespParser {
-    /// The next answer. An error is the end.
+    /// Reads the next reply. An error ends the stream.
     pub(crate) async fn next(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> RedisResult<Value> {
         loop {
             if let Some(reply) = self.parse_reply()? {
@@ -59,7 +58,7 @@ impl RespParser {
         }
     }
 
-    /// The next answer, if it is there.
+    /// Returns the next reply if it is complete.
     fn parse_reply(&mut self) -> RedisResult<Option<Value>> {
         'parts: loop {
             let mut whole = match self.parse_token()? {
@@ -113,7 +112,7 @@ impl RespParser {
     }
 }
 
-/// The length of a string or of an array; of none if there is none.
+/// Parses the length of a string or array. Returns `None` for nil.
 fn parse_length(text: &[u8]) -> RedisResult<Option<usize>> {
     if text == b"-1" {
         return Ok(None);
@@ -123,10 +122,11 @@ fn parse_length(text: &[u8]) -> RedisResult<Option<usize>> {
 }
 
 fn protocol_error() -> RedisError {
-    (ErrorKind::Parse, "what the server says is no answer").into()
+    (ErrorKind::Parse, "the server sent a malformed reply").into()
 }
 
-/// Whether these bytes begin with an answer; panics if the client does not read the same.
+/// Returns `true` if `bytes` starts with a reply. Panics if the `redis` crate parses it
+/// differently.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn matches_client_parser(bytes: &[u8]) -> bool {
     let mut parser = RespParser { bytes: bytes.into(), ..RespParser::default() };

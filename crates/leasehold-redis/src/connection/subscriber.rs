@@ -1,7 +1,7 @@
 //! The connection of a session's subscriptions.
 //!
-//! It leads to the server that the session's requests go to, and is left for a new one when they go to another server: a former primary
-//! may not hear of what is published at its successor.
+//! The subscriber follows the session's requests to a new server, because a former primary may not
+//! receive messages published on its successor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const WHAT: &str = "subscription";
 
 pub(crate) struct RedisSubscriber {
     connection: Arc<Connection>,
-    /// How long the server may take to confirm something.
+    /// Timeout for the server's confirmations.
     confirm_timeout: Duration,
     pubsub: Option<PubSubConnection>,
 }
@@ -37,7 +37,6 @@ impl RedisSubscriber {
         Self { connection, confirm_timeout, pubsub: None }
     }
 
-    /// Carries out a command on the connection.
     async fn run_command<T>(
         &mut self,
         command: impl AsyncFnOnce(&mut PubSubSink) -> Result<T, redis::RedisError>,

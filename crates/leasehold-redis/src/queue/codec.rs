@@ -1,4 +1,4 @@
-//! What scripts answer and publish, read back.
+//! Parsers for script replies and published messages.
 
 use std::time::Duration;
 
@@ -6,24 +6,24 @@ use bytes::Bytes;
 use leasehold_core::replica::{EntryChange, ListedEntry};
 use leasehold_core::{Contender, Contenders, Entry};
 
-/// A number of the namespace's counter.
+/// Parses a sequence number.
 pub(crate) fn parse_number(digits: &[u8]) -> Option<u64> {
-    // A sign, which would be read too, is none of ours.
+    // `parse` accepts a sign, which the scripts never write.
     let digits = text(digits).filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))?;
     digits.parse().ok()
 }
 
-/// A version as the scripts compare it.
+/// Pads a version, because the scripts compare versions as strings.
 pub(crate) fn encode_version(version: u64) -> String {
     format!("{version:016}")
 }
 
-/// A time in milliseconds; negative is none.
+/// Parses milliseconds. Returns `None` for a negative value.
 pub(crate) fn parse_delay(millis: &[u8]) -> Option<Duration> {
     parse_number(millis).map(Duration::from_millis)
 }
 
-/// Rows of four fields each. Entries that no client of ours can have made are left out.
+/// Parses rows of four fields. Skips entries not created by leasehold.
 pub(crate) fn parse_listing(fields: &[Vec<u8>]) -> Option<Vec<ListedEntry>> {
     let mut rows = Vec::with_capacity(fields.len() / 4);
     for row in fields.chunks(4) {
@@ -33,7 +33,7 @@ pub(crate) fn parse_listing(fields: &[Vec<u8>]) -> Option<Vec<ListedEntry>> {
     Some(rows)
 }
 
-/// Rows of five fields each: with values.
+/// Parses rows of five fields, which include the value.
 pub(crate) fn parse_entries(fields: &[Vec<u8>]) -> Option<Vec<Entry>> {
     let mut entries = Vec::with_capacity(fields.len() / 5);
     for row in fields.chunks(5) {
@@ -52,12 +52,12 @@ fn parse_row(attempt: &[u8], order: &[u8], version: &[u8], mode: &[u8]) -> Optio
     Some(ListedEntry { contender, version: parse_number(version)? })
 }
 
-/// What was published at once; what a stranger has published is left out.
+/// Parses a message with a change per line. Skips foreign lines.
 pub(crate) fn parse_changes(message: &[u8]) -> Vec<EntryChange> {
     message.split(|byte| *byte == b'\n').filter_map(parse_change).collect()
 }
 
-/// A published change; `None` for what a stranger has published.
+/// Parses a change. Returns `None` for a foreign message.
 pub(crate) fn parse_change(message: &[u8]) -> Option<EntryChange> {
     let words: Vec<&[u8]> = message.split(|byte| *byte == b' ').collect();
     match words.as_slice() {
@@ -81,7 +81,7 @@ pub(crate) fn parse_change(message: &[u8]) -> Option<EntryChange> {
     }
 }
 
-/// The contenders of a queue that was listed whole, as of its newest change.
+/// Returns the contenders of a complete listing, with the newest version as the revision.
 pub(crate) fn contenders(rows: &[ListedEntry]) -> Contenders {
     let mut contenders: Contenders = rows.iter().map(|row| row.contender).collect();
     contenders.set_revision(rows.iter().map(|row| row.version).max().unwrap_or(0));
@@ -135,7 +135,7 @@ mod tests {
         let contender = Contender { attempt, position: 7, mode: Mode::Shared };
         let row = ListedEntry { contender, version: 8 };
         assert_eq!(parse_listing(&fields(&["s"])), Some(vec![row]));
-        assert_eq!(parse_listing(&fields(&["y"])), Some(vec![]), "an entry that we cannot have made");
+        assert_eq!(parse_listing(&fields(&["y"])), Some(vec![]), "a foreign entry is skipped");
         assert_eq!(parse_listing(&fields(&[])), None);
         assert_eq!(parse_entries(&fields(&["s", "v"])).unwrap()[0].value, "v");
         assert_eq!(parse_delay(b"-1"), None);

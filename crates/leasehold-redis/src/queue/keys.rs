@@ -1,32 +1,32 @@
 //! The layout of keys.
 //!
-//! The keys of a namespace have one hash tag, so that they have one slot of a cluster, and a script may see all of
-//! them: a session begins, is renewed and ends in one step there too, and a register can be written on
-//! condition of any lock. It also means that a namespace depends on one primary of a cluster and not on all of them.
+//! The keys of a namespace share a hash tag and so a cluster slot, which lets a script access all
+//! of them. So opening, renewing and closing a session are atomic in a cluster too, and a register
+//! write can depend on any lock. A namespace also needs only one primary of the cluster.
 //!
-//! All locks share a few keys, so that a session costs the server the same however many there are: sorted sets and hashes take as long
-//! for a million members as for a thousand, or nearly so.
+//! All locks share a few keys, so a session's cost does not grow with the number of locks. Sorted
+//! sets and hashes are nearly as fast with a million members as with a thousand.
 
 use leasehold_core::{KeyPath, Namespace};
 
-/// A value is an argument of a script, of which the server makes several copies.
+/// Limited because the server makes several copies of a script argument.
 pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024;
 
 /// The keys that a session uses.
 #[derive(Debug)]
 pub(crate) struct Keyspace {
-    /// What paths of the namespace begin with, and what its keys do.
+    /// The common prefix of the namespace's paths.
     path_prefix: String,
     key_prefix: String,
     session: String,
-    /// In the order in which the scripts take them.
+    /// In the order of `KEYS` in the scripts.
     keys: [String; 5],
 }
 
 impl Keyspace {
     pub(crate) fn new(namespace: &Namespace, database: u32, session: &str) -> Self {
         let mut start = format!("{{{}}}", namespace.as_str());
-        // All databases of a server share its channels, which begin as the keys do.
+        // All databases of a server share its channels, so the prefix must name the database.
         if database > 0 {
             start += &format!("@{database}");
         }
@@ -40,17 +40,17 @@ impl Keyspace {
         }
     }
 
-    /// What all keys and channels begin with.
+    /// Returns the prefix of all keys and channels.
     pub(crate) fn key_prefix(&self) -> &str {
         &self.key_prefix
     }
 
-    /// What a queue or a register is called in keys, channels and entries: `<kind>/<escaped name>`.
+    /// Returns the stored name of a queue or register: `<kind>/<escaped name>`.
     pub(crate) fn name(&self, path: &KeyPath) -> String {
         path.as_str().strip_prefix(&self.path_prefix).unwrap_or(path.as_str()).to_owned()
     }
 
-    /// The keys that every script takes.
+    /// Returns the keys passed to every script.
     pub(crate) fn script_keys(&self) -> Vec<&str> {
         self.keys.iter().map(String::as_str).collect()
     }
@@ -59,17 +59,17 @@ impl Keyspace {
         format!("{}:register:{name}", self.key_prefix)
     }
 
-    /// The channel of a queue's changes.
+    /// Returns the channel for all changes of a queue.
     pub(crate) fn queue_channel(&self, name: &str) -> String {
         format!("{}:queue:{name}", self.key_prefix)
     }
 
-    /// The channel of what concerns this session's entries of a queue.
+    /// Returns the channel for this session's entries in a queue and their predecessors.
     pub(crate) fn predecessor_channel(&self, name: &str) -> String {
         format!("{}:near:{}:{name}", self.key_prefix, self.session)
     }
 
-    /// The channel of a register's changes, which is called as its key is.
+    /// Returns the channel for a register's changes, named like its key.
     pub(crate) fn register_channel(&self, name: &str) -> String {
         self.register_key(name)
     }

@@ -1,4 +1,4 @@
-//! A queue: the entries of its name in the index of the namespace.
+//! A queue, stored as a range of the namespace's index.
 
 pub(crate) mod codec;
 pub(crate) mod keys;
@@ -21,7 +21,7 @@ use crate::error::{Idempotency, corrupt};
 use crate::scripts;
 use crate::session::SessionContext;
 
-/// How many entries with values are asked for at once.
+/// Entries per request when listing with values.
 const PAGE_SIZE: &str = "64";
 
 pub(crate) struct RedisQueue {
@@ -46,7 +46,8 @@ impl RedisQueue {
         self.replicas.get(&self.replica_context, &self.path, scope)
     }
 
-    /// No copy is older than that from now on. The near one hears only of what concerns the session's own entries.
+    /// Makes reads of the replicas wait for `revision`. The predecessor replica is included only
+    /// for own entries, because it does not receive all changes.
     fn require_revision(&self, revision: u64, is_own: bool) {
         let views = [(ReplicaScope::Queue, true), (ReplicaScope::Predecessors, is_own)]
             .into_iter()
@@ -56,7 +57,8 @@ impl RedisQueue {
         }
     }
 
-    /// The near copy is told by its channel alone, and by the sweeps: it must not lose an entry without learning who is ahead then.
+    /// Removes an entry from the full replica. Only messages and sweeps update the predecessor
+    /// replica, which must learn the new predecessor in the same step.
     fn mark_deleted(&self, attempt: AttemptId) {
         if let Some(replica_task) = self.replicas.find(&self.path, ReplicaScope::Queue) {
             replica_task.replica().remove_entry(attempt);
@@ -71,12 +73,13 @@ impl RedisQueue {
         let limit = self.context.connection.request_timeout();
         timeout(limit, self.replica_task(scope).handle().visit_contenders(visit)).await.unwrap_or_else(|_| {
             let endpoint = self.context.connection.endpoint();
-            let message = format!("look at a queue: Redis at {endpoint} did not show it within {limit:?}");
+            let message =
+                format!("read of a queue: Redis at {endpoint} did not return the queue within {limit:?}");
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })
     }
 
-    /// Runs a script whose first argument is the queue.
+    /// Runs a script with the queue's name before the arguments in `more`.
     async fn run(
         &self,
         what: &'static str,
@@ -95,17 +98,17 @@ fn flag(flag: bool) -> &'static [u8] {
     if flag { b"1" } else { b"0" }
 }
 
-/// The number that stands at this place of an answer.
+/// Parses the number at index `at`.
 fn number(reply: &Reply, at: usize, what: &str) -> Result<u64, BackendError> {
     reply.get(at).and_then(|number| codec::parse_number(number)).ok_or_else(|| corrupt(what))
 }
 
-/// Whether a script says at this place that the entry is this session's.
+/// Returns `true` if the flag at index `at` marks the entry as this session's.
 fn is_own(reply: &Reply, at: usize) -> bool {
     reply.get(at).is_some_and(|flag| flag == b"1")
 }
 
-/// The contenders, where they come from this place of an answer on.
+/// Parses the optional list of contenders starting at index `at`.
 fn parse_contenders(reply: &Reply, at: usize, what: &str) -> Result<Option<Contenders>, BackendError> {
     match reply.get(at..) {
         Some([_all, rows @ ..]) => {
@@ -196,7 +199,7 @@ impl Queue for RedisQueue {
             Some(b"differs") => Ok(UpdateEntryOutcome::VersionDiffers),
             Some(b"none") => {
                 self.mark_deleted(change.attempt);
-                Err(BackendError::new(BackendErrorKind::NoEntry, format!("{WHAT}: there is none")))
+                Err(BackendError::new(BackendErrorKind::NoEntry, format!("{WHAT}: the entry does not exist")))
             }
             _ => Err(corrupt(WHAT)),
         }

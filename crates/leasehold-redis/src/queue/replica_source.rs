@@ -1,9 +1,9 @@
-//! Where the copies of queues and registers come from: subscriptions to what is published of them, and scripts that list.
+//! Sources for the local replicas of queues and registers: subscriptions and listing scripts.
 //!
-//! Every change of an entry takes a number of the namespace's counter and is published with it; messages of one channel arrive in
-//! their order. Whoever follows a whole queue hears of all changes. A session that minds only those ahead of its own entries
-//! hears, over a channel of its own, of its entries and of whoever is next ahead of each: a release is told to one session,
-//! however many wait. What is not published is found by a [sweep](crate::session::expiry_sweep).
+//! Each change of an entry is published with a new sequence number. Messages of a channel arrive in
+//! order. A full replica receives all changes of its queue. A predecessor replica uses a channel of
+//! the session, with only the session's entries and their predecessors. So a release notifies a
+//! single waiting session. A [sweep](crate::session::expiry_sweep) finds unpublished changes.
 
 use std::sync::Arc;
 
@@ -24,13 +24,13 @@ use crate::session::SessionContext;
 pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
 pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 
-/// What all copies of a session come over.
+/// State shared by all replicas of a session.
 #[derive(Clone)]
 pub(crate) struct ReplicaContext {
     pub(crate) context: Arc<SessionContext>,
     pub(crate) subscriptions: Subscriptions<Vec<u8>>,
     pub(crate) sweeper: Arc<ExpirySweeper>,
-    /// The session closes.
+    /// Cancelled when the session closes.
     pub(crate) closing: CancellationToken,
 }
 
@@ -41,18 +41,18 @@ impl ReplicaContext {
     }
 }
 
-/// How much of a queue a copy shows.
+/// The part of a queue in a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReplicaScope {
-    /// All of it.
+    /// The whole queue.
     Queue,
-    /// This session's entries, and the one next ahead of each.
+    /// This session's entries and their predecessors.
     Predecessors,
 }
 
-/// The copies of a session's queues, each made when somebody first looks: who takes a free lock and gives it back needs none.
+/// A session's queue replicas, each created on first read. An uncontended lock needs none.
 ///
-/// What the session knows of a queue before a copy is made need not be told to it: that is loaded later than it is made.
+/// A replica loads after its creation, so it includes every change the session knew before.
 #[derive(Default)]
 pub(crate) struct QueueReplicas {
     queue: PathCache<QueueReplicaTask>,
@@ -60,7 +60,7 @@ pub(crate) struct QueueReplicas {
 }
 
 impl QueueReplicas {
-    /// The copy, made if there is none.
+    /// Returns the replica, and creates it if needed.
     pub(crate) fn get(
         &self,
         replica_context: &ReplicaContext,
@@ -76,12 +76,12 @@ impl QueueReplicas {
         })
     }
 
-    /// The copy, if there is one.
+    /// Returns the replica if it exists.
     pub(crate) fn find(&self, path: &KeyPath, scope: ReplicaScope) -> Option<Arc<QueueReplicaTask>> {
         self.by_scope(scope).find(path)
     }
 
-    /// Those that are kept up to date at the moment.
+    /// Returns the replicas currently being updated.
     pub(crate) fn active(&self) -> Vec<Arc<QueueReplicaTask>> {
         [self.queue.running(), self.predecessors.running()].concat()
     }

@@ -1,5 +1,5 @@
--- What nobody publishes. ARGV: id, attempts whose entries are believed to exist. Answers when to ask again, and
--- which of them do not.
+-- Finds unpublished removals. ARGV: id, the attempts expected to have entries. Returns the delay
+-- until the next check, and the attempts without an entry.
 sweep()
 local gone = { '' }
 for at = 2, #ARGV do

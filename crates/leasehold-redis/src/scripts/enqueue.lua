@@ -1,4 +1,4 @@
--- Creates an entry. ARGV: id, queue, attempt, mode, value, '1' if only if it is free.
+-- Creates an entry. ARGV: id, queue, attempt, mode, value, '1' to require a free lock.
 local queue, attempt, mode, value, only_if_free = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6] == '1'
 local ended = over()
 if ended then
@@ -9,7 +9,7 @@ if withdrawn then
     return { 'withdrawn' }
 end
 
--- The answer, and after it the contenders.
+-- Appends the contenders to the reply.
 local function with(answer, contenders)
     answer[#answer + 1] = 'all'
     for _, contender in ipairs(contenders) do
@@ -30,7 +30,7 @@ if there and there.queue == queue then
     return placed(there)
 end
 
--- From behind all that begins with a digit, as ours do.
+-- ':' sorts after all digits, so the search starts behind the last entry.
 local ahead, others = live_ahead(queue, queue .. '/:'), {}
 if ahead and only_if_free then
     if mode == 'x' then
@@ -45,7 +45,7 @@ if ahead and only_if_free then
                 return { 'busy' }
             end
         else
-            -- Whoever has another idea of what the queue is for takes all permits.
+            -- An entry with another mode or limit counts as taking all permits.
             local theirs, of = string.match(other.mode, '^p(%d+)of(%d+)')
             taken = taken + tonumber(of == limit and theirs or limit)
         end
@@ -60,12 +60,12 @@ local entry = { order = order, version = order, owner = sid, mode = mode, queue 
 header = order .. ' ' .. order .. ' ' .. sid .. ' ' .. mode .. ' ' .. queue
 local put = '+ ' .. order .. ' ' .. attempt .. ' ' .. order .. ' ' .. mode
 redis.call('PUBLISH', start .. ':queue:' .. queue, put)
-tell_owner(entry, put .. '\n' .. who_is_ahead(order, attempt, ahead), redis.call)
+tell_owner(entry, put .. '\n' .. predecessor_line(order, attempt, ahead), redis.call)
 redis.call('HSET', entries, attempt, header, '=' .. attempt, value)
 redis.call('ZADD', index, 0, member_of(attempt, entry), 0, own_member_of(attempt, entry))
 if ahead and not only_if_free then
     return placed(entry)
 end
--- Who is alone learns so at once: it costs nothing and saves a look.
+-- The contenders are already known, and returning them saves a read.
 others[#others + 1] = entry
 return with(placed(entry), others)

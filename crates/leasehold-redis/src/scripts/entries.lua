@@ -1,4 +1,4 @@
--- A page of a queue with values. ARGV: id, queue, what the page comes after or '', how many.
+-- Returns a page of entries with values. ARGV: id, queue, cursor or '', page size.
 local after = ARGV[3]
 sweep()
 local found, last = list(ARGV[2], tonumber(ARGV[4]), after ~= '' and after or nil)

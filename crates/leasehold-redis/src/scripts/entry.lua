@@ -1,4 +1,4 @@
--- One entry with its value. ARGV: id, queue, attempt.
+-- Returns an entry with its value. ARGV: id, queue, attempt.
 local queue, attempt = ARGV[2], ARGV[3]
 local entry = read(attempt)
 if entry and not alive(entry.owner) then
@@ -6,7 +6,7 @@ if entry and not alive(entry.owner) then
     entry = nil
 end
 if not entry or entry.queue ~= queue then
-    -- It may have gone with this session.
+    -- The entry may have ended with this session.
     local ended = over()
     return ended and { ended } or {}
 end

@@ -1,8 +1,11 @@
-//! The scripts: every operation is one of them, so that it is one round trip and one atomic step of the server.
+//! The Lua scripts. Each operation is a script, so it is atomic and takes a single round trip.
 //!
-//! They read before they write, and the first thing that they write is refused whole if the server refuses writes. Messages, which the user
-//! may have no right to send, come next. So an error of a script means that nothing has changed but the counter. Keys that they derive (those of sessions) have the hash tag
-//! of the keys that they are given.
+//! 1. A script reads before it writes.
+//! 2. If the server refuses writes, the first write fails as a whole.
+//! 3. Messages come next, because the user may lack permission to publish.
+//! 4. So a failed script has changed at most the counter.
+//!
+//! Derived session keys have the same hash tag as the declared keys.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
--- Lists this session's entries of a queue, and in front of each the one next ahead, without values. ARGV: id, queue.
+-- Lists this session's entries of a queue and their predecessors, without values. ARGV: id, queue.
 local queue = ARGV[2]
 sweep()
 local answer = { '', next_expiry() }
@@ -23,6 +23,6 @@ for _, own in ipairs(redis.call('ZRANGEBYLEX', index, '[' .. mine .. '/', '(' ..
         end
     end
 end
--- After whatever was removed here.
+-- Read the revision after the removals above.
 answer[1] = revision()
 return answer

@@ -1,16 +1,17 @@
--- What all scripts share. KEYS begins with the namespace's keys and that of the session; ARGV with the session's id.
+-- Code shared by all scripts. KEYS begins with the namespace's keys and the session's key. ARGV
+-- begins with the session's id.
 
 local seq, index, entries, sessions, session = unpack(KEYS)
 local sid = ARGV[1]
 local start = string.sub(seq, 1, -5)
-local known = {} -- sessions that were looked up: alive or not
+local known = {} -- cached results of alive()
 
 local clock = redis.call('TIME')
 local micros = clock[1] * 1000000 + clock[2]
 local millis = math.floor(micros / 1000)
 
--- The next number of the namespace: greater than all before, and never behind the server's clock, so that a counter that was
--- lost does not begin anew.
+-- Returns the next sequence number: greater than all before, and at least the server's clock, so a
+-- lost counter does not restart.
 local function next_number()
     local number = tonumber(redis.call('GET', seq) or '0')
     if not number then
@@ -19,15 +20,16 @@ local function next_number()
     return string.format('%016d', math.max(number + 1, micros))
 end
 
--- Takes the next number. This is the first write of every change but a removal: what the server refuses, it refuses here, whole. After it
--- come the messages, which the user may have no right to send, and then the other writes.
+-- Stores and returns the next number. Except for removals, this is the first write of a change, so
+-- a refusal changes nothing. Messages come next, because the user may lack permission to publish.
+-- The remaining writes come last.
 local function advance()
     local number = next_number()
     redis.call('SET', seq, number)
     return number
 end
 
--- What the header of an entry says; nil if there is none, or none of our making.
+-- Parses an entry's header. Returns nil for a missing or foreign header.
 local function parse(header)
     if not header then
         return nil
@@ -43,7 +45,7 @@ local function read(attempt)
     return parse(redis.call('HGET', entries, attempt))
 end
 
--- 'lost' if the session has ended, else nil.
+-- Returns 'lost' if the session has ended, else nil.
 local function over()
     return redis.call('EXISTS', session) == 0 and 'lost' or nil
 end
@@ -57,7 +59,7 @@ local function alive(owner)
     return found
 end
 
--- The entry next ahead of a member of a queue, or next behind it, that member itself left out; nil if there is none.
+-- Returns the entry directly before (`ahead`) or after `member` in the queue, or nil.
 local function next_to(queue, member, ahead)
     local size = 1
     repeat
@@ -75,7 +77,7 @@ local function next_to(queue, member, ahead)
                 return entry
             end
         end
-        -- What is not of our making is passed over, ever more at once.
+        -- Skip foreign members, in growing batches.
         member = members[size]
         size = math.min(4 * size, 256)
     until not member
@@ -85,18 +87,18 @@ local function member_of(attempt, entry)
     return entry.queue .. '/' .. entry.order .. '/' .. attempt
 end
 
--- The member by which its session finds it.
+-- Returns the index member that lists the entry under its session.
 local function own_member_of(attempt, entry)
     return '!' .. entry.owner .. '/e/' .. entry.queue .. '/' .. attempt
 end
 
--- Tells the owner of an entry, and nobody else, what concerns that entry. `call` is redis.call, or redis.pcall where it may fail.
+-- Notifies only the entry's session. `call` is redis.call, or redis.pcall to ignore errors.
 local function tell_owner(entry, message, call)
     call('PUBLISH', start .. ':near:' .. entry.owner .. ':' .. entry.queue, message)
 end
 
--- What is said of the entry that is next ahead of this one since that change.
-local function who_is_ahead(revision, attempt, ahead)
+-- Returns the message line naming the predecessor of `attempt` as of `revision`.
+local function predecessor_line(revision, attempt, ahead)
     local line = '^ ' .. revision .. ' ' .. attempt
     if ahead then
         line = line .. ' ' .. ahead.attempt .. ' ' .. ahead.order .. ' ' .. ahead.version .. ' ' .. ahead.mode
@@ -104,13 +106,13 @@ local function who_is_ahead(revision, attempt, ahead)
     return line
 end
 
--- Removes an entry and tells who listens; the number of the change. A user who may not send messages removes it all the same: the others
--- see that when they look by themselves.
+-- Removes an entry, notifies subscribers, and returns the revision. The removal succeeds even if
+-- the user may not publish. Waiters then notice at their next sweep.
 local function remove(attempt, entry)
     local member = member_of(attempt, entry)
     local behind = next_to(entry.queue, member, false)
     local revision = next_number()
-    -- A server looks at its free memory at the first write of a script only, and lets every removal pass.
+    -- Redis checks free memory only at a script's first write, and always allows removals.
     redis.call('ZREM', index, member, own_member_of(attempt, entry))
     redis.call('SET', seq, revision)
     redis.call('HDEL', entries, attempt, '=' .. attempt)
@@ -121,12 +123,12 @@ local function remove(attempt, entry)
     end
     if behind then
         local ahead = next_to(entry.queue, member, true)
-        tell_owner(behind, gone .. '\n' .. who_is_ahead(revision, behind.attempt, ahead), redis.pcall)
+        tell_owner(behind, gone .. '\n' .. predecessor_line(revision, behind.attempt, ahead), redis.pcall)
     end
     return revision
 end
 
--- Removes everything of a session that is over.
+-- Removes all data of an ended session.
 local function bury(owner)
     for _, member in ipairs(redis.call('ZRANGEBYLEX', index, '[!' .. owner .. '/', '(!' .. owner .. '0')) do
         local kind, attempt = string.match(string.sub(member, #owner + 3), '^([et])/.-(%x+)$')
@@ -144,7 +146,7 @@ local function bury(owner)
     redis.call('ZREM', sessions, owner)
 end
 
--- The entry next ahead of a member of a queue, of those whose session lives: the others are removed.
+-- Returns the nearest predecessor with a live session. Buries dead sessions on the way.
 local function live_ahead(queue, member)
     while true do
         local ahead = next_to(queue, member, true)
@@ -155,21 +157,22 @@ local function live_ahead(queue, member)
     end
 end
 
--- Buries the sessions whose time is up, and whose key is gone.
+-- Buries the sessions that are past their expiry time and have no key.
 local function sweep()
     for _, owner in ipairs(redis.call('ZRANGEBYSCORE', sessions, '-inf', millis, 'LIMIT', 0, 64)) do
         local left = redis.call('PTTL', start .. ':session:' .. owner)
         if left == -2 then
             bury(owner)
         else
-            -- Without an expiry, which is not of our making, it is looked after now and then. A full server lets removals pass.
+            -- A key without an expiry is foreign: check again in a second. ZREM comes first because
+            -- a full server allows removals.
             redis.call('ZREM', sessions, owner)
             redis.call('ZADD', sessions, millis + (left < 0 and 1000 or math.max(left, 1)), owner)
         end
     end
 end
 
--- In how many milliseconds another session of the namespace may be over; '-1' if there is none.
+-- Returns the milliseconds until another session of the namespace may expire, or '-1'.
 local function next_expiry()
     local first = redis.call('ZRANGE', sessions, 0, 1, 'WITHSCORES')
     for at = 1, #first, 2 do
@@ -184,8 +187,8 @@ local function revision()
     return redis.call('GET', seq) or '0'
 end
 
--- Up to `want` entries of a queue in order, those behind the member `after` if it is given. Entries whose session is gone are
--- removed. The second result is the last member that was looked at, if there may be more.
+-- Returns up to `want` entries in order, starting after the optional member `after`. Removes
+-- entries of dead sessions. The second result is a cursor if more entries may follow.
 local function list(queue, want, after)
     local found, dead = {}, {}
     local from = after and ('(' .. queue .. '/' .. after) or ('[' .. queue .. '/')
@@ -217,7 +220,7 @@ local function list(queue, want, after)
     return found, (#found == want) and last or nil
 end
 
--- Sees to it that what all sessions share outlives this one, and not by more than a TTL: then most renewals find it so.
+-- Makes the shared keys outlive this session. Adds a spare TTL, so most renewals need no update.
 local function keep(ttl)
     for _, key in ipairs({ index, entries, sessions }) do
         local left = redis.call('PTTL', key)

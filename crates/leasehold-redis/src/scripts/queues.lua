@@ -1,4 +1,4 @@
--- The queues of a kind that have entries. ARGV: id, kind.
+-- Lists the queues of a kind that have entries. ARGV: id, kind.
 local kind = ARGV[2]
 local found = {}
 sweep()

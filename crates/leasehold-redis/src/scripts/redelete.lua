@@ -1,4 +1,4 @@
--- Removes once more what this session has removed before. ARGV: id, attempts.
+-- Repeats this session's withdrawals. ARGV: id, attempts.
 local ended = over()
 if ended then
     return { ended }

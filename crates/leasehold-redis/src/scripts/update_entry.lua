@@ -1,4 +1,4 @@
--- Changes an entry. ARGV: id, queue, attempt, mode, value, the version that it must have or ''.
+-- Changes an entry. ARGV: id, queue, attempt, mode, value, expected version or ''.
 local queue, attempt, mode, value, if_version = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
 local ended = over()
 if ended then

@@ -1,4 +1,4 @@
--- Removes an entry. ARGV: id, queue, attempt, '1' if an enqueue of it may still arrive.
+-- Removes an entry. ARGV: id, queue, attempt, '1' if its enqueue request may still arrive.
 local queue, attempt, ambiguous = ARGV[2], ARGV[3], ARGV[4] == '1'
 local ended = over()
 if ended then
@@ -6,7 +6,8 @@ if ended then
 end
 local entry = read(attempt)
 if ambiguous then
-    -- Removes nothing. It is the first write, at which a server looks at its free memory, and lets every removal pass.
+    -- A no-op that lets the next writes pass on a full server. Redis checks free memory only at a
+    -- script's first write, and always allows removals.
     redis.call('ZREM', index, '')
     redis.call('ZADD', index, 0, '!' .. sid .. '/t/' .. attempt)
     redis.call('HSET', entries, '!' .. attempt, sid)

@@ -1,5 +1,5 @@
--- Writes a register. KEYS: the session's, the register. ARGV: id, register, value, the version that it must have or '', and if an
--- entry must be there, its queue and attempt.
+-- Writes a register. KEYS: the session's, the register. ARGV: id, register, value, expected version
+-- or '', and optionally the queue and attempt of a required entry.
 local name, value, if_version, queue, attempt = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
 local register = KEYS[6]
 local ended = over()

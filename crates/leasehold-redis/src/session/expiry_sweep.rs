@@ -1,9 +1,11 @@
-//! Removes the sessions that have expired, and finds entries that an administrator deleted by hand.
+//! Removes expired sessions, and finds manually deleted entries.
 //!
-//! Redis does not tell when a key expires. A sweep is one script, or one for each [`MAX_BATCH_SIZE`] entries. It removes the expired sessions, which
-//! publishes the ends of their entries like any other. It answers which of the entries that are waited for do not exist any more, and in what time the next
-//! session may expire. Every session that waits behind a dead one sweeps; the first one removes it. The
-//! [`ExpirySweeper`](leasehold_core::replica::ExpirySweeper) says when.
+//! Redis does not report expired keys. A sweep runs a script per [`MAX_BATCH_SIZE`] watched
+//! entries. The script removes expired sessions and publishes the removal of their entries. It
+//! returns the missing watched entries, and the time until the next possible expiry.
+//!
+//! Every session waiting behind a dead session sweeps, and the first sweep does the removal. The
+//! [`ExpirySweeper`](leasehold_core::replica::ExpirySweeper) sets the schedule.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -20,10 +22,10 @@ use crate::session::SessionContext;
 
 const WHAT: &str = "removal of expired sessions";
 
-/// How many entries one script looks for: the server does nothing else meanwhile.
+/// Entries checked per script. A script blocks the server.
 const MAX_BATCH_SIZE: usize = 500;
 
-/// Sweeps once; returns in what time the next session may expire.
+/// Sweeps once, and returns the time until the next session may expire.
 pub(crate) async fn sweep(
     context: &SessionContext,
     queues: &QueueReplicas,
@@ -54,7 +56,7 @@ pub(crate) async fn sweep(
         let mut gone = attempts.iter().filter(|attempt| gone.contains(attempt));
         match replica_task.source().scope() {
             ReplicaScope::Queue => gone.for_each(|attempt| replica_task.replica().remove_entry(*attempt)),
-            // It has to be told which entry is next ahead now.
+            // Reload to learn the new predecessor.
             ReplicaScope::Predecessors if gone.next().is_some() => {
                 replica_task.replica().refresh(replica_task.source().load().await?);
             }

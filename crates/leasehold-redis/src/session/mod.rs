@@ -1,22 +1,27 @@
-//! A session: a key that expires, and what is tied to it.
+//! A session: an expiring key, and the entries tied to it.
 //!
 //! # Implementation
 //!
-//! **What liveness means.** An entry counts only while the key of its session exists. That is made before the session is given to
-//! anybody, and expires no earlier than a TTL after the last acknowledged renewal arrived, that is, later than the local deadline,
-//! which counts from before it was sent. No script makes it again: a session that is over never comes back.
+//! **Liveness.**
 //!
-//! What breaks this is a server that does not keep its word: that evicts the keys, whose wall clock jumps (Redis
-//! expires by the wall clock), or that forgets what it acknowledged, in a crash or a failover. The crate's
-//! documentation says what to do.
+//! 1. An entry counts only while its session's key exists. The key is created before the session is
+//!    returned.
+//! 2. The key expires at least a TTL after the last acknowledged renewal arrived. The local
+//!    deadline counts from before the renewal was sent, so the deadline comes first.
+//! 3. No script recreates the key, so an ended session never returns.
 //!
-//! **Who owns what.** [`RedisSession`] owns four [tasks](SessionTasks): the renewals, the subscriptions, the [sweeps](crate::session::expiry_sweep), and the one that
-//! removes again [what was withdrawn](crate::session::recent_withdrawals). They end when the session is closed, dropped or lost. Then each waiter gets an error. Queues and registers
-//! hold what they need of the session in a [`SessionContext`], not the session: a handle that outlives it neither renews it nor
-//! keeps its tasks.
+//! Eviction, a jump of the server's wall clock, and data loss in a crash or failover break this
+//! argument. The crate documentation lists the remedies.
 //!
-//! `close` ends the liveness first, so that nobody believes in a lock that the next script is about to give away. If it is
-//! dropped meanwhile, the session ends by itself, and whoever looks into the namespace next removes what it left.
+//! **Ownership.** [`RedisSession`] owns four [tasks](SessionTasks): renewals, subscriptions,
+//! [sweeps](crate::session::expiry_sweep) and [repeated
+//! withdrawals](crate::session::recent_withdrawals). They end when the session is closed, dropped
+//! or lost, and each waiter then gets an error. Queues and registers keep only a
+//! [`SessionContext`], so their handles do not keep the session or its tasks alive.
+//!
+//! **Closing.** `close` ends the liveness first, so no guard considers a lock held when the script
+//! releases it. If `close` is cancelled, the session expires, and the namespace's next sweep
+//! removes its entries.
 
 pub(crate) mod expiry_sweep;
 pub(crate) mod recent_withdrawals;
@@ -43,7 +48,7 @@ use crate::queue::keys::Keyspace;
 use crate::queue::replica_source::{QueueReplicas, RegisterReplicaTask, ReplicaContext};
 use crate::{register, scripts};
 
-/// What the queues of a session share.
+/// State shared by the queues of a session.
 pub(crate) struct SessionContext {
     pub(crate) connection: Arc<Connection>,
     pub(crate) keyspace: Keyspace,
@@ -59,7 +64,7 @@ impl SessionContext {
         [&[self.id.as_bytes()], more].concat()
     }
 
-    /// Runs a script that belongs to the session; if the service does not know the session any more, everybody is told.
+    /// Runs a script. Ends the liveness if the service no longer knows the session.
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Reply, BackendError> {
         let reply = self.connection.run(call).await?;
         if is_session_lost(&reply) {
@@ -69,7 +74,7 @@ impl SessionContext {
         Ok(reply)
     }
 
-    /// Renews the session; answers why it is over, if the service says so.
+    /// Renews the session. Returns the reason if the service reports the session as ended.
     async fn renew(&self) -> Result<Option<LossReason>, BackendError> {
         let ttl = self.ttl.as_millis().to_string();
         let (keys, args) = (self.keyspace.script_keys(), self.args(&[ttl.as_bytes()]));
@@ -80,7 +85,7 @@ impl SessionContext {
         Ok((!renewed).then_some(LossReason::SessionEnded))
     }
 
-    /// Ends the session. Tries until it is done, or the future is dropped.
+    /// Ends the session. Retries transient errors until the future is dropped.
     async fn close(&self) {
         let (keys, args) = (self.keyspace.script_keys(), self.args(&[]));
         let (what, script) = ("end of the session", &scripts::CLOSE);
@@ -89,7 +94,7 @@ impl SessionContext {
         loop {
             match self.connection.run(&call).await {
                 Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
-                // Closed, or we may not: nothing is left to do.
+                // Closed, or refused permanently.
                 _ => return,
             }
         }
@@ -195,7 +200,7 @@ impl Session for RedisSession {
     async fn close(&self) {
         self.context.liveness.end(LossReason::ShutDown);
         self.tasks.closing().cancel();
-        // What is not closed within it ends by itself.
+        // After a timeout, the session expires by itself.
         let _ = timeout(self.context.connection.request_timeout(), self.context.close()).await;
     }
 }

@@ -1,14 +1,15 @@
-//! What this session has withdrawn lately, and sees to it that it stays away.
+//! Repeats a session's recent withdrawals after a reconnect.
 //!
 //! # Implementation
 //!
-//! A server that takes over in a failover, or has crashed without having synced its file, may not know of a withdrawal
-//! that was answered: then the entry is there again, nobody minds it, and our own renewals keep it there, at the head
-//! of its queue. So whenever the session's connection is a new one, what was withdrawn within a TTL is removed once
-//! more. Attempts are never used again, so that harms nobody.
+//! 1. A failover, or a crash before a sync, can undo an acknowledged withdrawal.
+//! 2. The restored entry has no guard or waiter. The session's renewals keep it alive, so it blocks
+//!    its queue.
+//! 3. So each reconnect repeats the withdrawals of the last TTL. This is harmless, because attempt
+//!    ids are never reused.
 //!
-//! One task a session does it; it is dropped at an await only with its session or its runtime. What it could not remove it
-//! tries again. The list has a limit, beyond which the oldest are forgotten.
+//! Each session has a task for this, which retries transient errors. The task is dropped only with
+//! its session or runtime. A full list forgets its oldest withdrawals.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,17 +23,17 @@ use crate::error::Idempotency;
 use crate::scripts;
 use crate::session::SessionContext;
 
-/// Some seconds of a very busy session.
+/// Enough for several seconds of a very busy session.
 const MAX_WITHDRAWALS: usize = 10_000;
 
-/// How many are removed by one script.
+/// Entries removed per script.
 const MAX_BATCH_SIZE: usize = 500;
 
 #[derive(Default)]
 pub(crate) struct RecentWithdrawals(Mutex<VecDeque<(Instant, AttemptId)>>);
 
 impl RecentWithdrawals {
-    /// The attempt has no entry any more.
+    /// Records a withdrawal.
     pub(crate) fn add(&self, attempt: AttemptId, retention: Duration) {
         let (now, mut withdrawals) = (Instant::now(), self.0.lock());
         while withdrawals.front().is_some_and(|(at, ..)| now - *at > retention)
@@ -48,7 +49,7 @@ impl RecentWithdrawals {
     }
 }
 
-/// Removes it once more after every reconnection, until the future is dropped.
+/// Repeats the withdrawals after every reconnect, until the future is dropped.
 pub(crate) async fn reapply_after_reconnect(context: &SessionContext) {
     let mut generation = context.connection.generation();
     loop {
@@ -68,7 +69,7 @@ async fn reapply_withdrawals(context: &SessionContext) -> Result<(), BackendErro
         let attempts: Vec<String> = attempts.iter().map(AttemptId::to_string).collect();
         let attempts: Vec<&[u8]> = attempts.iter().map(String::as_bytes).collect();
         let (keys, args) = (context.keyspace.script_keys(), context.args(&attempts));
-        let (what, script) = ("removal of what had been withdrawn", &scripts::REDELETE);
+        let (what, script) = ("repetition of recent withdrawals", &scripts::REDELETE);
         context.run(&Call { what, effect: Idempotency::ReadOnly, script, keys: &keys, args: &args }).await?;
     }
     Ok(())

@@ -1,10 +1,11 @@
-//! How a key is got.
+//! Acquisition of a single-key lock.
 //!
 //! # Implementation
 //!
-//! One task an acquisition, which becomes that of the hold. While it waits, be it for its turn in this process or for
-//! the key, it looks whether its caller is still there, and ends if not. While an attempt is on its way it does not: it
-//! takes the answer, and then either the guard reaches the caller or is dropped on the way, which gives the key up.
+//! 1. Each acquisition has a task, which later runs the hold.
+//! 2. While waiting for its local turn or for the key, the task ends if the caller cancels.
+//! 3. During an attempt, the task always waits for the reply. The guard then either reaches the
+//!    caller or is dropped, which releases the key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,27 +19,27 @@ use super::hold_task;
 use super::lock::SingleKeyLock;
 use super::owner::{AcquireReply, KeyOwner};
 
-/// After which time a key that was found taken is asked for again, at first.
+/// The first delay before polling a held key again.
 const FIRST_POLL: Duration = Duration::from_millis(5);
 
-/// The least time for the answer of a server that is there.
+/// The minimum time allowed for a healthy server's reply.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// By when a key that is about to expire has expired: the server tells whole milliseconds.
+/// Margin after a reported expiry time, which is in whole milliseconds.
 const EXPIRY_RESOLUTION: Duration = Duration::from_millis(1);
 
-/// How long somebody waits.
+/// The maximum wait for the key.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AcquireTimeout {
-    /// For no other holder.
+    /// Do not wait for another holder.
     Immediate,
-    /// Until then, in all.
+    /// The deadline for the whole acquisition.
     At(Instant),
     Never,
 }
 
 impl AcquireTimeout {
-    /// No time at all is a try, and one that no clock reaches no limit.
+    /// Maps zero to `Immediate`, and a duration that overflows the clock to `Never`.
     pub(super) fn after(time: Duration) -> Self {
         match Instant::now().checked_add(time) {
             _ if time.is_zero() => AcquireTimeout::Immediate,
@@ -51,7 +52,6 @@ impl AcquireTimeout {
         matches!(self, AcquireTimeout::At(until) if until <= Instant::now())
     }
 
-    /// Resolves when it is exhausted.
     async fn wait_expired(self) {
         match self {
             AcquireTimeout::At(until) => sleep_until(until).await,
@@ -67,7 +67,6 @@ pub(super) struct Acquisition {
     pub(super) timeout: AcquireTimeout,
 }
 
-/// What one attempt came to.
 enum AttemptOutcome {
     Acquired(KeyOwner, Arc<LivenessCell>),
     Busy(Option<Duration>),
@@ -84,14 +83,15 @@ impl Acquisition {
             Some(Ok(None)) => (Ok(None), None),
             Some(Err(error)) => (Err(error), None),
         };
-        // To a caller that is gone by now the guard is dropped.
+        // If the caller has cancelled, this drops the guard.
         let _ = reply.send(answer);
         if let Some(hold) = hold {
             hold.run().await;
         }
     }
 
-    /// Asks until the key is ours or the timeout expires; `None` if the caller is gone.
+    /// Polls until the key is acquired or the timeout expires. Returns `None` if the caller
+    /// cancels.
     async fn poll_until_acquired(
         &self,
         reply: &mut oneshot::Sender<AcquireResult>,
@@ -112,7 +112,7 @@ impl Acquisition {
             let (nothing, expiry) = match self.try_acquire().await {
                 Ok(AttemptOutcome::Acquired(owner, liveness)) => return Some(Ok(Some((owner, liveness)))),
                 Ok(AttemptOutcome::Busy(expiry)) => (Ok(None), expiry),
-                // It was cut short: what is known is what the one before was told.
+                // The timeout cut this attempt short, so report the previous result.
                 Err(error) if error.is_transient() && was_busy && self.timeout.is_expired() => {
                     (Ok(None), None)
                 }
@@ -135,11 +135,11 @@ impl Acquisition {
         }
     }
 
-    /// One attempt; and if it has no answer although there was a connection, another one in its place: a firewall may have dropped the
-    /// connection while it was idle.
+    /// Makes an attempt. Retries once if an existing connection gives no reply, because a firewall
+    /// may have dropped the idle connection.
     async fn try_acquire(&self) -> Result<AttemptOutcome, BackendError> {
         let SingleKeyLock { client: keys, key, ttl, .. } = &self.lock;
-        // Redis counts in milliseconds; what is less is not believed either.
+        // Redis uses whole milliseconds, so round down for the local deadline too.
         let ttl = Duration::from_millis(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let owner = KeyOwner::new(keys.connection.clone(), key.clone(), ttl)?;
         let limit = match self.timeout {
@@ -155,7 +155,7 @@ impl Acquisition {
         match acquire_once(owner, first).await {
             Err(error) if error.kind() == BackendErrorKind::Indeterminate => {
                 match acquire_once(again, limit - first).await {
-                    // True of the second request; the first one may have been carried out.
+                    // Only the second request certainly failed. The first may have been applied.
                     Err(second) if second.kind() == BackendErrorKind::Unavailable => Err(error),
                     outcome => outcome,
                 }
@@ -165,7 +165,8 @@ impl Acquisition {
     }
 }
 
-/// Asks for the key, once for each token, so that what an unanswered request does later is not mistaken for the next one.
+/// Sends a request for the key. Each request has its own token, so the late effect of an unanswered
+/// request is not attributed to the next request.
 async fn acquire_once(owner: KeyOwner, limit: Duration) -> Result<AttemptOutcome, BackendError> {
     let clock = Clock::system();
     let sent_at = clock.now();
@@ -173,7 +174,7 @@ async fn acquire_once(owner: KeyOwner, limit: Duration) -> Result<AttemptOutcome
         Ok(AcquireReply::Acquired) => {
             let liveness = Arc::new(LivenessCell::new(clock, sent_at, owner.ttl()));
             if !liveness.is_alive() {
-                // The answer took longer than the TTL.
+                // The reply took longer than the TTL.
                 tokio::spawn(owner.clean_up());
                 return Ok(AttemptOutcome::Busy(None));
             }

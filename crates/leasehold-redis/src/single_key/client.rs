@@ -1,4 +1,4 @@
-//! The connection for locks that are single keys.
+//! The client for single-key locks.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use crate::scheme::{self, RedisScheme};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection to one Redis, for locks that are single keys and shared with redis-py. Cheap to clone: all clones and
-/// all locks share the connection.
+/// A Redis client for single-key locks shared with redis-py. Cheap to clone: all clones and locks
+/// share a connection.
 ///
-/// Beside keys that Python programs use too, use a [`Coordinator`](leasehold_core::Coordinator): its locks are fair,
-/// wait without polling, and have fencing tokens.
+/// Unless Python programs use the same keys, prefer a [`Coordinator`](leasehold_core::Coordinator).
+/// Its locks are fair, wait without polling, and have fencing tokens.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }
@@ -56,9 +56,11 @@ impl SingleKeyClient {
         }
     }
 
-    /// Configures a connection as a URL says: that of [`RedisScheme`](crate::RedisScheme), with `ttl`, `connect_timeout` and `request_timeout`.
-    /// The password may stand elsewhere, as [`read_password`](ServiceUrl::read_password) has it. A key is taken as it is, so the URL's
-    /// namespace is not used.
+    /// Configures a connection from a [`RedisScheme`](crate::RedisScheme) URL.
+    ///
+    /// Supports `ttl`, `connect_timeout`, `request_timeout` and the options of
+    /// [`read_password`](ServiceUrl::read_password). Keys are used verbatim, so the URL's namespace
+    /// is ignored.
     ///
     /// ```
     /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }
@@ -69,12 +71,13 @@ impl SingleKeyClient {
     /// ```
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidConfig`] if the URL cannot be read, or says what is not known here; [`ErrorKind::UnknownScheme`] if it is not Redis's.
+    /// [`ErrorKind::InvalidConfig`] if the URL is malformed or has an unknown option;
+    /// [`ErrorKind::UnknownScheme`] if it is not a Redis URL.
     pub fn from_url(url: &str) -> Result<SingleKeyClientBuilder, Error> {
         let mut url = ServiceUrl::parse(url).map_err(connect_error)?;
         if !RedisScheme.names().contains(&url.scheme()) {
             let detail = format!(
-                "a key of Redis is at redis:// or redis+sentinel://, or by TLS at rediss:// or rediss+sentinel://, not at {}://",
+                "a single-key lock needs redis:// or redis+sentinel:// (for TLS, rediss:// or rediss+sentinel://), not {}://",
                 url.scheme()
             );
             return Err(Error::new(ErrorKind::UnknownScheme, "connect", detail));
@@ -90,7 +93,7 @@ impl SingleKeyClient {
         Ok(builder)
     }
 
-    /// The lock that is the key of this name, verbatim. It touches no server.
+    /// Returns the lock stored at exactly this key. Performs no I/O.
     pub fn lock(&self, key: impl Into<String>) -> SingleKeyLock {
         SingleKeyLock::new(self.clone(), key.into())
     }
@@ -104,10 +107,10 @@ impl fmt::Debug for SingleKeyClient {
     }
 }
 
-/// Configures [`SingleKeyClient`].
+/// A builder for [`SingleKeyClient`].
 ///
-/// A [user](RedisConfig::user) of access control lists needs `+@read +@write +@scripting +@connection +info` and the
-/// keys of the locks.
+/// An ACL [user](RedisConfig::user) needs `+@read +@write +@scripting +@connection +info` and
+/// access to the keys of the locks.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it connects"]
 pub struct SingleKeyClientBuilder {
@@ -118,44 +121,45 @@ pub struct SingleKeyClientBuilder {
 }
 
 impl SingleKeyClientBuilder {
-    /// The TTL of locks that are [given none](SingleKeyLock::ttl); 15 s if not set.
+    /// Sets the TTL for locks without [their own](SingleKeyLock::ttl). Defaults to 15 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// How long connecting may take; 5 s if not set.
+    /// Sets the timeout for connecting. Defaults to 5 s.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// How long one request to the server may take; 5 s if not set.
+    /// Sets the timeout for each request. Defaults to 5 s.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
     }
 
-    /// Connects, and looks whether the server is one that keeps keys: the same is refused as for a
-    /// [session](crate::RedisBackend).
+    /// Connects, and checks the server's settings as for a [session](crate::RedisBackend).
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] within the connect time-out if the server does not answer;
-    /// [`ErrorKind::Untrusted`], [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`];
-    /// [`ErrorKind::Unsupported`] if it is too old or a node of a cluster;
-    /// [`ErrorKind::InvalidConfig`] if it may evict the keys or has no such database, or if the configuration cannot work, is one of a
-    /// cluster, or has a time-out of zero; [`ErrorKind::DriverGone`] if the library's own thread cannot be started.
+    /// * [`ErrorKind::Unavailable`] if the server does not reply within the connect timeout.
+    /// * [`ErrorKind::Untrusted`], [`ErrorKind::Unauthenticated`] or
+    ///   [`ErrorKind::PermissionDenied`].
+    /// * [`ErrorKind::Unsupported`] if the server is too old or is a cluster node.
+    /// * [`ErrorKind::InvalidConfig`] if the server may evict keys or lacks the database, or if the
+    ///   configuration is invalid, names a cluster or has a zero timeout.
+    /// * [`ErrorKind::DriverGone`] if the library's own thread cannot be started.
     ///
     /// # Cancel safety
-    /// Dropping the future closes the connection within the connect time-out.
+    /// Dropping the future closes the connection within the connect timeout.
     pub async fn connect(self) -> Result<SingleKeyClient, Error> {
         if matches!(self.config.servers(), Servers::Cluster(_)) {
-            return Err(config_error("keys that are shared one by one are on one server, not in a cluster"));
+            return Err(config_error("single-key locks need a single primary and do not support a cluster"));
         }
         let dialer = Dialer::new(self.config).map_err(connect_error)?;
         let limit = self.connect_timeout;
         if limit.is_zero() || self.request_timeout.is_zero() {
-            return Err(config_error("a time-out of zero"));
+            return Err(config_error("a timeout must not be zero"));
         }
         let driver = driver_runtime()?;
         let endpoint = dialer.config().endpoint();

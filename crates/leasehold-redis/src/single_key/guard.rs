@@ -1,4 +1,4 @@
-//! A held key.
+//! The guard of a single-key lock.
 
 use std::fmt;
 use std::future::Future;
@@ -10,16 +10,16 @@ use tokio::sync::oneshot;
 use super::lock::BACKEND;
 use super::owner::RemoveOutcome;
 
-/// A held [`SingleKeyLock`](super::SingleKeyLock). Owned: it can be kept anywhere and moved to other tasks.
+/// A held [`SingleKeyLock`](super::SingleKeyLock). The guard is owned and can move between tasks.
 ///
-/// Dropping it removes the key in the background, without a word whether it went well; dropping needs no runtime.
-/// [`SingleKeyGuard::release`] waits and reports. The backstop of both is the TTL. Once it is not held any more it
-/// never is again.
-#[must_use = "a guard that is dropped at once gives the lock up at once"]
+/// Dropping the guard removes the key in the background, ignores errors and needs no runtime.
+/// [`SingleKeyGuard::release`] waits and reports the result. If the removal fails, the key expires
+/// after the TTL. A lost guard is never held again.
+#[must_use = "dropping the guard releases the lock"]
 pub struct SingleKeyGuard {
     key: Arc<str>,
     liveness: Arc<LivenessCell>,
-    /// To the task of the hold: whom to tell of the removal. Closed, it is the order to remove.
+    /// Passes a reply channel to the hold task. Closing this channel also starts the removal.
     release: Option<oneshot::Sender<oneshot::Sender<RemoveOutcome>>>,
 }
 
@@ -32,25 +32,30 @@ impl SingleKeyGuard {
         Self { key, liveness, release: Some(release) }
     }
 
-    /// The key.
+    /// Returns the key.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// Whether it is held, by the local deadline: `false` before the key can expire, provided that this host's clock
-    /// runs as fast as the server's (within 1 %). It needs nobody to tell it: it looks at the clock itself.
+    /// Returns `true` if the lock is held according to the local deadline.
     ///
-    /// What it cannot promise: that it is still held when the caller *acts* on the answer. There is no token to close
-    /// that gap.
+    /// Reads only the local clock. Returns `false` before the key can expire, provided the clock
+    /// rates of this host and the server differ by at most 1 %.
+    ///
+    /// The lock may be lost before the caller *acts* on the result. There is no fencing token to
+    /// close this gap.
     pub fn is_held(&self) -> bool {
         self.liveness.is_alive()
     }
 
-    /// Resolves when the hold is over, with the reason: [`LossReason::EntryRemoved`] if the key is not there any more or
-    /// somebody else's, which is noticed within a third of the TTL; [`LossReason::Released`] if the guard gave it up.
+    /// Waits until the hold ends, and returns the reason.
+    ///
+    /// [`LossReason::EntryRemoved`] means the key is missing or has another holder, which is
+    /// noticed within a third of the TTL. [`LossReason::Released`] means the guard released the
+    /// lock.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
         let liveness = self.liveness.clone();
         async move { liveness.lost().await }
@@ -59,8 +64,8 @@ impl SingleKeyGuard {
     /// Runs `work` for as long as the hold lasts.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`] if the hold ended before `work` did; then `work` was dropped at the await it was at. What it
-    /// had sent away by then still happens.
+    /// [`ErrorKind::Lost`] if the hold ends first. `work` is then dropped at its current await.
+    /// Requests that it has already sent still take effect.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
@@ -76,14 +81,15 @@ impl SingleKeyGuard {
         }
     }
 
-    /// Gives it up and waits for the server to confirm that.
+    /// Releases the lock and waits for the server's confirmation.
     ///
     /// # Errors
-    /// [`ReleaseError::Lost`] if it was lost before; [`ReleaseError::Unknown`] if the server did not confirm the removal
-    /// within the request time-out (it goes on in the background; at the latest the key expires).
+    /// [`ReleaseError::Lost`] if the lock was already lost. [`ReleaseError::Unknown`] if the server
+    /// did not confirm within the request timeout; the removal then continues in the background
+    /// until the key expires.
     ///
     /// # Cancel safety
-    /// Once polled, the release goes on whether or not the future is.
+    /// After the first poll, the release continues even if the future is dropped.
     pub async fn release(mut self) -> Result<(), ReleaseError> {
         if let Some(reason) = self.end() {
             return Err(ReleaseError::Lost(self.lost_error("release", reason)));
@@ -96,7 +102,7 @@ impl SingleKeyGuard {
                 Err(ReleaseError::Lost(self.lost_error("release", LossReason::EntryRemoved)))
             }
             Some(RemoveOutcome::Unknown) | None => {
-                let detail = "the service did not confirm it in time";
+                let detail = "the service did not confirm the release in time";
                 Err(ReleaseError::Unknown(self.add_context(Error::new(
                     ErrorKind::Unavailable,
                     "release",
@@ -106,7 +112,7 @@ impl SingleKeyGuard {
         }
     }
 
-    /// Ends the hold as released; why it was over before, if it was.
+    /// Marks the hold as released. Returns the reason if it was already lost.
     fn end(&self) -> Option<LossReason> {
         self.liveness.end(LossReason::Released);
         match self.liveness.current() {
@@ -126,7 +132,7 @@ impl SingleKeyGuard {
 
 impl Drop for SingleKeyGuard {
     fn drop(&mut self) {
-        // Before the channel closes, and no loss that nobody has noticed yet is called a release.
+        // Must run before the channel closes. An unnoticed loss still counts as a loss.
         self.end();
     }
 }

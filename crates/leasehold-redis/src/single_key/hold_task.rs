@@ -1,13 +1,13 @@
-//! How a key is kept, and given up.
+//! Renewal and release of a held key.
 //!
 //! # Implementation
 //!
-//! The task of a hold renews the key until the guard gives it up or it is lost. The guard ends the liveness and then
-//! says whom to tell, or closes the channel, in the same breath; so an end as `Released` is followed by one of the two,
-//! whichever the task hears first.
-//!
-//! A key that was lost by the deadline may still be there, and a renewal may be on its way that prolongs it, held by
-//! nobody; so it is undone.
+//! 1. The task renews the key until the lock is released or lost.
+//! 2. To release, the guard ends the liveness. Without an await in between, it then sends a reply
+//!    channel or closes its sender. So after `Released`, the task's wait for the channel always
+//!    ends.
+//! 3. After a missed deadline, the key may still exist, and a renewal in flight may extend it
+//!    without a holder. So the task removes the key.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) struct HoldTask {
     released: oneshot::Receiver<oneshot::Sender<RemoveOutcome>>,
 }
 
-/// Ends the hold when the task is gone.
+/// Ends the hold when the task is dropped.
 struct FailClosed(Arc<LivenessCell>);
 
 impl Drop for FailClosed {
@@ -36,7 +36,7 @@ impl Drop for FailClosed {
     }
 }
 
-/// Begins the hold of a key that was got.
+/// Begins the hold of an acquired key.
 pub(super) fn begin(
     owner: KeyOwner,
     liveness: Arc<LivenessCell>,
@@ -48,7 +48,7 @@ pub(super) fn begin(
 }
 
 impl HoldTask {
-    /// Keeps the key until it is given up or lost.
+    /// Renews the key until the lock is released or lost.
     pub(super) async fn run(mut self) {
         let ttl = self.owner.ttl();
         let (liveness, by_schedule) = (&*self.liveness.0, Notify::new());
@@ -66,13 +66,13 @@ impl HoldTask {
         }
     }
 
-    /// Removes the key, and answers when that is done or has taken too long.
+    /// Removes the key. Replies when done, or after the request timeout.
     async fn remove(&self, reply: Option<oneshot::Sender<RemoveOutcome>>) {
         let mut removal = pin!(self.owner.remove());
         let in_time = timeout(self.lock.client.connection.request_timeout(), &mut removal).await;
         let done = in_time.is_ok();
         if let Some(reply) = reply {
-            // Whoever asked may be gone.
+            // The caller may have been cancelled.
             let _ = reply.send(in_time.unwrap_or(RemoveOutcome::Unknown));
         }
         if !done {

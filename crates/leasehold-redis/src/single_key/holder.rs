@@ -1,4 +1,4 @@
-//! Who has a key, as far as the key tells, and taking it from that one.
+//! Inspection and forced release of a single-key lock.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -14,8 +14,9 @@ use crate::error::{Idempotency, corrupt};
 
 static GET: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scripts/get.lua")));
 
-/// What a key tells of its holder: that there is one, its token, and how long it has the key unless it renews it. The key does not tell
-/// who that is, where and since when, nor whether anybody waits.
+/// The holder of a key: its token and remaining time.
+///
+/// The key does not record the holder's identity or host, the acquisition time, or any waiters.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SingleKeyHolder {
     token: Vec<u8>,
@@ -23,12 +24,12 @@ pub struct SingleKeyHolder {
 }
 
 impl SingleKeyHolder {
-    /// The value of the key: bytes that the holder drew, another one's and another hold's differ.
+    /// Returns the key's value: random bytes that differ for each hold.
     pub fn token(&self) -> &[u8] {
         &self.token
     }
 
-    /// When the key expires unless it is renewed, as of the look; `None` if it does not expire.
+    /// Returns the key's remaining time when it was read, or `None` if the key never expires.
     pub fn expires_in(&self) -> Option<Duration> {
         self.expires_in
     }
@@ -44,35 +45,40 @@ impl fmt::Debug for SingleKeyHolder {
 }
 
 impl SingleKeyLock {
-    /// Who has the key now; `None` if nobody has. It may be over by the time that it is read.
+    /// Returns the current holder, or `None` if the lock is free. The result may already be stale.
     ///
     /// # Errors
-    /// [`Unavailable`](leasehold_core::ErrorKind::Unavailable) if the server did not answer within the request time-out;
-    /// [`Corrupt`](leasehold_core::ErrorKind::Corrupt), naming the key, if it is no lock but of another type;
-    /// [`PermissionDenied`](leasehold_core::ErrorKind::PermissionDenied), … if the server refuses.
+    /// * [`Unavailable`](leasehold_core::ErrorKind::Unavailable) if the server did not reply within
+    ///   the request timeout.
+    /// * [`Corrupt`](leasehold_core::ErrorKind::Corrupt), naming the key, if the key is not a
+    ///   string.
+    /// * [`PermissionDenied`](leasehold_core::ErrorKind::PermissionDenied) or a similar kind if the
+    ///   server refuses.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub async fn holder(&self) -> Result<Option<SingleKeyHolder>, Error> {
         self.on_driver("look", |lock| async move { read_holder(&lock).await }).await
     }
 
-    /// Takes the key from this holder, and answers whether it had the key still: never from the one after it.
+    /// Removes the key if `holder` still holds it, and returns `true` in this case. Never affects a
+    /// later holder.
     ///
-    /// The holder learns of it at its next renewal, or as it releases (redis-py raises `LockNotOwnedError` then), and may go on working
-    /// until then. There is no token by which a resource could reject it.
+    /// The holder notices at its next renewal or release (redis-py raises `LockNotOwnedError`), and
+    /// may keep working until then. Without a fencing token, a resource cannot reject the holder.
     ///
     /// # Errors
-    /// As [`SingleKeyLock::holder`]; [`Indeterminate`](leasehold_core::ErrorKind::Indeterminate) if the removal was sent and not answered.
+    /// As [`SingleKeyLock::holder`]; [`Indeterminate`](leasehold_core::ErrorKind::Indeterminate) if
+    /// the removal was sent but got no reply.
     ///
     /// # Cancel safety
-    /// Once polled, it goes on whether or not the future is.
+    /// After the first poll, the removal continues even if the future is dropped.
     pub async fn force_release(&self, holder: &SingleKeyHolder) -> Result<bool, Error> {
         let token = holder.token.clone();
         self.on_driver("force_release", |lock| async move { remove(&lock, &token).await }).await
     }
 
-    /// The connection is the driver's, whose runtime outlives ours.
+    /// Runs a request on the driver, which owns the connection and outlives the caller's runtime.
     async fn on_driver<T, F>(
         &self,
         operation: &'static str,
@@ -90,7 +96,7 @@ impl SingleKeyLock {
 }
 
 async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, BackendError> {
-    const WHAT: &str = "look at the key";
+    const WHAT: &str = "read of the key";
     let keys = [&*lock.key];
     let call = Call { what: WHAT, effect: Idempotency::ReadOnly, script: &GET, keys: &keys, args: &[] };
     let reply = lock.client.connection.run(&call).await?;

@@ -1,4 +1,4 @@
-//! The lock that is one key.
+//! The single-key lock.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,30 +14,31 @@ use crate::backend::{MAX_TTL, MIN_TTL};
 
 pub(super) const BACKEND: &str = "redis";
 
-/// As long as redis-py sleeps between two tries.
+/// The same interval as in redis-py.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A mutual-exclusion lock that is one key of Redis, as redis-py's `Lock` makes it: the key holds a token of its holder
-/// and expires with the TTL.
+/// A mutex stored in a single Redis key, compatible with redis-py's `Lock`.
 ///
-/// It is for sharing a lock with Python programs, and with whatever else uses `SET key token NX PX ttl`. Both sides
-/// name the same key, verbatim, of the same database; each side has a TTL of its own (redis-py's `timeout`).
+/// The key contains the holder's token and expires after the TTL. Use this lock with Python
+/// programs, or any client of `SET key token NX PX ttl`. Both sides must use exactly the same key
+/// and database. Each side has its own TTL (redis-py's `timeout`).
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// As long as the server keeps its keys and its clock does not jump, no two holders, of either kind, have the key at
-/// once, and the holder is told before its key can expire. [What a lock over Redis is worth](crate#what-a-lock-over-redis-is-worth)
-/// holds all the more here, since this lock has **no fencing token**: the key has no number that rises, so a resource
-/// cannot tell a holder of old. It saves work, and protects no data.
+/// Unless the server loses keys or its clock jumps, the lock has at most one holder across all
+/// clients. The holder is notified before its key can expire. The [limits of
+/// Redis](crate#what-a-lock-over-redis-is-worth) matter even more here, because this lock has **no
+/// fencing token**. A resource cannot detect a former holder, so the lock avoids duplicate work but
+/// does not protect data.
 ///
-/// It is **not fair**: whoever asks first after a release has it. redis-py tells nobody of a release, so waiting is
-/// polling: at first after some 5 ms, then half as often each time until it is once in 50 to 100 ms (the
-/// [interval](SingleKeyLock::poll_interval)), at random within that; and once when the key expires, if that comes first.
-/// Of the acquisitions that wait through one `SingleKeyLock` and its clones only one asks, the others stand behind it
-/// in the order in which they came, and a release among them is heard at once.
+/// The lock is **not fair**: the first request after a release wins. redis-py does not publish
+/// releases, so waiters poll. The delay starts at about 5 ms and doubles up to a random 50 to 100
+/// ms (the [interval](SingleKeyLock::poll_interval)). A waiter polls earlier if the key expires
+/// first. Waiters on the same `SingleKeyLock` and its clones form a local FIFO queue. Only the
+/// first waiter polls, and a local release wakes it at once.
 ///
-/// It is renewed for as long as it is held, each third of the TTL, by the library's own thread. A program that blocks
-/// its runtime does not lose it.
+/// The library's own thread renews a held lock every third of the TTL, so blocking the
+/// application's runtime does not lose the lock.
 #[derive(Clone)]
 pub struct SingleKeyLock {
     pub(super) client: SingleKeyClient,
@@ -47,12 +48,12 @@ pub struct SingleKeyLock {
     pub(super) local_waiters: Arc<LocalWaiters>,
 }
 
-/// What the acquisitions of one lock know of each other.
+/// State shared by the local acquisitions of a lock.
 #[derive(Default)]
 pub(super) struct LocalWaiters {
-    /// Whoever waits for the key has it.
+    /// Held by the waiter that polls the key.
     pub(super) poll_lock: Arc<Mutex<()>>,
-    /// One of them has given the key up.
+    /// Notified after a local release.
     pub(super) released: Notify,
 }
 
@@ -62,46 +63,49 @@ impl SingleKeyLock {
         Self { client, key, ttl, poll_interval: POLL_INTERVAL, local_waiters: Arc::default() }
     }
 
-    /// The same lock with this TTL, that of the [connection](super::SingleKeyClientBuilder::ttl) if not set: how long the key outlives a process that dies.
+    /// Sets the TTL, the time the key outlives a dead process. Defaults to the [client's
+    /// TTL](super::SingleKeyClientBuilder::ttl).
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// The same lock, polled at least that often while waited for; 100 ms if not set, as redis-py does.
+    /// Sets the longest delay between polls. Defaults to 100 ms, as in redis-py.
     #[must_use]
     pub fn poll_interval(mut self, interval: Duration) -> Self {
         self.poll_interval = interval;
         self
     }
 
-    /// The key.
+    /// Returns the key.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// Locks, waiting as long as it takes.
+    /// Acquires the lock. Waits without limit, also while the server is unreachable.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidArgument`] if the TTL is not between 100 ms and a year, or the interval zero;
-    /// [`ErrorKind::Corrupt`], naming the key, if it is no lock but of another type; [`ErrorKind::PermissionDenied`], …
-    /// if the server refuses for good. While it cannot be reached it waits on.
+    /// * [`ErrorKind::InvalidArgument`] if the TTL is not between 100 ms and a year, or the poll
+    ///   interval is zero.
+    /// * [`ErrorKind::Corrupt`], naming the key, if the key is not a string.
+    /// * [`ErrorKind::PermissionDenied`] or a similar kind if the server refuses permanently.
     ///
     /// # Cancel safety
-    /// Dropping the future at any point gives up the place among the waiters of this process. A key that was set by
-    /// then, or that a request on its way sets later, is removed in the background within about a round trip, at the
-    /// latest by its expiry.
+    /// Dropping the future leaves the local queue. A key that is already set, or is set by a
+    /// request in flight, is removed in the background within about a round trip. At the latest,
+    /// the key expires.
     pub async fn lock(&self) -> Result<SingleKeyGuard, Error> {
         const OPERATION: &str = "lock";
         self.acquire(OPERATION, AcquireTimeout::Never).await?.ok_or_else(|| self.driver_gone_error(OPERATION))
     }
 
-    /// Locks if nobody holds it; `Ok(None)` if somebody does. It may overtake whoever waits.
+    /// Acquires the lock if it is free, or returns `Ok(None)`. May overtake waiters.
     ///
     /// # Errors
-    /// As [`SingleKeyLock::lock`], and [`ErrorKind::Unavailable`] or [`ErrorKind::Indeterminate`] if the server did not
-    /// answer within the request time-out; what that left behind is removed as after a drop.
+    /// As [`SingleKeyLock::lock`], and [`ErrorKind::Unavailable`] or [`ErrorKind::Indeterminate`]
+    /// if the server did not reply within the request timeout. The key is then cleaned up as after
+    /// a cancellation.
     ///
     /// # Cancel safety
     /// As [`SingleKeyLock::lock`].
@@ -109,9 +113,11 @@ impl SingleKeyLock {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks, waiting at most `timeout` in all, for the server's answers as well as for other holders; `Ok(None)` if
-    /// others held it for that long, as far as the server has answered: a request that is on its way when the timeout expires
-    /// is not waited for. A zero timeout is [`SingleKeyLock::try_lock`].
+    /// Acquires the lock, waiting at most `timeout` in total for the server and for other holders.
+    ///
+    /// Returns `Ok(None)` if the lock was still held at the server's last reply. Does not wait for
+    /// a request in flight when the timeout expires. A zero timeout acts like
+    /// [`SingleKeyLock::try_lock`].
     ///
     /// # Errors
     /// As [`SingleKeyLock::try_lock`].
@@ -133,7 +139,7 @@ impl SingleKeyLock {
             return invalid(&format!("a TTL of {:?} is not between {MIN_TTL:?} and a year", self.ttl));
         }
         if self.poll_interval.is_zero() {
-            return invalid("a poll interval of zero");
+            return invalid("the poll interval must not be zero");
         }
         let (reply, answer) = oneshot::channel();
         let acquisition = Acquisition { lock: self.clone(), timeout };

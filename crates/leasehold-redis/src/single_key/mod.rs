@@ -1,19 +1,21 @@
-//! A lock that is one key, shared with programs in Python that use redis-py's `Lock`.
+//! A lock stored in a single key, shared with Python programs that use redis-py's `Lock`.
 //!
 //! # Implementation
 //!
-//! There is no session and no queue: the key *is* the lock, and its value, a token of one acquisition, says whose it is. So none of
-//! the engine's rules apply, and these take their place:
+//! There is no session and no queue. The key *is* the lock, and its value is the holder's token.
+//! These rules replace the engine's rules:
 //!
-//! * An [acquisition](acquisition) is a task on the library's own thread. It asks for the key again and again, each time
-//!   with a token of its own ([`KeyOwner`](owner::KeyOwner)). An attempt whose answer was lost is undone by its token, by a task
-//!   that goes on when nobody waits for it any more. The next attempt may take the key from it before that.
-//! * A [hold](hold_task) is the same task later: it renews the key, and removes it when the guard is given up. The
-//!   [`LivenessCell`](leasehold_core::LivenessCell) of the hold is all that guard and task share beside one channel. It
-//!   ends once, with the first reason: the guard writes `Released`, the renewals the service's word, the clock the
-//!   deadline.
-//!
-//! Everything that changes the key compares the token in the same script, so it is ours or untouched.
+//! 1. An [acquisition](acquisition) is a task on the library's own thread. It polls the key, with a
+//!    new token per attempt ([`KeyOwner`](owner::KeyOwner)).
+//! 2. If a reply is lost, a detached task removes the key with the attempt's token. The next
+//!    attempt may take the key over first.
+//! 3. The acquisition's task then runs the [hold](hold_task): it renews the key, and removes it on
+//!    release.
+//! 4. Guard and task share only a channel and a [`LivenessCell`](leasehold_core::LivenessCell). The
+//!    cell keeps the first reason for its end: `Released` from the guard, a loss found by a
+//!    renewal, or the deadline.
+//! 5. Every script compares the token before changing an existing key, so another holder's key is
+//!    never changed.
 
 mod acquisition;
 mod client;

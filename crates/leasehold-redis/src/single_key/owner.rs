@@ -1,4 +1,4 @@
-//! The owner of a key in one attempt: a token that nobody else has.
+//! The owner of a key in a single attempt, identified by a unique token.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -19,24 +19,22 @@ pub(super) struct KeyOwner {
     connection: Arc<Connection>,
     key: Arc<str>,
     token: String,
-    /// That of the owner before this one, if its request had no answer; else empty.
+    /// The previous attempt's token if its request got no reply; otherwise empty.
     previous_token: String,
     ttl: Duration,
 }
 
-/// What the service said to an attempt.
 pub(super) enum AcquireReply {
     Acquired,
-    /// Somebody has the key, for so long unless it is renewed; `None` if it does not expire.
+    /// The key is held, with this remaining time; `None` if it never expires.
     Busy(Option<Duration>),
 }
 
-/// What became of a removal.
 pub(super) enum RemoveOutcome {
     Removed,
-    /// It was somebody else's by then, or nobody's.
+    /// The key was missing or had another token.
     NotFound,
-    /// Nobody knows.
+    /// The server did not confirm the removal.
     Unknown,
 }
 
@@ -49,7 +47,7 @@ impl KeyOwner {
         Ok(Self { connection, key, token: random_id()?, previous_token: String::new(), ttl })
     }
 
-    /// An owner in the place of this one, whose request had no answer: it also takes the key from this one.
+    /// Returns an owner for a retry after a lost reply. It may take the key over from `self`.
     pub(super) fn for_retry(&self) -> Result<Self, BackendError> {
         let again = Self::new(self.connection.clone(), self.key.clone(), self.ttl)?;
         Ok(Self { previous_token: self.token.clone(), ..again })
@@ -59,7 +57,7 @@ impl KeyOwner {
         self.ttl
     }
 
-    /// Sets the key unless it is there.
+    /// Sets the key unless another holder has it.
     pub(super) async fn acquire(&self, limit: Duration) -> Result<AcquireReply, BackendError> {
         const WHAT: &str = "creation of the key";
         let reply = self.run(WHAT, Idempotency::AtMostOnce, &ACQUIRE, limit).await?;
@@ -74,14 +72,14 @@ impl KeyOwner {
         }
     }
 
-    /// Removes the key if it is ours, and asks until there is an answer; for a TTL, after which it has expired.
+    /// Removes the key if it has our token. Retries for a TTL, after which the key has expired.
     pub(super) async fn remove(&self) -> RemoveOutcome {
         let (until, mut backoff) = (Instant::now() + self.ttl, backoff());
         let mut unanswered = false;
         while Instant::now() < until {
             match self.remove_once().await {
                 Ok(true) => return RemoveOutcome::Removed,
-                // A removal before this one may have done it.
+                // An earlier unanswered request may have removed the key.
                 Ok(false) => {
                     return if unanswered { RemoveOutcome::Removed } else { RemoveOutcome::NotFound };
                 }
@@ -95,8 +93,8 @@ impl KeyOwner {
         RemoveOutcome::Unknown
     }
 
-    /// Sees to it that nothing is left of an attempt whose last request went unanswered. That may still arrive, after a
-    /// removal that found nothing; so it asks on, for a TTL. What arrives even later expires by itself.
+    /// Removes the key after an unanswered request. The request may arrive after a removal that
+    /// found nothing, so removals repeat for a TTL. A key set even later expires by itself.
     pub(super) async fn clean_up(self) {
         let (until, mut backoff) = (Instant::now() + self.ttl, backoff());
         // A removal that cannot end within the TTL is not waited for.
@@ -135,20 +133,19 @@ impl KeyOwner {
     }
 }
 
-/// When a key expires, as PTTL tells: `Some(None)` is never.
+/// Parses a `PTTL` reply. `Some(None)` means no expiry.
 pub(super) fn parse_expiry(pttl: &[u8]) -> Option<Option<Duration>> {
     let remaining = std::str::from_utf8(pttl).ok()?.parse::<i64>().ok()?;
-    // Of a key without an expiry it is -1, and of none -2.
+    // -1 means no expiry, and -2 means no key.
     Some((remaining != -1).then(|| Duration::from_millis(remaining.max(0) as u64)))
 }
 
-/// The key is of a type that no lock has.
 pub(super) fn wrong_type_error(what: &str, key: &str, kind: &[u8]) -> BackendError {
     let kind = String::from_utf8_lossy(kind);
-    BackendError::new(BackendErrorKind::Corrupt, format!("{what}: {key:?} is no lock but a {kind}"))
+    BackendError::new(BackendErrorKind::Corrupt, format!("{what}: {key:?} is a {kind}, not a lock"))
 }
 
-/// The answer of a script that does something if the key is ours.
+/// Parses a conditional script's reply. Returns `true` if the token matched.
 pub(super) fn parse_done(what: &str, reply: &Reply) -> Result<bool, BackendError> {
     match reply.first().map(Vec::as_slice) {
         Some(b"done") => Ok(true),
@@ -162,12 +159,12 @@ fn backoff() -> Backoff {
 }
 
 impl KeyOwner {
-    /// Renews it; answers why it is over, if it is.
+    /// Renews the key. Returns the reason if the lock is lost.
     pub(super) async fn renew(&self) -> Result<Option<LossReason>, BackendError> {
         const WHAT: &str = "renewal of the key";
         let ttl = self.ttl.as_millis().to_string();
         let args = &[self.token.as_bytes(), ttl.as_bytes()];
-        // One that goes unanswered is made again, and the key removed if none is answered in time.
+        // An unanswered renewal is repeated. If none succeeds in time, the key is removed.
         let call =
             Call { what: WHAT, effect: Idempotency::ReadOnly, script: &EXTEND, keys: &[&self.key], args };
         let reply = self.connection.renew(self.ttl, &call).await?;

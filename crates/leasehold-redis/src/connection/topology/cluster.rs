@@ -1,10 +1,10 @@
-//! The primary of a slot of a cluster.
+//! Discovery of a slot's primary in a cluster.
 //!
 //! # Implementation
 //!
-//! A node that does not serve our slot says who does (`MOVED`); that word is taken for the next connection, and only for
-//! one, so that a node that lags behind cannot lead us astray for longer. Else the configured nodes are asked for the
-//! slots, and beside them those that were learned, so that a cluster whose nodes were all replaced since is still found.
+//! A `MOVED` redirect is used for the next connection only, so a lagging node cannot mislead the
+//! client for long. Without a redirect, the configured and the discovered nodes are asked for the
+//! slots. So the cluster is found even after all configured nodes were replaced.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::error::corrupt;
 
 const SLOTS: u16 = 16_384;
 
-/// How many nodes are kept beside the configured ones.
+/// The number of nodes remembered in addition to the configured nodes.
 const MAX_DISCOVERED_NODES: usize = 8;
 
 pub(crate) struct Cluster {
@@ -32,7 +32,7 @@ pub(crate) struct Cluster {
 
 #[derive(Default)]
 struct DiscoveredNodes {
-    /// Who serves the slot, by the word of a node that does not.
+    /// The target of the last `MOVED` reply.
     redirect: Option<String>,
     nodes: BTreeSet<String>,
 }
@@ -67,7 +67,7 @@ impl Cluster {
         })
     }
 
-    /// All primaries that have slots.
+    /// Returns all primaries that have slots.
     pub(super) async fn primaries(
         &self,
         dialer: &Dialer,
@@ -94,7 +94,7 @@ impl Cluster {
         Ok(ranges)
     }
 
-    /// `refusal` is `MOVED <slot> <endpoint>`, whose host may be left out: then it is the one of who says so.
+    /// Records a `MOVED <slot> <endpoint>` reply. An empty host means the host of `reported_by`.
     pub(super) fn on_moved(&self, reported_by: &str, refusal: &str) {
         let target = refusal.split(' ').next_back().and_then(|target| target.rsplit_once(':'));
         let Some((host, Ok(port))) = target.map(|(host, port)| (host, port.parse())) else { return };
@@ -114,7 +114,7 @@ async fn query_slots(dialer: &Dialer, what: &str, node: &str) -> Result<Vec<Slot
         {
             return error;
         }
-        let message = format!("{what}: Redis at {node} is no node of a cluster");
+        let message = format!("{what}: Redis at {node} is not a cluster node");
         BackendError::new(BackendErrorKind::InvalidConfig, message).with_source(error)
     })?;
     let mut ranges = parse_slots(node, answer).ok_or_else(|| corrupt(what))?;
@@ -122,7 +122,7 @@ async fn query_slots(dialer: &Dialer, what: &str, node: &str) -> Result<Vec<Slot
     Ok(ranges)
 }
 
-/// Reads `[[from, to, [host, port, …], replica…]…]`. A host that is empty or absent is the one that was asked.
+/// Parses `[[from, to, [host, port, …], replica…]…]`. A missing host means the host of `asked`.
 fn parse_slots(asked: &str, answer: Value) -> Option<Vec<SlotRange>> {
     let ranges: Vec<Vec<Value>> = redis::from_redis_value(answer).ok()?;
     let range = |range: &Vec<Value>| {
@@ -138,7 +138,7 @@ fn parse_slots(asked: &str, answer: Value) -> Option<Vec<SlotRange>> {
     ranges.iter().map(range).collect()
 }
 
-/// The slot of keys with this hash tag: CRC-16/XMODEM, modulo the number of slots.
+/// Returns the slot of a hash tag: CRC-16/XMODEM, modulo the number of slots.
 fn slot_of(hash_tag: &str) -> u16 {
     let crc =
         hash_tag.bytes().fold(0, |crc, byte| {
@@ -155,8 +155,8 @@ mod tests {
     use crate::config::RedisConfig;
 
     #[test]
-    fn slots_are_those_that_redis_computes() {
-        // The first is the check value of CRC-16/XMODEM; the others are answers to CLUSTER KEYSLOT.
+    fn slot_numbers_match_redis() {
+        // The first is the check value of CRC-16/XMODEM. The rest come from CLUSTER KEYSLOT.
         assert_eq!(slot_of("123456789"), 0x31C3);
         assert_eq!(slot_of("foo"), 12_182);
         assert_eq!(slot_of("leasehold"), 15_249);
@@ -198,7 +198,7 @@ mod tests {
             let limit = Duration::from_secs(5);
             assert_eq!(cluster.primary(&dialer, "test", limit).await.unwrap(), hint);
             let error = cluster.primary(&dialer, "test", limit).await.unwrap_err();
-            assert_eq!(error.kind(), BackendErrorKind::Unavailable, "nobody listens there");
+            assert_eq!(error.kind(), BackendErrorKind::Unavailable, "no server listens there");
         }
         cluster.on_moved("a:1", "MOVED");
         assert_eq!(cluster.discovered.lock().redirect, None);

@@ -1,4 +1,4 @@
-//! One question to several servers.
+//! A majority vote among servers.
 
 use std::time::Duration;
 
@@ -9,11 +9,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::unavailable;
 
-/// The answer that most give: at once when more than half of all agree, else that of most of those who answer within
-/// `limit`, and of two that as many give, the one that came first.
+/// Returns the most common reply, as soon as more than half of all servers agree.
+///
+/// Without such a majority, counts the replies received within `limit`. The earlier reply wins a
+/// tie.
 ///
 /// # Errors
-/// If nobody answers, why: a refusal rather than a failure that may pass.
+/// If no server replies. A permanent error is preferred to a transient error.
 pub(super) async fn majority_response<T: PartialEq>(
     requests: impl IntoIterator<Item = impl Future<Output = Result<T, BackendError>>>,
     limit: Duration,
@@ -41,7 +43,7 @@ pub(super) async fn majority_response<T: PartialEq>(
     let most = answers.iter().map(|(_, count)| *count).max();
     match answers.into_iter().find(|(_, count)| Some(*count) == most) {
         Some((answer, _)) => Ok(answer),
-        None => Err(failure.unwrap_or_else(|| unavailable(format!("nobody answered within {limit:?}")))),
+        None => Err(failure.unwrap_or_else(|| unavailable(format!("no server replied within {limit:?}")))),
     }
 }
 
@@ -75,7 +77,7 @@ mod tests {
             majority_response([pending().boxed(), responds("new"), responds("new")], LIMIT).await.unwrap(),
             "new"
         );
-        assert_eq!(began.elapsed(), Duration::ZERO, "nobody waits for the last one");
+        assert_eq!(began.elapsed(), Duration::ZERO, "the last server is not awaited");
     }
 
     #[tokio::test(start_paused = true)]

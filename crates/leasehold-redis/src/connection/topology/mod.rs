@@ -1,12 +1,13 @@
-//! Which server is the primary.
+//! Discovery of the primary.
 //!
 //! # Implementation
 //!
-//! It is asked anew for every connection and nothing of the answer is kept, but for a word of the last server that
-//! refused us: a cluster's nodes tell who serves a slot instead. Who cannot be asked is passed over; what most of those
-//! say who answer in time is believed ([`majority`]), so that one sentinel or node that lags behind, or is cut off
-//! together with an old primary, decides nothing while the others can be reached. In the end the server itself decides:
-//! one that is no primary is not connected to.
+//! 1. Each new connection looks up the primary again. The only cached result is a cluster node's
+//!    last redirect.
+//! 2. Unreachable servers are skipped, and the most common timely reply wins ([`majority`]). So a
+//!    single sentinel or node that lags, or is partitioned with an old primary, is outvoted while
+//!    the rest are reachable.
+//! 3. The chosen server is used only if it is a primary by its own account.
 
 mod cluster;
 mod majority;
@@ -28,7 +29,6 @@ pub(crate) enum Topology {
 }
 
 impl Topology {
-    /// How the primary that has the keys of this namespace is found.
     pub(crate) fn of(config: &RedisConfig, namespace: &Namespace) -> Self {
         match config.servers() {
             Servers::Single(endpoint) => Self::Single(endpoint.clone()),
@@ -39,7 +39,7 @@ impl Topology {
         }
     }
 
-    /// Where the primary is, as the servers tell it. Who does not answer within `limit` is passed over.
+    /// Returns the primary's endpoint. Skips servers that do not reply within `limit`.
     pub(crate) async fn primary(
         &self,
         dialer: &Dialer,
@@ -53,7 +53,7 @@ impl Topology {
         }
     }
 
-    /// Where all primaries are, those of other namespaces included.
+    /// Returns the endpoints of all primaries, for every namespace.
     pub(crate) async fn primaries(
         &self,
         dialer: &Dialer,
@@ -66,7 +66,7 @@ impl Topology {
         }
     }
 
-    /// Refuses a server that is not what it was said to be, where its own refusals would come too late.
+    /// Checks the server's role, where a refused request would reveal a wrong role too late.
     pub(crate) async fn check(
         &self,
         what: &str,
@@ -75,13 +75,13 @@ impl Topology {
     ) -> Result<(), BackendError> {
         match self {
             Self::Sentinel(_) => sentinel::check_primary(what, endpoint, client).await,
-            // A single one is told to be the primary by whoever configured it, and refuses writes if it is none; a
-            // node of a cluster serves no slot that it has not.
+            // A single server is the primary by configuration, and otherwise refuses writes. A
+            // cluster node serves only its own slots.
             Self::Single(_) | Self::Cluster(_) => Ok(()),
         }
     }
 
-    /// A server has told that the keys are elsewhere.
+    /// Records a `MOVED` reply.
     pub(crate) fn on_moved(&self, reported_by: &str, refusal: &str) {
         if let Self::Cluster(cluster) = self {
             cluster.on_moved(reported_by, refusal);

@@ -1,4 +1,4 @@
-//! The primary that sentinels watch.
+//! Discovery of the primary through sentinels.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ impl Sentinels {
         Self { master: master.to_owned(), endpoints: endpoints.to_vec(), user: user.cloned() }
     }
 
-    /// Where they say that it is.
+    /// Returns the primary's endpoint according to most sentinels.
     pub(super) async fn primary(
         &self,
         dialer: &Dialer,
@@ -51,7 +51,7 @@ impl Sentinels {
                 return error.with_remedy(BackendErrorKind::Unauthenticated, remedy);
             }
             let kind = BackendErrorKind::InvalidConfig;
-            let refused = BackendError::new(kind, format!("{what}: Redis at {sentinel} is no sentinel"));
+            let refused = BackendError::new(kind, format!("{what}: Redis at {sentinel} is not a sentinel"));
             refused.with_remedy(kind, "name the port of a sentinel, 26379 by default").with_source(error)
         })?;
         let address: Option<(String, u16)> = redis::from_redis_value(answer).map_err(|_| corrupt(what))?;
@@ -66,8 +66,8 @@ impl Sentinels {
     }
 }
 
-/// Refuses a server that is not a primary: sentinels learn of a failover one after the other, and an old primary may
-/// still be asked when it has become a replica.
+/// Rejects a server that is not a primary. Sentinels learn of a failover at different times, so
+/// they may still name an old primary after its demotion.
 pub(super) async fn check_primary(
     what: &str,
     endpoint: &str,

@@ -1,5 +1,5 @@
--- Sets the key if it is not there, or holds the token of our earlier request that had no answer. KEYS: the key. ARGV: token, TTL in ms,
--- that earlier token or ''.
+-- Sets the key if it is missing, or has the token of our earlier unanswered request. KEYS: the key.
+-- ARGV: token, TTL in ms, the earlier token or ''.
 if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then
     return { 'taken' }
 end

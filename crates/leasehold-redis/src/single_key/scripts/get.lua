@@ -1,4 +1,4 @@
--- Tells who has the key, and for how long. KEYS: the key.
+-- Returns the holder's token and remaining time. KEYS: the key.
 local kind = redis.call('TYPE', KEYS[1]).ok
 if kind == 'none' then
     return { 'free' }
