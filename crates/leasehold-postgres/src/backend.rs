@@ -1,4 +1,4 @@
-//! The way to PostgreSQL.
+//! The backend, which opens sessions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,20 +18,21 @@ use crate::error::Idempotency;
 use crate::layout;
 use crate::session::{MAX_VALUE_BYTES, PostgresSession, SessionContext};
 
-/// Less is shorter than a busy server's commit.
+/// A commit on a busy server can outlast a shorter TTL.
 const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// A year.
 const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// A way to PostgreSQL. Cheap to clone.
+/// The PostgreSQL backend. Cheap to clone.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// use leasehold_core::Coordinator;
 /// use leasehold_postgres::{PostgresBackend, PostgresConfig};
 ///
-/// let backend = PostgresBackend::new(PostgresConfig::new(["127.0.0.1:5432"]).user("app", "secret"))?;
+/// let config = PostgresConfig::new(["127.0.0.1:5432"]).user("app", "secret");
+/// let backend = PostgresBackend::new(config)?;
 /// let coordinator = Coordinator::builder(backend).connect().await?;
 /// let guard = coordinator.mutex("cache/users").lock().await?;
 /// # guard.release().await?;
@@ -44,10 +45,10 @@ pub struct PostgresBackend {
 }
 
 impl PostgresBackend {
-    /// From a configuration. Every session makes two connections of its own.
+    /// Creates a backend without connecting. Each session opens two connections of its own.
     ///
     /// # Errors
-    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if a host is none by its form, or there is none. Nothing is sent.
+    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if a host is malformed or none is given.
     pub fn new(config: PostgresConfig) -> Result<Self, BackendError> {
         let client = Arc::new(config.client_config()?);
         Ok(Self { config, client_config: client })
@@ -66,10 +67,10 @@ impl PostgresBackend {
     }
 }
 
-/// Opens a session and returns its id and its TTL. A session that was opened by an unanswered request has no entries and expires:
-/// that is why its effect is that of a read.
+/// Opens a session and returns its id and TTL. The request counts as read-only: if the reply is
+/// lost, the session is empty and expires.
 async fn open(connection: &Connection, options: &SessionOptions) -> Result<(String, Duration), BackendError> {
-    // The functions count in milliseconds; what is less is not believed either.
+    // The SQL functions use whole milliseconds, so round down for the local deadline too.
     let (id, millis) = (random_id()?, options.ttl.as_millis() as i64);
     let (what, statement) = ("opening of a session", "SELECT leasehold.open($1, $2)");
     let args = &[text(&id), connection::int(&millis)];
@@ -95,8 +96,8 @@ impl LockBackend for PostgresBackend {
         self.config.endpoint()
     }
 
-    /// The tokens are as durable as the database: a promoted replica that confirmed nothing may not know the newest. The deadline is not
-    /// safe: PostgreSQL expires by a clock that may be set.
+    /// Tokens are as durable as the database: a promoted asynchronous standby may lack the newest.
+    /// The deadline is not safe: sessions expire by a clock that can jump.
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens = self.config.has_synchronous_replicas();

@@ -1,4 +1,4 @@
-//! Where PostgreSQL is, who we are there, and what is believed of it.
+//! The backend's configuration.
 
 use std::fmt;
 
@@ -8,12 +8,13 @@ use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 
 const DEFAULT_PORT: u16 = 5432;
 
-/// Where PostgreSQL is, who we are there, and what is believed of it.
+/// Hosts, credentials and durability options for PostgreSQL.
 ///
 /// ```
 /// use leasehold_postgres::{PostgresBackend, PostgresConfig};
 ///
-/// let config = PostgresConfig::new(["10.0.0.1:5432", "10.0.0.2"]).user("app", "secret").database("locks");
+/// let hosts = ["10.0.0.1:5432", "10.0.0.2"];
+/// let config = PostgresConfig::new(hosts).user("app", "secret").database("locks");
 /// assert!(!format!("{config:?}").contains("secret"));
 /// let backend = PostgresBackend::new(config)?;
 /// # Ok::<(), leasehold_core::BackendError>(())
@@ -28,26 +29,29 @@ pub struct PostgresConfig {
 }
 
 impl PostgresConfig {
-    /// The hosts of one cluster, each `host`, `host:port`, `[v6]` or `[v6]:port`. The one that takes writes is sought.
+    /// Configures the hosts of a cluster, each as `host`, `host:port`, `[v6]` or `[v6]:port`. The
+    /// backend connects to the host that accepts writes.
     pub fn new(hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let hosts = hosts.into_iter().map(Into::into).collect();
         Self { hosts, user: None, database: None, synchronous_replicas: false }
     }
 
-    /// Who we are. Without it, the user of the operating system without a password.
+    /// Sets the user and password. Defaults to the operating system's user, without a password.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
         self.user = Some((name.into(), password.into()));
         self
     }
 
-    /// The database. Without it, the one that is called as the user.
+    /// Sets the database. Defaults to the user's name.
     pub fn database(mut self, name: impl Into<String>) -> Self {
         self.database = Some(name.into());
         self
     }
 
-    /// Whether whoever may be promoted has confirmed every commit (`synchronous_standby_names`). Only then are tokens declared durable; a
-    /// server that waits for no replica is refused then.
+    /// Declares that every promotable standby confirms each commit (`synchronous_standby_names`).
+    ///
+    /// If `true`, tokens are reported as durable, and a server without synchronous standbys is
+    /// rejected.
     pub fn synchronous_replicas(mut self, promised: bool) -> Self {
         self.synchronous_replicas = promised;
         self
@@ -57,12 +61,12 @@ impl PostgresConfig {
         self.synchronous_replicas
     }
 
-    /// What is called PostgreSQL in errors.
+    /// Returns the description of the service for error messages.
     pub(crate) fn endpoint(&self) -> String {
         self.hosts.join(",")
     }
 
-    /// As the client takes it.
+    /// Validates the configuration and converts it for `tokio-postgres`.
     pub(crate) fn client_config(&self) -> Result<Config, BackendError> {
         let mut config = Config::new();
         if self.hosts.is_empty() {
@@ -70,7 +74,7 @@ impl PostgresConfig {
         }
         for host in &self.hosts {
             let (name, port) = host_and_port(host)
-                .ok_or_else(|| invalid(format!("{host:?} is no host of PostgreSQL, nor host:port")))?;
+                .ok_or_else(|| invalid(format!("{host:?} is not a valid PostgreSQL host or host:port")))?;
             config.host(name).port(port);
         }
         if let Some((name, password)) = &self.user {
@@ -94,7 +98,6 @@ fn invalid(message: String) -> BackendError {
     BackendError::new(BackendErrorKind::InvalidConfig, message)
 }
 
-/// Host and port.
 fn host_and_port(host: &str) -> Option<(&str, u16)> {
     let (name, port) = match host.strip_prefix('[') {
         Some(rest) => {
@@ -106,7 +109,7 @@ fn host_and_port(host: &str) -> Option<(&str, u16)> {
             None => (host, None),
         },
     };
-    // The client takes a path for a socket's.
+    // The client would treat a path as a Unix socket.
     if name.is_empty() || name.contains(['/', '@', ' ']) {
         return None;
     }

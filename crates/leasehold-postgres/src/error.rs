@@ -1,26 +1,26 @@
-//! What the server's and the client's errors mean.
+//! Classification of errors by whether the request may have been applied.
 //!
-//! The one question that matters is whether a request may have been applied. An answer of the server that is an error undid the
-//! transaction. Without an answer, a request that was sent may have been applied. Nothing is repeated here; whether a
-//! connection is used again is decided by [`ErrorClass::breaks_connection`].
+//! An error reply normally means a rollback. A sent request without a reply may have been applied.
+//! This module does not retry. [`ErrorClass::breaks_connection`] decides whether a connection is
+//! reused.
 
 pub(crate) use leasehold_core::Idempotency;
 use leasehold_core::{BackendError, BackendErrorKind};
 use tokio_postgres::Error;
 
-/// What an error says about the request.
+/// The state of a request after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
-    /// The server refused it.
+    /// The server refused the request.
     Refused(BackendErrorKind),
-    /// The server refused it, and may be the wrong one by now: a new connection may help.
+    /// The server refused the request, but a new connection may reach a suitable server.
     RefusedNeedsReconnect(BackendErrorKind),
-    /// It may have been applied.
+    /// The request may have been applied.
     Unanswered,
 }
 
 impl ErrorClass {
-    /// Of an error of a request over a connection that was there.
+    /// Classifies an error on an established connection.
     pub(crate) fn of(error: &Error) -> Self {
         match error.as_db_error() {
             Some(answer) => Self::of_sqlstate(answer.code().code()),
@@ -28,35 +28,34 @@ impl ErrorClass {
         }
     }
 
-    /// Of an answer, by its SQLSTATE.
     fn of_sqlstate(state: &str) -> Self {
         use BackendErrorKind as Kind;
         match state {
-            // It is not up, or has no room.
+            // The server is not ready, or has too many connections.
             "57P03" | "53300" => ErrorClass::RefusedNeedsReconnect(Kind::Unavailable),
             "28000" | "28P01" => ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated),
-            // There is no such database; there is no layout.
+            // The database is missing; the layout is missing.
             "3D000" | "57P04" => ErrorClass::RefusedNeedsReconnect(Kind::InvalidConfig),
             "3F000" | "42P01" | "42883" => ErrorClass::Refused(Kind::InvalidConfig),
             "42501" => ErrorClass::Refused(Kind::PermissionDenied),
-            // A server that is shut down may say so after the commit.
+            // A server may report its shutdown after the commit.
             "40003" | "57P01" | "57P02" => ErrorClass::Unanswered,
             "40001" | "40P01" | "55P03" | "57014" | "54000" => ErrorClass::Refused(Kind::Unavailable),
             "53100" => ErrorClass::Refused(Kind::TooLarge),
-            // A replica: it was the primary before a failover, or will be one.
+            // A standby: a former or future primary.
             "25006" => ErrorClass::RefusedNeedsReconnect(Kind::Unavailable),
-            // A pooler in between, or another service that speaks the protocol.
+            // A connection pooler, or another service with the same protocol.
             "26000" | "42P05" | "0A000" => ErrorClass::RefusedNeedsReconnect(Kind::Unsupported),
             _ => match state.get(..2) {
                 Some("53" | "58") => ErrorClass::Refused(Kind::Unavailable),
                 Some("22" | "23" | "42") => ErrorClass::Refused(Kind::Corrupt),
-                // Class 08, and what is not listed: it may be anything.
+                // Class 08 and unlisted states: the outcome is unknown.
                 _ => ErrorClass::Unanswered,
             },
         }
     }
 
-    /// Whether the connection must not be used again.
+    /// Returns `true` if the connection must not be used again.
     pub(crate) fn breaks_connection(self) -> bool {
         matches!(self, ErrorClass::Unanswered | ErrorClass::RefusedNeedsReconnect(_))
     }
@@ -69,19 +68,19 @@ impl ErrorClass {
     }
 }
 
-/// The error of a request that `what` describes.
+/// Converts the client error of the operation `what`.
 pub(crate) fn backend_error(what: &str, endpoint: &str, error: Error, effect: Idempotency) -> BackendError {
     let kind = ErrorClass::of(&error).kind(effect);
     let hint = match kind {
         BackendErrorKind::InvalidConfig => "; create the database, and the layout in it (layout.sql)",
-        BackendErrorKind::Unsupported => "; is there a pooler that hands connections out by the transaction?",
+        BackendErrorKind::Unsupported => "; check for a connection pooler in transaction mode",
         _ => "",
     };
     let message = format!("{what}: PostgreSQL at {endpoint}: {}{hint}", detail(&error));
     BackendError::new(kind, message).with_source(error)
 }
 
-/// The error of a connection that could not be made: nothing was sent over it.
+/// Converts an error while connecting. No request was sent.
 pub(crate) fn dial_error(what: &str, endpoint: &str, error: Error) -> BackendError {
     if error.as_db_error().is_some() {
         return backend_error(what, endpoint, error, Idempotency::ReadOnly);
@@ -97,7 +96,7 @@ pub(crate) fn dial_error(what: &str, endpoint: &str, error: Error) -> BackendErr
     BackendError::new(kind, format!("{what}: PostgreSQL at {endpoint}: {description}")).with_source(error)
 }
 
-/// What went wrong, in the words of whoever noticed it.
+/// Returns the server's or client's message.
 fn detail(error: &Error) -> String {
     match (error.as_db_error(), std::error::Error::source(error)) {
         (Some(answer), _) => format!("{} (SQLSTATE {})", answer.message(), answer.code().code()),
@@ -106,7 +105,7 @@ fn detail(error: &Error) -> String {
     }
 }
 
-/// An answer that is not of the form that the layout gives.
+/// Returns the error for a reply that does not match the layout.
 pub(crate) fn corrupt(what: &str) -> BackendError {
     let message = format!("{what}: PostgreSQL's answer is not of the expected form");
     BackendError::new(BackendErrorKind::Corrupt, message)
@@ -119,7 +118,7 @@ mod tests {
 
     #[test]
     fn every_state_has_its_kind() {
-        // The states | kind of a write | kind of a read | whether the connection is left.
+        // States | kind for a write | kind for a read | whether the connection is discarded.
         let table: &[(&[&str], Kind, Kind, bool)] = &[
             (&["57P03", "53300"], Kind::Unavailable, Kind::Unavailable, true),
             (&["28000", "28P01"], Kind::Unauthenticated, Kind::Unauthenticated, true),

@@ -1,4 +1,4 @@
-//! The server's side: looks at it, and makes it where it is missing.
+//! Checks the server's settings and layout, and creates a missing layout.
 
 use leasehold_core::{BackendError, BackendErrorKind};
 
@@ -6,7 +6,7 @@ use crate::connection::{Call, Connection};
 use crate::error::{Idempotency, corrupt};
 use crate::queue::codec::column;
 
-/// The version that this client knows.
+/// The supported layout version.
 const VERSION: i32 = 1;
 
 const LAYOUT: &str = include_str!("layout.sql");
@@ -17,25 +17,25 @@ const LAYOUT_EXISTS_QUERY: &str = "SELECT FROM pg_catalog.pg_class c JOIN pg_cat
 const SETTINGS_QUERY: &str = "SELECT current_setting('fsync'), current_setting('full_page_writes'), \
      current_setting('synchronous_standby_names')";
 
-/// Refuses a server over which a session would break what is promised, and makes the layout if there is none.
+/// Rejects a server that cannot give the guarantees, and creates a missing layout.
 pub(crate) async fn ensure_layout(
     connection: &Connection,
     synchronous_replicas: bool,
 ) -> Result<(), BackendError> {
     check_durability(connection, synchronous_replicas).await?;
     let exists_query = Call {
-        what: "look for the layout",
+        what: "check for the layout",
         effect: Idempotency::ReadOnly,
         statement: LAYOUT_EXISTS_QUERY,
         args: &[],
     };
     if connection.run(&exists_query).await?.is_empty() {
         connection
-            .run_setup("making of the layout", &create_layout_sql())
+            .run_setup("creation of the layout", &create_layout_sql())
             .await
             .map_err(add_permission_remedy)?;
     }
-    const WHAT: &str = "look at the layout's version";
+    const WHAT: &str = "check of the layout's version";
     let statement = "SELECT version FROM leasehold.layout";
     let rows =
         connection.run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[] }).await?;
@@ -48,7 +48,7 @@ pub(crate) async fn ensure_layout(
 }
 
 async fn check_durability(connection: &Connection, synchronous_replicas: bool) -> Result<(), BackendError> {
-    const WHAT: &str = "look at the server's settings";
+    const WHAT: &str = "check of the server's settings";
     let rows = connection
         .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement: SETTINGS_QUERY, args: &[] })
         .await?;
@@ -58,7 +58,7 @@ async fn check_durability(connection: &Connection, synchronous_replicas: bool) -
         if column::<&str>(row, at, WHAT)? != "on" {
             let name = &connection.destination().name;
             return refused(format!(
-                "PostgreSQL at {name} forgets in a crash what it has answered: {setting} is not on"
+                "PostgreSQL at {name} can lose committed data in a crash: {setting} is not on"
             ));
         }
     }
@@ -71,7 +71,7 @@ async fn check_durability(connection: &Connection, synchronous_replicas: bool) -
     Ok(())
 }
 
-/// One transaction, in which those who come at once wait for each other and look again.
+/// Returns a transaction that creates the layout. Concurrent callers wait, then check again.
 fn create_layout_sql() -> String {
     format!(
         "DO $making$ BEGIN PERFORM pg_advisory_xact_lock(7235139570); \

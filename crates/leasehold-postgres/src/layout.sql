@@ -1,18 +1,19 @@
 CREATE SCHEMA leasehold;
 
--- One line: the version of this layout. A client that knows another one refuses to work.
+-- A single row with the layout's version. A client rejects an unknown version.
 CREATE TABLE leasehold.layout (version int NOT NULL);
 INSERT INTO leasehold.layout VALUES (1);
 
--- Orders, versions and revisions. CACHE 1 (the default): with a cache a connection would use numbers that are older than another's.
+-- Orders, versions and revisions. CACHE 1 (the default) is required: cached numbers could be older
+-- than another connection's.
 CREATE SEQUENCE leasehold.revision AS bigint CACHE 1;
--- Of a sequence that was never used, last_value is the number that comes next.
+-- Until a sequence is first used, last_value is the next number.
 SELECT nextval('leasehold.revision');
 
 CREATE TABLE leasehold.sessions (
     id          text        COLLATE "C" PRIMARY KEY,
     ttl         interval    NOT NULL,
-    -- A session that never ends would hold up its queues for ever, and nobody could say when to look for its end.
+    -- An infinite session would block its queues forever, and give no time for the next sweep.
     expires_at  timestamptz NOT NULL CONSTRAINT sessions_end CHECK (isfinite(expires_at))
 );
 CREATE INDEX sessions_by_expiry ON leasehold.sessions (expires_at);
@@ -42,26 +43,27 @@ CREATE TABLE leasehold.registers (
     path    text   COLLATE "C" PRIMARY KEY,
     version bigint NOT NULL,
     value   bytea  NOT NULL,
-    op      text   COLLATE "C" NOT NULL            -- which write made it
+    op      text   COLLATE "C" NOT NULL            -- the id of the last write
 );
 
--- Everything that happens to one path happens one after the other. The lock is released after the commit has become visible.
+-- Exclusive (alone) and shared (aside) locks, which serialise the changes of a path. A lock is
+-- released after the commit becomes visible.
 CREATE FUNCTION leasehold.alone(path text) RETURNS void LANGUAGE sql
     AS $$ SELECT pg_advisory_xact_lock(hashtextextended(path, 7235139571)) $$;
 CREATE FUNCTION leasehold.aside(path text) RETURNS void LANGUAGE sql
     AS $$ SELECT pg_advisory_xact_lock_shared(hashtextextended(path, 7235139571)) $$;
 
--- A channel's name has at most 63 bytes; a path has more.
+-- A channel name has at most 63 bytes, and a path can be longer.
 CREATE FUNCTION leasehold.channel(path text) RETURNS text IMMUTABLE LANGUAGE sql
     AS $$ SELECT 'leasehold_' || left(encode(sha256(convert_to(path, 'UTF8')), 'hex'), 48) $$;
 
--- The permits that a mode asks for, and of how many; NULL if it is no semaphore's.
+-- The permit count and the limit of a semaphore mode; NULL for other modes.
 CREATE FUNCTION leasehold.count_of(mode text) RETURNS bigint IMMUTABLE LANGUAGE sql
     AS $$ SELECT CASE WHEN mode LIKE 'p%' THEN split_part(substr(mode, 2), 'of', 1)::bigint END $$;
 CREATE FUNCTION leasehold.limit_of(mode text) RETURNS bigint IMMUTABLE LANGUAGE sql
     AS $$ SELECT CASE WHEN mode LIKE 'p%' THEN rtrim(split_part(mode, 'of', 2), 'g')::bigint END $$;
 
--- Whoever changes a table, an administrator too, tells of it.
+-- Triggers notify listeners of every change, including an administrator's.
 CREATE FUNCTION leasehold.tell_entry() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     IF TG_OP = 'DELETE' THEN
@@ -89,7 +91,8 @@ END $$;
 CREATE TRIGGER tell AFTER INSERT OR UPDATE OR DELETE ON leasehold.registers
     FOR EACH ROW EXECUTE FUNCTION leasehold.tell_register();
 
--- NULL if the session lives, else 'lost'. It keeps the session from being buried until the transaction ends, and lets it be renewed.
+-- Returns NULL if the session is alive, else 'lost'. Blocks the session's removal until the
+-- transaction ends, but allows renewals.
 CREATE FUNCTION leasehold.over(sid text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM 1 FROM leasehold.sessions WHERE id = sid AND expires_at > clock_timestamp() FOR KEY SHARE;
@@ -108,12 +111,12 @@ BEGIN
     RETURN CASE WHEN FOUND THEN 'ok' ELSE 'lost' END;
 END $$;
 
--- Removes a session and what it has. The caller has its row FOR UPDATE: nothing is added any more.
+-- Removes a session and its rows. The caller holds the session FOR UPDATE, so no rows are added.
 CREATE FUNCTION leasehold.bury(sid text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     path text;
 BEGIN
-    -- In one order, so that two burials do not wait for each other.
+    -- Lock in a fixed order, so concurrent removals cannot deadlock.
     FOR path IN
         SELECT queue FROM leasehold.entries WHERE session = sid
         GROUP BY queue ORDER BY hashtextextended(queue, 7235139571)
@@ -131,7 +134,7 @@ BEGIN
     END IF;
 END $$;
 
--- Buries one session whose time is up; whether there was one.
+-- Removes one expired session. Returns false if none was found.
 CREATE FUNCTION leasehold.sweep() RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     dead text;
@@ -162,7 +165,7 @@ BEGIN
         RETURN;
     END IF;
     PERFORM leasehold.alone(path);
-    -- From here on each statement sees all that happened to this queue before, and nothing else happens to it.
+    -- From here on, each statement sees all earlier changes, and the queue has no other writer.
     IF EXISTS (SELECT FROM leasehold.tombstones WHERE queue = path AND attempt = who) THEN
         outcome := 'withdrawn';
         RETURN;
@@ -173,7 +176,7 @@ BEGIN
             SELECT CASE
                 WHEN what = 'x' THEN count(*) = 0
                 WHEN what = 's' THEN coalesce(bool_and(mode = 's'), true)
-                -- Whoever has another idea of what the queue is for takes all permits.
+                -- An entry with another mode or limit counts as taking all permits.
                 ELSE leasehold.count_of(what) + coalesce(sum(
                     CASE WHEN leasehold.limit_of(mode) = most THEN leasehold.count_of(mode) ELSE most END), 0) <= most
                 END INTO free FROM leasehold.entries WHERE queue = path;
@@ -212,7 +215,7 @@ BEGIN
     DELETE FROM leasehold.entries WHERE queue = path AND attempt = who;
     IF FOUND THEN
         outcome := 'removed';
-        revision := currval('leasehold.revision'); -- the trigger's
+        revision := currval('leasehold.revision'); -- drawn by the trigger
     ELSE
         outcome := 'gone';
     END IF;
@@ -240,8 +243,8 @@ BEGIN
     END IF;
 END $$;
 
--- A whole listing, as of a revision: later changes of this queue have greater ones, and earlier ones are in it. Also in how many
--- milliseconds a session with entries here may be over.
+-- Lists a queue as of a revision. The listing includes all earlier changes, and later changes have
+-- greater revisions. Also returns the milliseconds until another session in the queue may expire.
 CREATE FUNCTION leasehold.load(path text, own text, OUT revision bigint, OUT contenders text[], OUT expires_in_ms bigint) LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM leasehold.aside(path);
@@ -261,7 +264,7 @@ BEGIN
         RETURN;
     END IF;
     IF held_in IS NOT NULL THEN
-        -- Nobody is removed from that queue meanwhile.
+        -- Prevents removals from the queue until the commit.
         PERFORM leasehold.aside(held_in);
         IF NOT EXISTS (SELECT FROM leasehold.entries JOIN leasehold.sessions ON id = session
             WHERE queue = held_in AND attempt = held_by AND expires_at > clock_timestamp()) THEN
@@ -281,7 +284,7 @@ BEGIN
     outcome := 'written';
 END $$;
 
--- The version that a write has made, if the register still shows it.
+-- Returns the version created by a write, if this write is still the register's latest.
 CREATE FUNCTION leasehold.written_by(this_op text, where_to text) RETURNS bigint LANGUAGE sql AS $$
     SELECT version FROM leasehold.registers WHERE path = where_to AND op = this_op
 $$;
@@ -294,7 +297,7 @@ BEGIN
     SELECT coalesce((SELECT r.version FROM leasehold.registers r WHERE path = where_to), 0) INTO version;
 END $$;
 
--- Takes effect with the commit; answers how the channel is called.
+-- Returns the channel's name. Takes effect at the commit.
 CREATE FUNCTION leasehold.listen(path text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE format('LISTEN %I', leasehold.channel(path));
@@ -306,7 +309,8 @@ BEGIN
     EXECUTE format('UNLISTEN %I', leasehold.channel(path));
 END $$;
 
--- Which of these entries do not exist, and in how many milliseconds one of the others may be over.
+-- Returns the indexes of the missing entries, and the milliseconds until an existing entry of
+-- another session may expire.
 CREATE FUNCTION leasehold.look(paths text[], attempts text[], own text, OUT gone int[], OUT expires_in_ms bigint) LANGUAGE sql AS $$
     SELECT coalesce(array_agg(n::int) FILTER (WHERE e.attempt IS NULL), '{}'),
         ceil(extract(epoch FROM min(expires_at) FILTER (WHERE e.session <> own) - clock_timestamp()) * 1000)

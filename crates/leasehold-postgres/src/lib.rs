@@ -1,7 +1,8 @@
-//! A PostgreSQL backend of leasehold: a table of leases that tells of its changes by `NOTIFY`.
+//! A PostgreSQL backend for leasehold: a table of leases, with notifications through `NOTIFY`.
 //!
-//! It is written as a third party would write it, by the guide in `leasehold_testkit::guide` and its public means alone, and stands in this workspace
-//! as the guide's proof. So the facade has no feature for it: an application adds [`PostgresScheme`] to its `leasehold::Connector`.
+//! This crate validates `leasehold_testkit::guide`: like a third-party backend, it uses only the
+//! guide and public APIs. So the `leasehold` crate has no feature for PostgreSQL. Add
+//! [`PostgresScheme`] to your `leasehold::Connector` instead.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), leasehold::Error> {
@@ -10,24 +11,33 @@
 //! # Ok(()) }
 //! ```
 //!
-//! # What a lock over PostgreSQL is worth
+//! # Guarantees and limits
 //!
-//! | what happens | what it breaks | what to do |
-//! |---|---|---|
-//! | **A failover to an asynchronous replica.** It may not know the newest sessions, entries and numbers. | two holders; tokens that do not rise | synchronous replicas, of which alone one is ever promoted, and [`PostgresConfig::synchronous_replicas`]; without them, raise the coordinator's epoch after a failover |
-//! | **A clock jump.** The server's wall clock decides when a session is over. If it is set forward by a TTL, every session is over at once, before its holder's own deadline. | two holders | let the server's clock be slewed, never stepped |
-//! | **A restored backup.** | as a failover | raise the coordinator's epoch |
+//! Three events can give a lock two holders:
 //!
-//! One server keeps over a crash what it has answered: one whose `fsync` or `full_page_writes` is off is refused. **Fence at the resource** all the same: hand
-//! the fencing token to whatever the lock protects, and let it reject tokens lower than the highest it has seen.
+//! * **A failover to an asynchronous standby.** The standby may lack the newest sessions, entries
+//!   and sequence numbers, so tokens may also fail to increase. Promote only synchronous standbys,
+//!   and set [`PostgresConfig::synchronous_replicas`]. Otherwise raise the coordinator's epoch
+//!   after a failover.
+//! * **A clock jump.** Sessions expire by the server's wall clock. A forward jump by a TTL ends
+//!   every session at once, before the holder's own deadline. Slew the server's clock and never
+//!   step it.
+//! * **A restored backup.** The effect is the same as for a failover. Raise the coordinator's
+//!   epoch.
 //!
-//! # What is asked of the server
+//! A single server keeps committed data in a crash; the backend rejects a server with `fsync` or
+//! `full_page_writes` off. Still, **fence at the resource**: pass the fencing token to the
+//! resource, and make it reject tokens below the highest it has seen.
 //!
-//! PostgreSQL 12 or later, connections of the session's own (no pooler that hands them out by the transaction), and the layout, `src/layout.sql`, in the database. If it is
-//! missing, the first session makes it, for which its user needs the right to create a schema.
-//! A TTL is between 100 ms and a year; another one is refused.
+//! # Server requirements
 //!
-//! There is no TLS yet: a URL that asks for it (`sslmode=require`) is refused.
+//! * PostgreSQL 12 or later.
+//! * Dedicated connections. A pooler in transaction mode does not work.
+//! * The layout, `src/layout.sql`, in the database. The first session creates a missing layout,
+//!   which needs permission to create a schema.
+//! * A TTL between 100 ms and a year.
+//!
+//! There is no TLS yet. A URL that requests TLS (`sslmode=require`) is rejected.
 
 mod backend;
 mod config;

@@ -1,4 +1,4 @@
-//! Versioned registers: rows with a version, a value and the write that made them.
+//! Versioned registers: rows with a version, a value and the id of the last write.
 
 use bytes::Bytes;
 use leasehold_core::{
@@ -51,7 +51,7 @@ pub(crate) async fn write(
     let row = match context.run(&Call { what: WHAT, effect: Idempotency::AtMostOnce, statement, args }).await
     {
         Err(error) if error.kind() == BackendErrorKind::Indeterminate => {
-            // Not repeated; but it may show that it was applied.
+            // Never repeat the write, but check whether it was applied.
             return match find_written_version(context, path, &op, until).await {
                 Some(version) => Ok(RegisterWriteOutcome::Written { version }),
                 None => Err(error),
@@ -67,9 +67,9 @@ pub(crate) async fn write(
     }
 }
 
-/// The version that a write has made, if the register still shows it. `None` proves nothing.
+/// Returns the version created by `op`, if `op` is still the latest write. `None` proves nothing.
 async fn find_written_version(context: &SessionContext, path: &str, op: &str, until: Instant) -> Option<u64> {
-    const WHAT: &str = "look for a write of a register";
+    const WHAT: &str = "check for a write of a register";
     let statement = "SELECT leasehold.written_by($1, $2)";
     let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&op), text(&path)] };
     let left = until.saturating_duration_since(Instant::now());

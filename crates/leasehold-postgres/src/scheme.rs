@@ -7,8 +7,11 @@ use leasehold_core::{BackendError, BackendErrorKind, LockBackend, Scheme, Servic
 use crate::backend::PostgresBackend;
 use crate::config::PostgresConfig;
 
-/// The schemes `postgres://` and `postgresql://`:
-/// `postgres://USER:PASSWORD@HOST:PORT,HOST:PORT/NAMESPACE?database=app&synchronous_replicas=false`.
+/// The schemes `postgres://` and `postgresql://`.
+///
+/// ```text
+/// postgres://USER:PASSWORD@HOST:PORT,HOST:PORT/NAMESPACE?database=app&synchronous_replicas=false
+/// ```
 ///
 /// There is no TLS yet: an `sslmode` other than `disable` is refused.
 #[derive(Debug, Clone, Copy, Default)]

@@ -1,8 +1,8 @@
-//! Every suite of the testkit, over a real server. It takes the arguments of a test binary of cargo.
+//! All testkit suites against a real server. Accepts the arguments of a cargo test binary.
 
 mod service;
 
 fn main() -> std::process::ExitCode {
-    // What the backend declares is asked of one that connects to nothing.
+    // This backend only supplies the capabilities and never connects.
     leasehold_testkit::conformance::main(&service::connect("127.0.0.1:1"), service::postgres)
 }

@@ -1,15 +1,21 @@
-//! A way to PostgreSQL: one connection at a time, made anew when it breaks.
+//! A connection to PostgreSQL that is replaced when it breaks.
 //!
 //! # Implementation
 //!
-//! The client takes any number of requests at once and sends them one behind the other; it never reconnects. So a [`Connection`] owns the
-//! connection and replaces it: whoever finds none that is usable makes one, under the lock of `connect_count`, so that many who find none make one. Connections are
-//! numbered. `discarded_up_to` is the greatest number that is not used any more, raised by whoever finds a connection broken or silent and by the task that
-//! drives it when it ends; a late failure of an old one leaves its successor alone. Requests on their way keep the old one until they end; with the last of
-//! them its task is aborted and the socket closed. The lock of `current` is never held across an await.
+//! The client pipelines concurrent requests but never reconnects. [`Connection`] does:
 //!
-//! A request ends within its limit. What had not been sent by then was certainly not applied; what was sent is one message, so it arrives whole or not at all. A
-//! request that is dropped may have been sent; the client goes on reading its answer.
+//! 1. A caller that finds no usable connection connects under the `connect_count` lock, so
+//!    concurrent callers share the result.
+//! 2. Each connection has a generation. `discarded_up_to` is the highest discarded generation, so a
+//!    late failure does not affect a newer connection. A connection error, a timeout or the end of
+//!    the connection's task raises it.
+//! 3. Requests in flight keep the old connection. After the last request, the task is aborted and
+//!    the socket closes.
+//! 4. The `current` lock is never held across an await.
+//!
+//! A request ends within its timeout. If it was not sent by then, it was not applied. A request is
+//! a single message, so it arrives completely or not at all. A dropped request may have been sent,
+//! and the client still reads its reply.
 
 pub(crate) mod subscriber;
 
@@ -29,7 +35,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::{ErrorClass, Idempotency, backend_error, dial_error};
 
-/// A value and its type, which the server is told with the statement: it is parsed and executed in one round trip.
+/// A value and its type. With explicit types, a statement is parsed and run in one round trip.
 pub(crate) type Arg<'a> = (&'a (dyn ToSql + Sync), Type);
 
 pub(crate) fn text<T: ToSql + Sync>(value: &T) -> Arg<'_> {
@@ -52,16 +58,16 @@ pub(crate) fn texts<T: ToSql + Sync>(value: &T) -> Arg<'_> {
     (value, Type::TEXT_ARRAY)
 }
 
-/// A statement and what it is called with.
+/// A statement with its arguments.
 pub(crate) struct Call<'a> {
-    /// What it does, for errors.
+    /// The operation's name for error messages.
     pub(crate) what: &'static str,
     pub(crate) effect: Idempotency,
     pub(crate) statement: &'static str,
     pub(crate) args: &'a [Arg<'a>],
 }
 
-/// A notification, and the number of the connection that it came over.
+/// A notification, with the generation of its connection.
 pub(crate) struct ChannelMessage {
     pub(crate) generation: u64,
     pub(crate) channel: String,
@@ -80,7 +86,7 @@ impl ServerConnection {
     }
 }
 
-/// Where a `Connection` leads, and how long it may take.
+/// The target and timeouts of a `Connection`.
 #[derive(Clone)]
 pub(crate) struct Destination {
     pub(crate) config: Arc<Config>,
@@ -91,25 +97,24 @@ pub(crate) struct Destination {
 
 pub(crate) struct Connection {
     destination: Destination,
-    /// Where notifications go, if the `Connection` listens to any.
+    /// The channel for notifications, if this `Connection` listens.
     notifications: Option<mpsc::UnboundedSender<ChannelMessage>>,
     current: SyncMutex<Option<Arc<ServerConnection>>>,
-    /// How many connections were made.
+    /// The number of connection attempts so far.
     connect_count: Mutex<u64>,
     discarded_up_to: watch::Sender<u64>,
 }
 
-/// How far a request has come.
 #[derive(Default)]
 struct RequestProgress {
-    /// The connection that it uses; 0 while there is none.
+    /// The generation of the request's connection; 0 while there is none.
     generation: AtomicU64,
-    /// Whether the server may have got it.
+    /// `true` if the server may have received the request.
     sent: AtomicBool,
 }
 
 impl Connection {
-    /// Connects to nothing yet.
+    /// Creates a lazy connection.
     pub(crate) fn new(
         destination: Destination,
         notifications: Option<mpsc::UnboundedSender<ChannelMessage>>,
@@ -131,12 +136,12 @@ impl Connection {
         self.destination.request_timeout
     }
 
-    /// Runs a statement, within the request time-out.
+    /// Runs a statement within the request timeout.
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Vec<Row>, BackendError> {
         self.run_within(self.destination.request_timeout, call).await
     }
 
-    /// As [`Connection::run`], with a limit of its own.
+    /// Runs a statement like [`Connection::run`], within `limit`.
     pub(crate) async fn run_within(
         &self,
         limit: Duration,
@@ -150,10 +155,10 @@ impl Connection {
         timeout(limit, running).await.unwrap_or_else(|_| Err(self.on_timeout(call, limit, &progress)))
     }
 
-    /// Runs a statement that renews for `ttl`, and waits as long for its answer. After the [renewal timeout](renewal_timeout), other requests take another
-    /// connection.
+    /// Runs a renewal and waits up to `ttl` for the reply. After the [renewal
+    /// timeout](renewal_timeout), later requests use a new connection.
     pub(crate) async fn renew(&self, ttl: Duration, call: &Call<'_>) -> Result<Vec<Row>, BackendError> {
-        // A little earlier than the next renewal is sent, which is to take another connection.
+        // Discard shortly before the next renewal, which must use a new connection.
         let renewal_limit = renewal_timeout(ttl).mul_f32(0.9);
         let connected = timeout(renewal_limit, self.get_or_connect(call.what)).await;
         let server = connected.unwrap_or_else(|_| Err(self.not_connected_error(call.what)))?;
@@ -165,7 +170,7 @@ impl Connection {
         answer.await
     }
 
-    /// Runs a statement over this connection and no other.
+    /// Runs a statement on `server`, without reconnecting.
     pub(crate) async fn run_on(
         &self,
         server: &ServerConnection,
@@ -176,14 +181,13 @@ impl Connection {
         timeout(limit, running).await.unwrap_or_else(|_| Err(self.on_timeout(call, limit, &progress)))
     }
 
-    /// Runs statements without arguments that make something ready.
+    /// Runs setup statements without arguments.
     pub(crate) async fn run_setup(&self, what: &'static str, statements: &str) -> Result<(), BackendError> {
         let server = self.get_or_connect(what).await?;
         let made = server.client.batch_execute(statements).await;
         made.map_err(|error| self.on_error(&server, what, Idempotency::ReadOnly, error))
     }
 
-    /// The connection, or a new one.
     pub(crate) async fn get_or_connect(&self, what: &str) -> Result<Arc<ServerConnection>, BackendError> {
         if let Some(current) = self.usable_server() {
             return Ok(current);
@@ -200,9 +204,9 @@ impl Connection {
         Ok(server)
     }
 
-    /// Resolves once that connection is not used any more.
+    /// Waits until the connection of this generation is discarded.
     pub(crate) async fn wait_broken(&self, generation: u64) {
-        // The sender is there as long as the `Connection` is.
+        // The sender lives as long as the `Connection`.
         let _ = self
             .discarded_up_to
             .subscribe()
@@ -219,14 +223,14 @@ impl Connection {
                 if let (AsyncMessage::Notification(message), Some(notifications)) = (message, &notifications)
                 {
                     let (channel, payload) = (message.channel().to_owned(), message.payload().to_owned());
-                    // Without subscriptions it is not read.
+                    // The subscriber may have been dropped.
                     let _ = notifications.send(ChannelMessage { generation, channel, payload });
                 }
             }
             raise_to(&discarded_up_to, generation);
         }));
-        // The functions of the layout are void at another isolation, and promises at another commit; and nothing runs on for a
-        // client that has given up.
+        // The SQL functions need `read committed`, and durability needs `synchronous_commit`.
+        // `lock_timeout` stops a statement from waiting after its client has timed out.
         let settings = format!(
             "SET default_transaction_isolation = 'read committed'; SET synchronous_commit = on; SET lock_timeout = {}",
             self.destination.request_timeout.as_millis().clamp(1, i32::MAX as u128)
@@ -260,7 +264,7 @@ impl Connection {
         backend_error(what, &self.destination.name, error, effect)
     }
 
-    /// Nobody answered in time.
+    /// Discards the request's connection and returns the timeout error.
     fn on_timeout(&self, call: &Call<'_>, limit: Duration, progress: &RequestProgress) -> BackendError {
         let Call { what, effect, .. } = call;
         self.discard(progress.generation.load(Ordering::Relaxed));
@@ -280,7 +284,7 @@ impl Connection {
             .cloned()
     }
 
-    /// Nobody begins to use that connection any more, nor an older one.
+    /// Stops new requests from using connections up to this generation.
     fn discard(&self, generation: u64) {
         raise_to(&self.discarded_up_to, generation);
         let gone = {

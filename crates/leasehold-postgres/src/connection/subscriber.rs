@@ -1,7 +1,8 @@
-//! The subscriptions of a session, over the connection of its notifications and renewals.
+//! A session's subscriptions, which share a connection with its renewals.
 //!
-//! The name of a channel has at most 63 bytes, and a path has more. So `leasehold.listen` derives the channel of a path and returns it. Notifications arrive
-//! through one queue, each with the number of its connection; those of an earlier connection are thrown away.
+//! A channel name has at most 63 bytes, and a path can be longer. So `leasehold.listen` derives the
+//! channel from the path and returns it. All notifications arrive in a single queue, tagged with
+//! their connection's generation. Notifications of earlier connections are dropped.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,14 +20,14 @@ const WHAT: &str = "subscription";
 pub(crate) struct PostgresSubscriber {
     connection: Arc<Connection>,
     notifications: mpsc::UnboundedReceiver<ChannelMessage>,
-    /// It is kept without subscriptions too, for the renewals.
+    /// Stays open without subscriptions, because renewals use the connection too.
     server: Option<Arc<ServerConnection>>,
     /// The path of each channel.
     paths: HashMap<String, String>,
 }
 
 impl PostgresSubscriber {
-    /// `notifications` are those of the `Connection`.
+    /// Creates a subscriber. `notifications` must come from `connection`.
     pub(crate) fn new(
         connection: Arc<Connection>,
         notifications: mpsc::UnboundedReceiver<ChannelMessage>,
@@ -71,7 +72,7 @@ impl Subscriber for PostgresSubscriber {
                 () = self.connection.wait_broken(server.generation()) => return SubscriberEvent::Disconnected,
                 notification = self.notifications.recv() => notification,
             };
-            // The sender is the `Connection`'s.
+            // The `Connection` owns the sender.
             let Some(notification) = notification else { return SubscriberEvent::Disconnected };
             if notification.generation == server.generation()
                 && let Some(path) = self.paths.get(&notification.channel)

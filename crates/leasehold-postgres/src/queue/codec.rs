@@ -1,4 +1,4 @@
-//! What functions answer and triggers tell, read back.
+//! Parsers for function results and trigger notifications.
 
 use bytes::Bytes;
 use leasehold_core::replica::{EntryChange, ListedEntry, RegisterState};
@@ -8,27 +8,27 @@ use tokio_postgres::types::FromSql;
 
 use crate::error::corrupt;
 
-/// A column of an answer.
+/// Reads a column of a reply.
 pub(crate) fn column<'a, T: FromSql<'a>>(row: &'a Row, at: usize, what: &str) -> Result<T, BackendError> {
     row.try_get(at).map_err(|error| corrupt(what).with_source(error))
 }
 
-/// A column with a number of the sequence.
+/// Reads a column with a sequence number.
 pub(crate) fn number(row: &Row, at: usize, what: &str) -> Result<u64, BackendError> {
     u64::try_from(column::<i64>(row, at, what)?).map_err(|_| corrupt(what))
 }
 
-/// A version as the functions compare it. One beyond their numbers is nobody's.
+/// Converts a version to `bigint`. On overflow returns -1, which matches no version.
 pub(crate) fn encode_version(version: u64) -> i64 {
     i64::try_from(version).unwrap_or(-1)
 }
 
-/// Decimal digits; a sign, which would be read too, is none of ours.
+/// Parses decimal digits. Rejects a sign, which the SQL functions never write.
 fn parse_number(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// `<attempt> <place> <version> <mode>`; `None` if it is not of our making.
+/// Parses `<attempt> <place> <version> <mode>`. Returns `None` for foreign data.
 fn parse_entry_line(line: &str) -> Option<ListedEntry> {
     let [attempt, place, version, mode] = words(line)?;
     let contender = Contender {
@@ -43,19 +43,19 @@ fn words<const N: usize>(line: &str) -> Option<[&str; N]> {
     line.split(' ').collect::<Vec<_>>().try_into().ok()
 }
 
-/// The entries of a listing. Those that no client of ours can have made are left out.
+/// Parses a listing. Skips entries not created by leasehold.
 pub(crate) fn parse_listing(lines: &[String]) -> Vec<ListedEntry> {
     lines.iter().filter_map(|line| parse_entry_line(line)).collect()
 }
 
-/// The contenders of a queue that was listed whole, as of a revision.
+/// Returns the contenders of a complete listing, as of `revision`.
 pub(crate) fn contenders(lines: &[String], revision: u64) -> Contenders {
     let mut contenders: Contenders = parse_listing(lines).iter().map(|listed| listed.contender).collect();
     contenders.set_revision(revision);
     contenders
 }
 
-/// What a queue's trigger tells; `None` for what a stranger tells.
+/// Parses a queue's notification. Returns `None` for a foreign message.
 pub(crate) fn parse_change(payload: &str) -> Option<EntryChange> {
     match payload.split_at_checked(2)? {
         ("+ ", line) => parse_entry_line(line).map(EntryChange::Put),
@@ -67,13 +67,13 @@ pub(crate) fn parse_change(payload: &str) -> Option<EntryChange> {
     }
 }
 
-/// What a register's trigger tells.
+/// Parses a register's notification.
 pub(crate) fn parse_register_state(payload: &str) -> Option<RegisterState> {
     let [version, revision] = words(payload.strip_prefix("= ")?)?;
     Some(RegisterState { version: parse_number(version)?, revision: parse_number(revision)? })
 }
 
-/// A row of attempt, place, version, mode and value; `None` if it is not of our making.
+/// Parses a row of attempt, place, version, mode and value. Returns `None` for foreign data.
 pub(crate) fn parse_entry(row: &Row, what: &str) -> Result<Option<Entry>, BackendError> {
     let (attempt, mode) = (column::<&str>(row, 0, what)?, column::<&str>(row, 3, what)?);
     let (Ok(attempt), Ok(mode)) = (attempt.parse(), mode.parse()) else { return Ok(None) };

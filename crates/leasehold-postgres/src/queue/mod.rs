@@ -1,4 +1,4 @@
-//! A queue: the rows of its path.
+//! A queue, stored as the rows with its path.
 
 pub(crate) mod codec;
 pub(crate) mod replica_source;
@@ -21,7 +21,7 @@ use crate::error::{Idempotency, corrupt};
 use crate::session::expiry_sweep::delete_expired_sessions;
 use crate::session::{MAX_VALUE_BYTES, SessionContext};
 
-/// Before an enqueue looks again whether somebody else has buried the dead.
+/// Delay before an enqueue is retried. Another client may still be removing expired sessions.
 const SWEEP_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 pub(crate) struct PostgresQueue {
@@ -38,7 +38,7 @@ impl PostgresQueue {
         self.replica_task.source().path()
     }
 
-    /// The answer to an enqueue that met no session whose time is up.
+    /// Enqueues an entry. If expired sessions block the entry, removes them and retries.
     async fn create_entry(&self, what: &'static str, entry: &NewEntry) -> Result<Row, BackendError> {
         let statement = "SELECT outcome, place, revision, contenders \
              FROM leasehold.enqueue($1, $2, $3, $4, $5, $6)";
@@ -71,7 +71,7 @@ impl PostgresQueue {
     }
 }
 
-/// The contenders, where they come with the answer to an enqueue.
+/// Parses the optional contenders in the reply to an enqueue.
 fn parse_contenders(row: &Row, what: &str) -> Result<Option<Contenders>, BackendError> {
     let lines: Option<Vec<String>> = column(row, 3, what)?;
     lines.map(|lines| Ok(codec::contenders(&lines, number(row, 2, what)?))).transpose()
@@ -103,8 +103,9 @@ impl Queue for PostgresQueue {
         let limit = self.context.connection.request_timeout();
         timeout(limit, self.replica_task.handle().visit_contenders(visit)).await.unwrap_or_else(|_| {
             let endpoint = &self.context.connection.destination().name;
-            let message =
-                format!("look at a queue: PostgreSQL at {endpoint} did not show it within {limit:?}");
+            let message = format!(
+                "read of a queue: PostgreSQL at {endpoint} did not return the queue within {limit:?}"
+            );
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })
     }
@@ -166,7 +167,7 @@ impl Queue for PostgresQueue {
             "differs" => Ok(UpdateEntryOutcome::VersionDiffers),
             "none" => {
                 self.replica_task.replica().remove_entry(change.attempt);
-                Err(BackendError::new(BackendErrorKind::NoEntry, format!("{WHAT}: there is none")))
+                Err(BackendError::new(BackendErrorKind::NoEntry, format!("{WHAT}: the entry does not exist")))
             }
             _ => Err(corrupt(WHAT)),
         }

@@ -1,11 +1,14 @@
-//! Where the copies of queues and registers come from.
+//! Sources for the local replicas of queues and registers: notifications and listings.
 //!
 //! # Implementation
 //!
-//! Of each queue that a session looks at or waits in, it keeps one copy, whose source this is: the subscriptions for notifications, and the functions
-//! that list. Every change of a queue takes a number of the layout's sequence under the lock of that queue and is told with it; a listing is made under the
-//! same lock, shared, so its revision separates what it holds from what will be told. What is not told is found by a
-//! [sweep](crate::session::expiry_sweep).
+//! A session keeps a replica of each queue that it reads or waits in.
+//!
+//! 1. Each change draws a sequence number under the queue's lock. The notification carries the
+//!    number.
+//! 2. A listing takes the same lock in shared mode. So its revision separates the listed changes
+//!    from later notifications.
+//! 3. A [sweep](crate::session::expiry_sweep) finds changes without a notification.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +29,13 @@ use crate::session::SessionContext;
 pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
 pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 
-/// What all copies of a session come over.
+/// State shared by all replicas of a session.
 #[derive(Clone)]
 pub(crate) struct ReplicaContext {
     pub(crate) context: Arc<SessionContext>,
     pub(crate) subscriptions: Subscriptions<String>,
     pub(crate) sweeper: Arc<ExpirySweeper>,
-    /// The session closes.
+    /// Cancelled when the session closes.
     pub(crate) closing: CancellationToken,
 }
 
@@ -92,7 +95,7 @@ impl ReplicaSource for QueueSource {
     }
 }
 
-/// A time in milliseconds, which may have passed.
+/// Converts milliseconds to a delay. A negative value becomes zero.
 pub(crate) fn delay_from_millis(millis: Option<i64>) -> Option<Duration> {
     millis.map(|millis| Duration::from_millis(u64::try_from(millis).unwrap_or(0)))
 }

@@ -1,8 +1,9 @@
-//! Removes the sessions that have expired, and finds rows that an administrator deleted behind the triggers' back.
+//! Removes expired sessions, and finds rows deleted without firing the triggers.
 //!
-//! PostgreSQL deletes nothing by itself. A sweep removes the expired sessions, one per transaction; triggers publish the ends of their entries like any
-//! other change. Then it asks which of the entries that are waited for do not exist any more, and in what time the next session may expire. The
-//! [`ExpirySweeper`](leasehold_core::replica::ExpirySweeper) says when.
+//! PostgreSQL deletes nothing by itself. A sweep removes each expired session in its own
+//! transaction, and triggers publish the removed entries. The sweep then asks which watched entries
+//! are missing, and when the next session may expire. The
+//! [`ExpirySweeper`](leasehold_core::replica::ExpirySweeper) sets the schedule.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::session::SessionContext;
 
 const WHAT: &str = "removal of expired sessions";
 
-/// Removes all sessions that have expired and that no other process is removing.
+/// Removes all expired sessions, unless another process is already removing them.
 pub(crate) async fn delete_expired_sessions(
     connection: &Connection,
     limit: Duration,
@@ -32,7 +33,7 @@ pub(crate) async fn delete_expired_sessions(
     }
 }
 
-/// Sweeps once; returns in what time the next session may expire.
+/// Sweeps once, and returns the time until the next session may expire.
 pub(crate) async fn sweep(
     context: &SessionContext,
     queues: &PathCache<QueueReplicaTask>,
@@ -54,7 +55,7 @@ pub(crate) async fn sweep(
             .run(&Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args })
             .await?;
         let row = rows.first().ok_or_else(|| corrupt(WHAT))?;
-        // They are counted from 1.
+        // The indexes start at 1.
         for number in column::<Vec<i32>>(row, 0, WHAT)? {
             let at = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
             let (queue, attempt) = at.and_then(|at| watched.get(at)).ok_or_else(|| corrupt(WHAT))?;

@@ -1,21 +1,27 @@
-//! A session: a row that expires, and the rows that are tied to it.
+//! A session: an expiring row, and the rows tied to it.
 //!
 //! # Implementation
 //!
-//! **What liveness means.** The server's clock decides: a session's entries count until its row is buried, which nobody does before `expires_at`, and that is a TTL
-//! after the last acknowledged renewal *arrived*, later than the local deadline, which counts from before it was sent. No function makes the row
-//! again or extends one whose time is up: a session that is over never comes back. Every function of a session first locks
-//! its row, so that the session does not end meanwhile.
+//! **Liveness.**
 //!
-//! **Who owns what.** [`PostgresSession`] owns three [tasks](SessionTasks): the renewals, the subscriptions, and the [sweeps](crate::session::expiry_sweep). They end when the
-//! session is closed, dropped or lost. Then each waiter gets an error. Queues and registers hold what they need of the session in a [`SessionContext`],
-//! not the session: a handle that outlives it neither renews it nor keeps its tasks.
+//! 1. A session's entries count until its row is removed. No sweep removes the row before
+//!    `expires_at`, by the server's clock.
+//! 2. `expires_at` is a TTL after the last acknowledged renewal *arrived*. The local deadline
+//!    counts from before the renewal was sent, so the deadline comes first.
+//! 3. No function recreates the row or extends an expired row, so an ended session never returns.
+//! 4. Every write of a session first locks the row, so the session is not removed meanwhile.
 //!
-//! **Two connections.** Requests go over `SessionContext::connection` one behind the other, and one may wait for the lock of a queue. Renewals and
-//! notifications have their own, on which nothing waits for such a lock.
+//! **Ownership.** [`PostgresSession`] owns three [tasks](SessionTasks): renewals, subscriptions and
+//! [sweeps](crate::session::expiry_sweep). They end when the session is closed, dropped or lost,
+//! and each waiter then gets an error. Queues and registers keep only a [`SessionContext`], so
+//! their handles do not keep the session or its tasks alive.
 //!
-//! `close` ends the liveness first, so that nobody believes in a lock that the next statement is about to give away. If it is dropped meanwhile,
-//! the session expires, and whoever looks next buries it.
+//! **Two connections.** Requests on `SessionContext::connection` run in order and may wait for a
+//! queue's lock. Renewals and notifications use a second connection, which never waits for such a
+//! lock.
+//!
+//! **Closing.** `close` ends the liveness first, so no guard considers a lock held when the
+//! statement releases it. If `close` is cancelled, the session expires and a sweep removes it.
 
 pub(crate) mod expiry_sweep;
 
@@ -44,7 +50,7 @@ use crate::register;
 /// The largest value of an entry or a register.
 pub(crate) const MAX_VALUE_BYTES: usize = 1 << 20;
 
-/// What the queues of a session share.
+/// State shared by the queues of a session.
 pub(crate) struct SessionContext {
     pub(crate) connection: Connection,
     pub(crate) id: String,
@@ -53,13 +59,13 @@ pub(crate) struct SessionContext {
 }
 
 impl SessionContext {
-    /// Runs a function that belongs to the session and answers one row whose first column is the outcome; if the service does not know the session any
-    /// more, everybody is told.
+    /// Runs a function that returns a single row, with the outcome in the first column. Ends the
+    /// liveness if the service no longer knows the session.
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Row, BackendError> {
         self.run_within(self.connection.request_timeout(), call).await
     }
 
-    /// As [`SessionContext::run`], with a limit of its own.
+    /// Runs a function like [`SessionContext::run`], within `limit`.
     pub(crate) async fn run_within(&self, limit: Duration, call: &Call<'_>) -> Result<Row, BackendError> {
         let row = self.connection.run_within(limit, call).await?.pop().ok_or_else(|| corrupt(call.what))?;
         if column::<&str>(&row, 0, call.what)? == "lost" {
@@ -69,8 +75,8 @@ impl SessionContext {
         Ok(row)
     }
 
-    /// Renews the session over the connection of the notifications, on which nothing waits for the lock of a queue; answers why the session is over, if the
-    /// service says so.
+    /// Renews the session over the notification connection, which never waits for a queue's lock.
+    /// Returns the reason if the service reports the session as ended.
     async fn renew(&self, connection: &Connection) -> Result<Option<LossReason>, BackendError> {
         const WHAT: &str = "renewal of the session";
         let statement = "SELECT leasehold.renew($1)";
@@ -80,7 +86,7 @@ impl SessionContext {
         Ok((!is_renewed).then_some(LossReason::SessionEnded))
     }
 
-    /// Ends the session. Tries until it is done, or the future is dropped.
+    /// Ends the session. Retries transient errors until the future is dropped.
     async fn close(&self) {
         let (what, statement) = ("end of the session", "SELECT leasehold.close($1)");
         let call = Call { what, effect: Idempotency::AtMostOnce, statement, args: &[text(&self.id)] };
@@ -88,7 +94,7 @@ impl SessionContext {
         loop {
             match self.connection.run(&call).await {
                 Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
-                // Closed, or we may not: nothing is left to do.
+                // Closed, or refused permanently.
                 _ => return,
             }
         }
@@ -159,7 +165,7 @@ impl Session for PostgresSession {
         let statement =
             "SELECT DISTINCT queue FROM leasehold.entries WHERE queue >= $1 AND queue < $2 ORDER BY queue";
         let prefix = KeyPath::prefix(&self.namespace, kind);
-        // The character that follows the slash.
+        // `0` follows `/` in ASCII.
         let end = format!("{}0", prefix.trim_end_matches('/'));
         let call =
             Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&prefix), text(&end)] };
@@ -193,7 +199,7 @@ impl Session for PostgresSession {
     async fn close(&self) {
         self.context.liveness.end(LossReason::ShutDown);
         self.tasks.closing().cancel();
-        // What is not closed within it ends by itself.
+        // After a timeout, the session expires by itself.
         let _ = timeout(self.context.connection.request_timeout(), self.context.close()).await;
     }
 }

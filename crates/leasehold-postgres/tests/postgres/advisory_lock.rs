@@ -1,4 +1,4 @@
-//! What an administrator's open transaction holds up, and what it does not.
+//! The effect of an administrator's open transaction on sweeps and renewals.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ async fn the_advisory_lock_of_a_queue_does_not_block_renewals() {
     let entry = NewEntry { attempt, mode: Mode::Exclusive, value: "".into(), only_if_free: false };
     assert!(matches!(dead.queue(&path).enqueue(entry).await, Ok(EnqueueOutcome::Placed { .. })));
 
-    // Whoever buries the dead session waits for this transaction.
+    // The removal of the dead session waits for this transaction.
     let mut admin = client(&server.endpoint()).await.unwrap();
     let open = admin.transaction().await.unwrap();
     open.execute("SELECT leasehold.alone($1)", &[&path.as_str()]).await.unwrap();
@@ -47,10 +47,10 @@ async fn the_advisory_lock_of_a_queue_does_not_block_renewals() {
     sleep(TTL * 3).await;
     let waiting = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
     let waiting: i64 = other.query_one(waiting, &[]).await.unwrap().get(0);
-    assert!(waiting > 0, "a burial waits");
+    assert!(waiting > 0, "a sweep waits");
     assert!(alive.liveness().is_alive(), "{:?}", alive.liveness().current());
 
     open.commit().await.unwrap();
     let withdrawn = alive.queue(&path).withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
-    assert_eq!(withdrawn, WithdrawOutcome::NotFound, "the burial came first");
+    assert_eq!(withdrawn, WithdrawOutcome::NotFound, "the sweep came first");
 }

@@ -1,4 +1,4 @@
-//! The backend as an application uses it: by URL.
+//! Connecting from a URL, as an application does.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
     let connector = Connector::new().with_scheme(PostgresScheme).unwrap();
     let url =
         |rest: &str| format!("postgres://leasehold@{}/team/prod?ttl=5s&database={rest}", server.endpoint());
-    // Those who come at once make one layout.
+    // Concurrent clients create the layout only once.
     let (one, other) = (url("postgres"), url("postgres&sslmode=disable"));
     let (one, other) = tokio::join!(connector.connect(&one), connector.connect(&other));
     let (one, other) = (one.unwrap(), other.unwrap());
     let held = one.mutex("job").lock().await.unwrap();
-    assert!(other.mutex("job").try_lock().await.unwrap().is_none(), "it is held");
+    assert!(other.mutex("job").try_lock().await.unwrap().is_none(), "the lock is held");
     let before = held.fencing_token();
     held.release().await.unwrap();
     let held = other.mutex("job").lock().await.unwrap();
@@ -33,7 +33,7 @@ async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
     assert_eq!(refused.kind(), ErrorKind::InvalidConfig, "{refused}");
 }
 
-/// Each answer comes later than the request time-out, as from a server with a slow disk.
+/// Each reply takes longer than the request timeout, as with a slow disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_server_ends_no_session() {
     let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
@@ -43,7 +43,7 @@ async fn a_slow_server_ends_no_session() {
         format!("postgres://leasehold@{}/team?ttl=9s&request_timeout=1s&database=postgres", proxy.endpoint());
     let coordinator = connector.connect(&url).await.unwrap();
     let guard = coordinator.mutex("one").lock().await.unwrap();
-    // Each way.
+    // The delay applies in each direction.
     proxy.delay(Duration::from_millis(600));
     let lost = timeout(Duration::from_secs(15), guard.lost()).await;
     assert!(lost.is_err(), "{lost:?}");

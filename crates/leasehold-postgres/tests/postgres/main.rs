@@ -1,6 +1,6 @@
-//! The PostgreSQL backend against real servers: what the conformance suites, which know no service, cannot see.
+//! PostgreSQL-specific tests against real servers, beyond the conformance suites.
 
-// The test service's power over the service is for the conformance suite.
+// Only the conformance suites use the test service's fault injection.
 #[allow(dead_code)]
 #[path = "../service/mod.rs"]
 mod service;

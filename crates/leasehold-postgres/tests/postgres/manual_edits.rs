@@ -1,4 +1,4 @@
-//! What an administrator writes into the row of a session.
+//! Manual changes to a session's row.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ async fn rejects_infinite_session_expiry() {
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();
 }
 
-/// Of a live session any end but the past is corrected by the next renewal.
+/// The next renewal corrects any future expiry of a live session.
 #[tokio::test]
 async fn a_renewal_corrects_a_distant_session_expiry() {
     let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
@@ -45,7 +45,7 @@ async fn a_renewal_corrects_a_distant_session_expiry() {
     let mutex = node.mutex("a");
     let waiting = tokio::spawn(async move { mutex.lock().await });
     let admin = client(&server.endpoint()).await.unwrap();
-    // The last one that there is.
+    // The largest finite timestamp.
     let set = "UPDATE leasehold.sessions SET expires_at = '294276-12-31 23:59:59.999999+00'";
     assert_eq!(admin.execute(set, &[]).await.unwrap(), 2);
     soon(async {
@@ -56,13 +56,13 @@ async fn a_renewal_corrects_a_distant_session_expiry() {
     })
     .await;
     assert!(guard.held().is_held());
-    // And the past is an end.
+    // An expiry in the past ends the session.
     let began = Instant::now();
     let id = holder.status().borrow().session.clone().unwrap();
     let end = "UPDATE leasehold.sessions SET expires_at = clock_timestamp() WHERE id = $1";
     admin.execute(end, &[&id]).await.unwrap();
     let lost = soon(guard.lost()).await;
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
-    assert!(began.elapsed() < TTL, "by the server's word");
+    assert!(began.elapsed() < TTL, "the server reports the loss within the TTL");
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Roles that may do less than everything.
+//! Roles with limited privileges.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
     let admin = client(&endpoint).await.unwrap();
-    // Nobody has made the layout yet, and a stranger may not.
+    // The layout does not exist yet, and this role may not create it.
     admin
         .batch_execute("CREATE ROLE stranger LOGIN; REVOKE CREATE ON DATABASE postgres FROM PUBLIC")
         .await

@@ -1,4 +1,4 @@
-//! PostgreSQL as a [`TestService`]: a server of its own behind a proxy, and an administrator's connection to it.
+//! PostgreSQL as a [`TestService`]: a dedicated server behind a proxy, with administrator access.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ fn postgres_program() -> Result<PathBuf, StartError> {
     find_program("PostgreSQL", "postgresql", "LEASEHOLD_POSTGRES_BIN", &usual.to_string_lossy())
 }
 
-/// It refuses to run as root.
+/// Switches the user if needed, because PostgreSQL refuses to run as root.
 fn as_postgres(program: PathBuf) -> Command {
     if std::fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0) {
         let mut command = Command::new("setpriv");
@@ -41,8 +41,8 @@ fn as_postgres(program: PathBuf) -> Command {
     }
 }
 
-/// Makes a data directory: the first one by `initdb`, which takes a second or more, the others as copies of what that made, which is kept with what
-/// cargo builds.
+/// Creates a data directory. `initdb` takes a second or more, so its first result is cached in
+/// cargo's target directory and copied.
 fn create_data_dir(server_dir: &LaunchContext, program: &Path) -> Result<(), StartError> {
     static MADE: Mutex<()> = Mutex::new(());
     let _alone = MADE.lock();
@@ -60,7 +60,7 @@ fn create_data_dir(server_dir: &LaunchContext, program: &Path) -> Result<(), Sta
         server_dir.prepare(initdb.arg(server_dir.data_dir()))?;
         let making = kept.with_extension(std::process::id().to_string());
         server_dir.prepare(Command::new("cp").arg("-a").arg(server_dir.data_dir()).arg(&making))?;
-        // Another process may have been as quick; its copy is as good.
+        // A concurrent process may have stored an equivalent copy first.
         return server_dir.prepare(Command::new("mv").arg("-T").arg(&making).arg(&kept)).or_else(|error| {
             server_dir.prepare(Command::new("rm").arg("-r").arg(making))?;
             if kept.exists() { Ok(()) } else { Err(error) }
@@ -72,8 +72,8 @@ fn create_data_dir(server_dir: &LaunchContext, program: &Path) -> Result<(), Sta
 impl Program for Postgres {
     const NAME: &'static str = "postgres";
 
-    /// Of a killed postmaster the children run on for a while, and keep the next one from starting; at this it ends all of them at
-    /// once, without writing anything more.
+    /// SIGQUIT ends all server processes at once, without further writes. After SIGKILL, the
+    /// postmaster's children linger and block a restart.
     const STOP_SIGNAL: &'static str = "QUIT";
 
     fn command(server_dir: &LaunchContext) -> Result<Command, StartError> {
@@ -82,7 +82,7 @@ impl Program for Postgres {
         let mut command = as_postgres(program);
         command.arg("-D").arg(server_dir.data_dir()).args(["-k", "", "-c", "listen_addresses=127.0.0.1"]);
         command.args(["-p", &server_dir.port().to_string()]);
-        // Cases with hundreds of sessions, and machines with little memory.
+        // Some cases open hundreds of sessions, and some machines have little memory.
         command.args(["-c", "max_connections=500", "-c", "shared_buffers=16MB"]);
         Ok(command)
     }
@@ -100,7 +100,7 @@ pub(crate) async fn client(endpoint: &str) -> Result<Client, Error> {
     Ok(client)
 }
 
-/// The backend over one server, which need not be there yet.
+/// Returns a backend for a single server, which need not be running yet.
 pub(crate) fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
     let config = PostgresConfig::new([endpoint]).user("leasehold", "").database("postgres");
     Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
@@ -117,13 +117,13 @@ pub(crate) async fn postgres() -> Arc<dyn TestService> {
     let server =
         SERVER_POOL.reuse_or_start(reset_server, ProgramServer::start(ServerOptions::default())).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    // So that the witness finds its tables before the first session is opened.
+    // Administrator queries need the tables before the first session opens.
     let admin = client(&server.endpoint()).await.expect("it serves");
     admin.batch_execute(include_str!("../../src/layout.sql")).await.expect("the layout is made");
     Arc::new(PostgresTestService { server, proxy })
 }
 
-/// Ends whoever is connected, and drops the tables.
+/// Disconnects all clients and drops the tables.
 async fn reset_server(server: &ProgramServer<Postgres>) -> Result<(), Error> {
     let others = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
         WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
@@ -133,7 +133,7 @@ async fn reset_server(server: &ProgramServer<Postgres>) -> Result<(), Error> {
 }
 
 impl PostgresTestService {
-    /// What an administrator says, behind the backend's back.
+    /// Runs a statement as the administrator, bypassing the backend.
     async fn admin_query(&self, statement: &str, with: &[&(dyn ToSql + Sync)]) -> Vec<tokio_postgres::Row> {
         let admin = client(&self.server.endpoint()).await.expect("the server serves");
         admin.query(statement, with).await.unwrap_or_else(|error| panic!("{statement}: {error}"))
@@ -154,12 +154,13 @@ impl TestService for PostgresTestService {
         connect(&self.server.endpoint())
     }
 
-    /// A request may take half of it: with a seventh of a core, the first ones after a restart take more than a second.
+    /// A request may take half the TTL. With a seventh of a core, the first requests after a
+    /// restart take more than a second.
     fn ttl(&self) -> Duration {
         Duration::from_secs(4)
     }
 
-    /// Its time is up; burying it is the backend's task, as ever.
+    /// Only marks the session as expired. The backend must remove it.
     async fn expire_session(&self, id: &str) {
         self.admin_query(
             "UPDATE leasehold.sessions SET expires_at = clock_timestamp() WHERE id = $1",
@@ -175,8 +176,8 @@ impl TestService for PostgresTestService {
         }
     }
 
-    /// The tables take nothing that is not of their form; what they take is a queue *below* the path, of a stranger, and what
-    /// anybody may tell the channel.
+    /// The tables reject malformed rows. So this adds a foreign queue *below* the path, and sends
+    /// malformed notifications.
     async fn insert_foreign_data(&self, path: &KeyPath) {
         self.admin_query(
             "INSERT INTO leasehold.sessions VALUES ('stranger', '1 s', now() + '1 day') ON CONFLICT DO NOTHING",
@@ -197,8 +198,9 @@ impl TestService for PostgresTestService {
         }
     }
 
-    /// An entry is `<path>/<attempt>`, a tombstone has a `!`, a register is its path; a prefix is no pattern. What belongs to a session
-    /// whose time is up stands for nothing, and is there until somebody comes by, whom a test does not always have.
+    /// Lists entries as `<path>/<attempt>`, tombstones with a `!`, and registers by path. The
+    /// prefix is literal. Rows of expired sessions are omitted: they stay until the next sweep, and
+    /// a test may have no session left to sweep.
     async fn list_keys(&self, prefix: &str) -> Vec<String> {
         let everything = "WITH living AS (SELECT id FROM leasehold.sessions
                 WHERE expires_at > clock_timestamp() AND id <> 'stranger')
@@ -218,7 +220,7 @@ impl TestService for PostgresTestService {
         self.proxy.heal();
     }
 
-    /// Whoever connects anew hears as little.
+    /// Drops the replies on new connections too.
     async fn cut_replies(&self) {
         self.proxy.cut_after_reply_bytes(0);
         self.proxy.drop_replies();
@@ -229,6 +231,6 @@ impl TestService for PostgresTestService {
         self.server.restart().await;
     }
 
-    /// There is no history: after a gap in the notifications the present state is loaded.
+    /// There is no history. After a gap in the notifications, the current state is loaded.
     async fn compact(&self) {}
 }
