@@ -1,4 +1,4 @@
-//! Values that a history holds as their own text.
+//! Serialization through `Display` and `FromStr`.
 
 use std::fmt::Display;
 use std::str::FromStr;

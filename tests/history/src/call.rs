@@ -9,77 +9,77 @@ use super::event::OpId;
 /// The error of a fenced resource that has seen a higher token.
 pub const STALE: &str = "Stale";
 
-/// The error of an operation that its caller gave up: a future that was dropped, a time-out of the caller's.
+/// The error of an operation that the caller cancelled, by a drop or by its own timeout.
 pub const CANCELLED: &str = "Cancelled";
 
-/// What an operation asks for.
+/// The request of an operation.
 ///
-/// A lock, a resource and a register are known by a text that tells them from all others, such as the whole path. What kind of
-/// lock it is follows from the modes: a mutex and an election are held exclusively, a semaphore in permits.
+/// Locks, resources and registers have unique names, such as full paths. The modes show the kind of
+/// lock: a mutex or an election is held exclusively, a semaphore in permits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "snake_case")]
 pub enum Call {
-    /// To hold a lock, a leadership, a number of permits.
+    /// Acquires a lock, a leadership or permits.
     Acquire {
-        /// Which.
+        /// The lock's name.
         lock: String,
-        /// How.
+        /// The requested mode.
         #[serde(with = "as_text")]
         mode: Mode,
-        /// Whether only at once: a `try_lock`, which waits for nobody.
+        /// `true` for a `try_lock`, which does not wait.
         only_if_free: bool,
     },
-    /// To let go.
+    /// Releases a hold.
     Release {
-        /// The operation that acquired it.
+        /// The operation that acquired the hold.
         hold: OpId,
     },
-    /// To go on as a reader.
+    /// Downgrades a writer to a reader.
     Downgrade {
-        /// The operation that acquired it.
+        /// The operation that acquired the hold.
         hold: OpId,
     },
-    /// To read a resource that a lock protects.
+    /// Reads a resource protected by a lock.
     Read {
-        /// Which.
+        /// The resource's name.
         resource: String,
         /// The token of the hold.
         #[serde(with = "as_text")]
         token: FencingToken,
-        /// Whether the hold is shared with others.
+        /// `true` if the hold is shared.
         shared: bool,
     },
-    /// To replace the value of a resource that a lock protects.
+    /// Replaces the value of a resource protected by a lock.
     Write {
-        /// Which.
+        /// The resource's name.
         resource: String,
         /// The token of the hold.
         #[serde(with = "as_text")]
         token: FencingToken,
-        /// The version that was read under the hold, or written under it before.
+        /// The version last read or written during the hold.
         based_on: u64,
         /// The new value.
         value: u64,
     },
-    /// To read a versioned register.
+    /// Reads a versioned register.
     RegisterRead {
-        /// Which.
+        /// The register's name.
         register: String,
     },
-    /// To write a versioned register.
+    /// Writes a versioned register.
     RegisterWrite {
-        /// Which.
+        /// The register's name.
         register: String,
         /// The new value.
         value: String,
-        /// Only if the version is this one; 0 means "only if it is absent".
+        /// The required version; 0 requires an absent register.
         #[serde(skip_serializing_if = "Option::is_none", default)]
         if_version: Option<u64>,
     },
 }
 
 impl Call {
-    /// A word for it.
+    /// Returns the operation's name.
     pub fn name(&self) -> &'static str {
         match self {
             Call::Acquire { only_if_free: false, .. } => "acquire",
@@ -94,43 +94,43 @@ impl Call {
     }
 }
 
-/// What came of an operation that was done.
+/// The result of a completed operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub enum Outcome {
-    /// It is held.
+    /// The lock was granted.
     Granted {
-        /// The fencing token; a semaphore's is none to fence with, and is checked all the same.
+        /// The fencing token. A semaphore's token cannot fence, but is checked too.
         #[serde(with = "as_text")]
         token: FencingToken,
-        /// The session that holds it, where that is known: its deadlines are the hold's.
+        /// The holder's session, if known. Its deadlines apply to the hold.
         #[serde(skip_serializing_if = "Option::is_none", default)]
         session: Option<String>,
     },
-    /// Somebody else holds it, and a try waits for nobody.
+    /// A try found the lock held.
     Busy,
-    /// There is nothing to say but that it was done: a release, a downgrade.
+    /// A release or a downgrade succeeded.
     Done,
     /// A resource accepted a read.
     Value {
-        /// How many writes the resource had accepted.
+        /// The number of writes accepted so far.
         version: u64,
         /// The value.
         value: u64,
     },
     /// A resource accepted a write, or a register was written.
     Written {
-        /// The version that the write made.
+        /// The new version.
         version: u64,
     },
     /// A register was read.
     Register {
-        /// The version, 0 while it is absent.
+        /// The version; 0 if the register is absent.
         version: u64,
-        /// The value; none while it is absent.
+        /// The value; `None` if the register is absent.
         #[serde(skip_serializing_if = "Option::is_none", default)]
         value: Option<String>,
     },
-    /// A register was not written: its version is another.
+    /// A register was not written because its version differs.
     VersionDiffers,
 }

@@ -1,4 +1,4 @@
-//! What is checked, and how strictly.
+//! The checker and its settings.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use super::report::Report;
 use super::violation::{Violation, ViolationKind};
 use super::{event_log, holds};
 
-/// Checks histories. By default it checks all that the library promises, allows no lateness, and sets no bound on
-/// progress.
+/// A checker of histories. By default, it checks all the library's promises, allows no delays and
+/// sets no bound on progress.
 ///
-/// It takes O(n log n) for n events, times the number of those who hold, wait or write at one time.
+/// The cost is O(n log n) for n events, times the number of concurrent contenders or writers.
 ///
 /// ```
 /// use leasehold_core::Clock;
@@ -23,7 +23,8 @@ use super::{event_log, holds};
 /// let recorder = Recorder::in_memory("a", Clock::system());
 /// let write = |token: u64, based_on| {
 ///     let token = leasehold_core::FencingToken::new(0, token, 0);
-///     recorder.invoke(Call::Write { resource: "disk".into(), token, based_on, value: based_on + 1 })
+///     let value = based_on + 1;
+///     recorder.invoke(Call::Write { resource: "disk".into(), token, based_on, value })
 /// };
 /// let first = write(1, 0);
 /// recorder.ok(first, Outcome::Written { version: 1 });
@@ -53,7 +54,7 @@ impl Default for Checker {
 }
 
 impl Checker {
-    /// As strict as can be.
+    /// Creates a checker with the default, strict settings.
     pub fn new() -> Self {
         Self {
             mutual_exclusion: true,
@@ -67,58 +68,62 @@ impl Checker {
         }
     }
 
-    /// Allows two believers: for services that never promised that there are none.
+    /// Allows conflicting holders, for services that do not promise mutual exclusion.
     #[must_use]
     pub fn without_mutual_exclusion(mut self) -> Self {
         self.mutual_exclusion = false;
         self
     }
 
-    /// Allows grants out of order: for services and recipes that do not promise it.
+    /// Allows grants out of order, for services and recipes that do not promise FIFO order.
     #[must_use]
     pub fn without_order(mut self) -> Self {
         self.order = false;
         self
     }
 
-    /// For services that cannot create an entry on condition that the queue is free, and so create that of a try first and look afterwards who is
-    /// ahead (ZooKeeper): whoever leaves between the two was not waited for. That a try overtakes nobody is asked at its grant all the same.
+    /// Allows a try to create its entry first and read the queue afterwards.
+    ///
+    /// Some services (ZooKeeper) cannot create an entry only if the queue is free. If a predecessor
+    /// leaves between the two steps, the try has not waited. Overtaking is still checked at the
+    /// grant.
     #[must_use]
     pub fn without_atomic_tries(mut self) -> Self {
         self.tries_are_atomic = false;
         self
     }
 
-    /// How long it may take a process to be told of a loss, after it happened or after the process woke.
+    /// Sets the time allowed to notify a process of a loss, from the loss or the end of a pause.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = nanos(grace);
         self
     }
 
-    /// How much later than it happened the event log may have seen something.
+    /// Sets the maximum delay of the event log.
     #[must_use]
     pub fn event_log_lag(mut self, lag: Duration) -> Self {
         self.event_log_lag = nanos(lag);
         self
     }
 
-    /// How long an operation may take while nothing is disturbed: a TTL and what the service adds to it, the tenures of all who are ahead, and
-    /// some more for a busy machine.
+    /// Sets the maximum duration of an operation while no fault is active. Allow for a TTL, the
+    /// service's expiry delay, the holds of all predecessors, and a busy machine.
     #[must_use]
     pub fn progress_within(mut self, bound: Duration) -> Self {
         self.progress = Some(nanos(bound));
         self
     }
 
-    /// Accepts an error of an operation, by [`Call::name`](super::Call::name), that it does not end with when used soundly.
+    /// Accepts an error that correct use of an operation does not cause. `operation` is a
+    /// [`Call::name`](super::Call::name).
     #[must_use]
     pub fn also_documented(mut self, operation: &str, error: &str) -> Self {
         self.documented.push((operation.into(), error.into()));
         self
     }
 
-    /// The run is about the fence: unless it rejected so many, the run has not tested it.
+    /// Requires at least this many stale rejections, as proof that the run tested the fence.
     #[must_use]
     pub fn expect_stale_rejections(mut self, at_least: usize) -> Self {
         self.expected_rejections = at_least;

@@ -1,4 +1,4 @@
-//! What is written down of a run.
+//! The recorded events of a run.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,16 +6,17 @@ use super::as_text;
 use super::call::{Call, Outcome};
 use leasehold_core::Mode;
 
-/// One line of a history: what happened, when, and to whom.
+/// A line of a history.
 ///
-/// As JSON it is one flat object: `{"at":1200,"process":"a","event":"ok","op":3,"outcome":"granted","token":"…"}`.
+/// The JSON form is a flat object:
+/// `{"at":1200,"process":"a","event":"ok","op":3,"outcome":"granted","token":"…"}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Nanoseconds on a clock that never steps and that all processes of the history share.
+    /// Nanoseconds on a monotonic clock shared by all processes of the history.
     pub at: u64,
-    /// The process that it happened in, real or simulated. An event log, a proxy and the harness have names of their own.
+    /// The real or simulated process. An event log, a proxy and the harness have their own names.
     pub process: String,
-    /// What happened.
+    /// The event's kind and data.
     #[serde(flatten)]
     pub kind: EventKind,
 }
@@ -23,160 +24,164 @@ pub struct Event {
 /// The number of an operation, unique within its process.
 pub type OpId = u64;
 
-/// What happened.
+/// The kind and data of an event.
 ///
-/// An operation begins with [`Invoke`](EventKind::Invoke), which is written down before anything is asked for, and ends with one of
-/// [`Ok`](EventKind::Ok), [`Fail`](EventKind::Fail) and [`Info`](EventKind::Info), written down after the answer. One that ends with `Info` or with nothing may take effect
-/// at any time after its beginning, at most once.
+/// An operation begins with [`Invoke`](EventKind::Invoke), recorded before the request. It ends
+/// with [`Ok`](EventKind::Ok), [`Fail`](EventKind::Fail) or [`Info`](EventKind::Info), recorded
+/// after the reply. With `Info` or without an end, the operation may take effect at any time after
+/// its start, at most once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum EventKind {
     /// An operation begins.
     Invoke {
-        /// Its number.
+        /// The operation's number.
         op: OpId,
-        /// What is asked for.
+        /// The request.
         #[serde(flatten)]
         call: Call,
     },
-    /// It was done.
+    /// An operation succeeded.
     Ok {
-        /// Its number.
+        /// The operation's number.
         op: OpId,
-        /// What came of it.
+        /// The result.
         #[serde(flatten)]
         outcome: Outcome,
     },
-    /// It was certainly not done.
+    /// An operation failed without effect.
     Fail {
-        /// Its number.
+        /// The operation's number.
         op: OpId,
-        /// Why: the name of the [`ErrorKind`](leasehold_core::ErrorKind), or [`STALE`](super::STALE) from a fenced resource.
+        /// The name of the [`ErrorKind`](leasehold_core::ErrorKind), or [`STALE`](super::STALE)
+        /// from a fenced resource.
         error: String,
     },
-    /// Nobody can tell whether it was done, or will be: a time-out, a lost reply, a caller that gave it up.
+    /// An operation's outcome is unknown, after a timeout, a lost reply or a cancellation.
     Info {
-        /// Its number.
+        /// The operation's number.
         op: OpId,
-        /// Why: the name of the [`ErrorKind`](leasehold_core::ErrorKind), or [`CANCELLED`](super::CANCELLED).
+        /// The name of the [`ErrorKind`](leasehold_core::ErrorKind), or
+        /// [`CANCELLED`](super::CANCELLED).
         error: String,
     },
-    /// The holder was told that it does not hold any more, without having released.
+    /// A holder was notified of a loss.
     Lost {
-        /// The operation that acquired it.
+        /// The operation that acquired the hold.
         hold: OpId,
         /// The name of the [`LossReason`](leasehold_core::LossReason).
         reason: String,
     },
-    /// The process's session lives, as it may believe: it was opened or renewed.
+    /// The process opened or renewed its session.
     SessionLive {
-        /// What the service calls it.
+        /// The service's name for the session.
         session: String,
-        /// The local deadline: until then what the session holds is believed to be held.
+        /// The local deadline. Until then, the process considers the session's locks held.
         until: u64,
     },
-    /// The process was told that its session is over.
+    /// The process was notified of its session's end.
     SessionLost {
-        /// What the service calls it.
+        /// The service's name for the session.
         session: String,
         /// The name of the [`LossReason`](leasehold_core::LossReason).
         reason: String,
     },
     /// Something panicked.
     Panicked {
-        /// What it said.
+        /// The panic message.
         message: String,
     },
-    /// A process was stopped, as by SIGSTOP: it does not act until it is resumed.
+    /// A process was stopped, as by SIGSTOP.
     Paused {
-        /// Which.
+        /// The process.
         whom: String,
     },
-    /// A process goes on.
+    /// A paused process was resumed.
     Resumed {
-        /// Which.
+        /// The process.
         whom: String,
     },
-    /// A process is dead: what it had begun ends here, if it ever does.
+    /// A process was killed and no longer waits for its pending operations.
     Killed {
-        /// Which.
+        /// The process.
         whom: String,
     },
-    /// Something else is disturbed: a connection, a server, a clock.
+    /// A fault was injected into a connection, a server or a clock.
     Fault {
-        /// Its number, unique among faults.
+        /// A number unique among faults.
         id: u64,
-        /// Of what kind, a word: `partition`, `restart`, `lost_reply`.
+        /// The kind, such as `partition`, `restart` or `lost_reply`.
         kind: String,
-        /// To what.
+        /// The fault's target.
         target: String,
-        /// Whether it goes on until it is [healed](EventKind::Healed); otherwise it is over at once.
+        /// `true` if the fault lasts until [healed](EventKind::Healed), `false` if instantaneous.
         lasting: bool,
     },
-    /// A lasting fault is over.
+    /// A lasting fault ended.
     Healed {
-        /// Its number.
+        /// The fault's number.
         id: u64,
     },
-    /// The service's own word: an entry was created.
+    /// The service created an entry.
     EntryCreated {
         /// The queue.
         lock: String,
-        /// Whose entry: the text of the [`AttemptId`](leasehold_core::AttemptId), or the service's own name for it.
+        /// The [`AttemptId`](leasehold_core::AttemptId) as text, or the service's name for the
+        /// entry.
         entry: String,
         /// The order in its fencing token.
         order: u64,
-        /// The place in the queue: entries with smaller numbers are ahead. On most services it is `order`.
+        /// The position in the queue; smaller numbers are ahead. Equals `order` on most services.
         position: u64,
-        /// What it asks for.
+        /// The requested mode.
         #[serde(with = "as_text")]
         mode: Mode,
     },
-    /// The service's own word: an entry has another mode.
+    /// The service changed an entry's mode.
     EntryChanged {
         /// The queue.
         lock: String,
-        /// Whose entry.
+        /// The entry's name.
         entry: String,
-        /// What it asks for now.
+        /// The new mode.
         #[serde(with = "as_text")]
         mode: Mode,
     },
-    /// The service's own word: an entry is gone.
+    /// The service removed an entry.
     EntryRemoved {
         /// The queue.
         lock: String,
-        /// Whose entry.
+        /// The entry's name.
         entry: String,
-        /// What removed it, where that is known.
+        /// The cause.
         why: RemovalCause,
     },
-    /// A fenced resource as a judge saw it, without a token, once everybody was done with it.
+    /// The final state of a fenced resource, read without a token after all workers finished.
     Verdict {
-        /// Which.
+        /// The resource's name.
         resource: String,
-        /// How many writes it has accepted.
+        /// The number of accepted writes.
         version: u64,
-        /// Its value.
+        /// The final value.
         value: u64,
     },
-    /// Everybody has let go: nothing may be left of what was held or awaited.
+    /// All contenders have finished, so nothing may remain of their holds and acquisitions.
     Quiescent {
-        /// What is left all the same, as the service or a client shows it: entries, leases, watches, nodes.
+        /// Leftovers reported by the service or a client: entries, leases, watches, nodes.
         left: Vec<String>,
     },
 }
 
-/// What removed an entry.
+/// The cause of an entry's removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RemovalCause {
-    /// Its owner released or withdrew it.
+    /// The owner released or withdrew the entry.
     Withdrawn,
-    /// Its session ran out.
+    /// The session expired.
     Expired,
-    /// Somebody else: an administrator, a fault.
+    /// An administrator or a fault removed the entry.
     Forced,
-    /// The event log cannot tell.
+    /// The event log shows no cause.
     Unknown,
 }

@@ -1,4 +1,4 @@
-//! The service's own word on its queues: the lives of the entries.
+//! The history of each queue, according to the service's event log.
 
 use std::collections::HashMap;
 
@@ -7,13 +7,13 @@ use leasehold_core::Mode;
 use super::event::{EventKind, RemovalCause};
 use super::operations::{History, Moment};
 
-/// The life of one entry.
+/// An entry, from creation to removal.
 #[derive(Debug)]
 pub(super) struct EntryHistory {
     pub(super) order: u64,
     pub(super) position: u64,
     pub(super) created: usize,
-    /// The modes that it had, each from a moment on.
+    /// Each mode with its start.
     pub(super) modes: Vec<(Moment, Mode)>,
     pub(super) removed: Option<(usize, RemovalCause)>,
 }
@@ -38,7 +38,7 @@ impl QueueHistory {
     }
 }
 
-/// The queues that the event log covers.
+/// Returns the queues in the event log.
 pub(super) fn queues(history: &History) -> HashMap<&str, QueueHistory> {
     let mut queues: HashMap<&str, QueueHistory> = HashMap::new();
     let mut present: HashMap<(&str, &str), usize> = HashMap::new();
@@ -48,7 +48,7 @@ pub(super) fn queues(history: &History) -> HashMap<&str, QueueHistory> {
                 let queue = queues.entry(lock).or_default();
                 let place = queue.entries.len();
                 present.insert((lock, entry), place);
-                // Of two with one order, which another check reports, the first counts.
+                // If two entries have the same order, keep the first. Another check reports them.
                 queue.by_order.entry(*order).or_insert(place);
                 queue.entries.push(EntryHistory {
                     order: *order,

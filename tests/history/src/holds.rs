@@ -1,4 +1,4 @@
-//! The tenures of a history: who was granted what, and until when it may have believed in it.
+//! The holds of a history.
 
 use std::collections::HashMap;
 
@@ -8,28 +8,28 @@ use super::call::{Call, Outcome};
 use super::event::EventKind;
 use super::operations::{Completion, History, Moment};
 
-/// From a grant to its end.
+/// A hold, from its grant to its end.
 #[derive(Debug)]
 pub(super) struct Hold {
     pub(super) lock: String,
     pub(super) process: String,
     pub(super) token: FencingToken,
     pub(super) only_if_free: bool,
-    /// When it was asked for.
+    /// The event of the request.
     pub(super) requested: usize,
-    /// When it was granted.
+    /// The event of the grant.
     pub(super) granted: usize,
-    /// The modes that it claims, each from a moment on.
+    /// Each mode with its start.
     pub(super) modes: Vec<(Moment, Mode)>,
-    /// When it was let go, or its holder told that it is lost, or dead.
+    /// The event of the release, the loss notification or the holder's death.
     pub(super) ended: Option<usize>,
     pub(super) session: Option<String>,
-    /// The local deadline, where the history tells: nobody may believe in it after that.
+    /// The local deadline, if recorded. Afterwards, the holder must not consider the lock held.
     pub(super) deadline: Option<u64>,
 }
 
 impl Hold {
-    /// When the holder believes no longer; `None` if it did to the end.
+    /// Returns when the holder stopped considering the lock held, if ever.
     pub(super) fn end(&self, history: &History) -> Option<Moment> {
         let told = self.ended.map(|index| history.moment(index));
         let deadline = self.deadline.map(Moment::at);
@@ -42,16 +42,16 @@ impl Hold {
     }
 }
 
-/// What a process was told of a session.
+/// The events of a session, as seen by its process.
 #[derive(Debug, Default)]
 pub(super) struct SessionEvents {
-    /// Each time that it was told that the session lives: the event and the deadline.
+    /// The event and deadline of the opening and of each renewal.
     pub(super) live: Vec<(usize, u64)>,
-    /// When it was told that it is over.
+    /// The event of the loss notification.
     pub(super) lost: Option<usize>,
 }
 
-/// What each process was told of each session.
+/// Groups the session events by process and session.
 pub(super) fn session_events(history: &History) -> HashMap<(&str, &str), SessionEvents> {
     let mut events_by_session: HashMap<(&str, &str), SessionEvents> = HashMap::new();
     for (index, event) in history.events().iter().enumerate() {
@@ -68,7 +68,7 @@ pub(super) fn session_events(history: &History) -> HashMap<(&str, &str), Session
     events_by_session
 }
 
-/// The deadline that a session had in the end: one that passed stays passed, whatever is said later.
+/// Returns the session's last deadline, ignoring renewals after a missed deadline.
 fn final_deadline(history: &History, observed: &SessionEvents, grace: u64) -> Option<u64> {
     let (mut renewals, mut until) = (observed.live.iter(), 0);
     until = renewals.next().map_or(until, |(_, first)| *first);
@@ -81,7 +81,7 @@ fn final_deadline(history: &History, observed: &SessionEvents, grace: u64) -> Op
     (until > 0).then_some(until)
 }
 
-/// All holds, in the order of their grants.
+/// Returns all holds in grant order.
 pub(super) fn collect(history: &History, grace: u64) -> Vec<Hold> {
     let events_by_session = session_events(history);
     let mut places = HashMap::new();
@@ -98,7 +98,7 @@ pub(super) fn collect(history: &History, grace: u64) -> Vec<Hold> {
         let process = operation.process.as_str();
         let observed = session.as_deref().and_then(|session| events_by_session.get(&(process, session)));
         let killed = history.killed(process);
-        // A loss that was told before the grant is the business of another check; it ends the hold all the same.
+        // A loss before the grant also ends the hold. Another check reports this case.
         let lost = observed.and_then(|observed| observed.lost).map(|lost| lost.max(granted));
         places.insert((process, operation.id), holds.len());
         holds.push(Hold {

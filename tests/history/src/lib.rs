@@ -1,21 +1,28 @@
-//! Histories of runs, and what must hold in them.
+//! Recording and checking of the histories of test runs.
 //!
-//! A run of workers, simulated or real, is recorded as [`Event`]s by a [`Recorder`] in each process: what the workers ask for and are told,
-//! what holders believe, what an event log sees the service do, and what was disturbed. A [`Checker`] judges the [`History`] and answers with a
-//! [`Report`], whose [`Violation`]s name the promise that was broken and the events that show it. `leasehold-check-history FILE…` does
-//! the same from the command line.
+//! In each real or simulated process, a [`Recorder`] records [`Event`]s: requests and replies,
+//! session states, the service's event log, and faults. A [`Checker`] checks the [`History`] and
+//! returns a [`Report`]. Each [`Violation`] names the broken invariant and the events that show it.
+//! `leasehold-check-history FILE…` does the same from the command line.
 //!
-//! | promise | what is checked | from |
-//! |---|---|---|
-//! | [S1](Invariant::S1) | accesses to a fenced resource, reads included, come in the order of their tokens (an exclusive mark and a shared one); each accepted write is based on the version it replaced, each answered one is applied once, each unanswered one at most once; effective sections are disjoint | `read`, `write`, `verdict` |
-//! | [S2](Invariant::S2) | nobody believes beside another whom that excludes, but around a pause; no grant without an entry | `acquire`, `lost`, `session_live`, event log |
-//! | [S3](Invariant::S3) | tokens strictly increase over the grants of a name | `acquire`, event log |
-//! | [S4](Invariant::S4) | a loss is told by the deadline; no grant is born stale; what is over stays over | `session_live`, `session_lost`, `lost`, event log |
-//! | [L1](Invariant::L1) | nothing is left | `quiescent`, event log |
-//! | [L2](Invariant::L2) | nobody waits beyond a bound while nothing is disturbed | faults, pauses, kills |
-//! | [L3](Invariant::L3) | first come, first served in the service's order; a try overtakes nobody | event log |
-//! | [E1](Invariant::E1) | errors are documented, nothing panics | `fail`, `info`, `panicked` |
-//! | [linearizability](Invariant::Linearizability) | an order of the operations explains what a versioned register showed | `register_read`, `register_write` |
+//! The invariants, with the events used to check them:
+//!
+//! - [S1](Invariant::S1) (`read`, `write`, `verdict`): reads and writes of a fenced resource follow
+//!   token order, with an exclusive and a shared mark. Each accepted write is based on the replaced
+//!   version. A confirmed write is applied once, an unconfirmed write at most once. Effective
+//!   sections are disjoint.
+//! - [S2](Invariant::S2) (`acquire`, `lost`, `session_live`, event log): conflicting holds overlap
+//!   only around a pause. Every grant has an entry.
+//! - [S3](Invariant::S3) (`acquire`, event log): tokens strictly increase over the grants of a
+//!   name.
+//! - [S4](Invariant::S4) (`session_live`, `session_lost`, `lost`, event log): a loss is signalled
+//!   by the deadline, and is final. An ended session gets no grant.
+//! - [L1](Invariant::L1) (`quiescent`, event log): nothing remains at the end.
+//! - [L2](Invariant::L2) (faults, pauses, kills): waits are bounded while no fault is active.
+//! - [L3](Invariant::L3) (event log): grants, including tries, follow the service's FIFO order.
+//! - [E1](Invariant::E1) (`fail`, `info`, `panicked`): errors are documented, and nothing panics.
+//! - [Linearizability](Invariant::Linearizability) (`register_read`, `register_write`): some order
+//!   of the operations explains a versioned register's results.
 
 mod as_text;
 mod call;

@@ -5,31 +5,31 @@ use std::{fs, io};
 
 use super::event::Event;
 
-/// Why a history cannot be read.
+/// An error while reading a history.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file cannot be read.
     #[error("{}: cannot be read", path.display())]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A line is no event.
-    #[error("{name}, line {line}: no event")]
+    /// A line is not a valid event.
+    #[error("{name}, line {line}: invalid event")]
     Line {
-        /// Of which history.
+        /// The history's name.
         name: String,
-        /// Its number, from 1.
+        /// The line number, from 1.
         line: usize,
-        /// Why.
+        /// The cause.
         source: serde_json::Error,
     },
 }
 
 impl Event {
-    /// The event as a line of JSON, its end included.
+    /// Returns the event as a line of JSON, including the newline.
     pub fn to_line(&self) -> String {
         let mut line = serde_json::to_string(self).expect("maps with text keys and numbers");
         line.push('\n');
@@ -37,8 +37,10 @@ impl Event {
     }
 }
 
-/// Reads events from lines of text; empty ones and those that begin with `#` are left out, and so is a last line without an end that is
-/// torn, as a killed process leaves it. `name` is for the error.
+/// Parses events from JSON lines. `name` appears in errors.
+///
+/// Skips empty lines, lines starting with `#`, and a truncated last line without a newline, which a
+/// killed process may leave.
 ///
 /// # Errors
 /// [`ReadError::Line`]
@@ -58,7 +60,7 @@ pub fn parse_lines(name: &str, text: &str) -> Result<Vec<Event>, ReadError> {
     Ok(events)
 }
 
-/// Reads the files of a run as one history, in the order of the times.
+/// Reads the files of a run as one history, sorted by time.
 ///
 /// # Errors
 /// [`ReadError`]
@@ -70,7 +72,7 @@ pub fn read_files<P: AsRef<Path>>(paths: impl IntoIterator<Item = P>) -> Result<
             fs::read_to_string(path).map_err(|source| ReadError::File { path: path.to_owned(), source })?;
         events.extend(parse_lines(&path.display().to_string(), &text)?);
     }
-    // Stable: within a file the order of the lines is that of what happened.
+    // A stable sort, because each file's lines are already in the true order.
     events.sort_by_key(|event| event.at);
     Ok(events)
 }

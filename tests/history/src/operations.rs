@@ -1,4 +1,4 @@
-//! A history in order, with the beginnings and the ends of its operations put together.
+//! An ordered history that pairs the start and end of each operation.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use super::call::{Call, Outcome};
 use super::event::{Event, EventKind, OpId};
 use super::violation::{Violation, ViolationKind};
 
-/// A point in a history: the time, and among events of the same time the place.
+/// A point in a history. The index orders events with equal times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Moment {
     pub(super) at: u64,
@@ -14,18 +14,19 @@ pub(super) struct Moment {
 }
 
 impl Moment {
-    /// Before all events of that time.
+    /// Returns the moment before all events at time `at`.
     pub(super) fn at(at: u64) -> Self {
         Self { at, index: 0 }
     }
 
-    /// That much later, after all events of that time; the same moment if there is nothing to add.
+    /// Returns the moment `by` nanoseconds later, after all events at that time. Returns `self` if
+    /// `by` is 0.
     pub(super) fn later(self, by: u64) -> Self {
         if by == 0 { self } else { Self { at: self.at.saturating_add(by), index: usize::MAX } }
     }
 }
 
-/// From one moment to another, which is no longer part of it.
+/// The half-open interval `from..to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) from: Moment,
@@ -38,12 +39,12 @@ impl Span {
     }
 }
 
-/// What became of an operation.
+/// The end state of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Completion {
     Done(Outcome),
     Failed(String),
-    /// It may take effect at any time after its beginning; the error, if there was one.
+    /// The operation may take effect at any time after its start. Contains the error, if any.
     Unknown(Option<String>),
 }
 
@@ -57,7 +58,7 @@ pub(super) struct Operation {
     pub(super) completion: Completion,
 }
 
-/// The events of a run in the order in which they happened, put together for the checks.
+/// The ordered events of a run, indexed for the checks.
 #[derive(Debug)]
 pub struct History {
     events: Vec<Event>,
@@ -69,7 +70,8 @@ pub struct History {
 }
 
 impl History {
-    /// Takes the events in their order, as [`read_files`](super::read_files) and [`Recorder::events`](super::Recorder::events) give them.
+    /// Creates a history from ordered events, as returned by [`read_files`](super::read_files) and
+    /// [`Recorder::events`](super::Recorder::events).
     pub fn new(events: Vec<Event>) -> Self {
         let mut history = Self {
             events: Vec::new(),
@@ -82,9 +84,7 @@ impl History {
         let mut before = 0;
         for (index, event) in events.iter().enumerate() {
             if event.at < before {
-                history
-                    .malformed
-                    .push(("it happened before the event that stands before it".into(), vec![index]));
+                history.malformed.push(("the event is older than the previous event".into(), vec![index]));
             }
             before = event.at;
             history.take(index, event);
@@ -108,7 +108,7 @@ impl History {
                 let (from, to) = (Moment { at: event.at, index }, Moment { at: u64::MAX, index: usize::MAX });
                 match pauses.last() {
                     Some(last) if last.to == to => {
-                        Some(("it is paused already".into(), vec![last.from.index, index]))
+                        Some(("the process is already paused".into(), vec![last.from.index, index]))
                     }
                     _ => {
                         pauses.push(Span { from, to });
@@ -122,7 +122,7 @@ impl History {
                         pause.to = Moment { at: event.at, index };
                         None
                     }
-                    _ => Some(("it was not paused".into(), vec![index])),
+                    _ => Some(("the process was not paused".into(), vec![index])),
                 }
             }
             EventKind::Killed { whom } => {
@@ -150,7 +150,7 @@ impl History {
             completion: Completion::Unknown(None),
         });
         let known = &self.operations[known?];
-        Some(("an operation of this number began before".into(), vec![known.begin, index]))
+        Some(("two operations have the same number".into(), vec![known.begin, index]))
     }
 
     fn end(
@@ -170,7 +170,7 @@ impl History {
         if let Completion::Done(outcome) = &completion
             && !fits(&operation.call, outcome)
         {
-            return Some(("the outcome is that of another operation".into(), vec![operation.begin, index]));
+            return Some(("the outcome does not match the call".into(), vec![operation.begin, index]));
         }
         (operation.end, operation.completion) = (Some(index), completion);
         None
@@ -180,10 +180,10 @@ impl History {
         let granted = self.operation(process, hold).is_some_and(|operation| {
             matches!(operation.completion, Completion::Done(Outcome::Granted { .. }))
         });
-        (!granted).then(|| ("this was never granted to the process".into(), vec![index]))
+        (!granted).then(|| ("the hold was never granted to the process".into(), vec![index]))
     }
 
-    /// The events, in order.
+    /// Returns the events in order.
     pub fn events(&self) -> &[Event] {
         &self.events
     }
@@ -200,17 +200,17 @@ impl History {
         Moment { at: self.events[index].at, index }
     }
 
-    /// When the last event happened.
+    /// Returns the time of the last event.
     pub(super) fn last_at(&self) -> u64 {
         self.events.last().map_or(0, |event| event.at)
     }
 
-    /// When the process was stopped, in order.
+    /// Returns the pauses of the process in order.
     pub(super) fn pauses(&self, process: &str) -> &[Span] {
         self.pauses.get(process).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether the process was stopped at some time between the two.
+    /// Returns `true` if the process was paused at any time in `from..to`.
     pub(super) fn paused_between(&self, process: &str, from: Moment, to: Moment) -> bool {
         self.pauses(process).iter().any(|pause| pause.overlaps(Span { from, to }))
     }
@@ -219,7 +219,8 @@ impl History {
         self.kills.get(process).copied()
     }
 
-    /// What was disturbed and when: faults, pauses and kills. A fault that is over at once, and a kill, take no time.
+    /// Returns the spans of faults, pauses and kills. Kills and instantaneous faults have empty
+    /// spans.
     pub(super) fn disturbances(&self) -> Vec<Span> {
         let end = Moment { at: u64::MAX, index: usize::MAX };
         let mut lasting: HashMap<u64, Moment> = HashMap::new();

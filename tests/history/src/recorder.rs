@@ -1,11 +1,13 @@
-//! Writes a history down while it happens.
+//! Recording of a history during a run.
 //!
 //! # Implementation
 //!
-//! The clock is read under the lock of the sink, so the events of one sink are in the order of their times, and of two with the same time (which paused clocks give)
-//! the order still tells which came first. An invocation is recorded before its operation is sent and the end after its answer came, so an operation took
-//! effect between the two. In a file each event is one write of one line, which the kernel keeps when the process is killed
-//! right after it; a line that was torn by the kill is the last one, and is left out by the reader.
+//! 1. The clock is read under the sink's lock, so a sink's events are in time order. Events with
+//!    equal times, common with paused clocks, keep their true order.
+//! 2. An operation's start is recorded before the request, and its end after the reply. So the
+//!    operation took effect between the two events.
+//! 3. Each event reaches a file in a single write, which the kernel keeps if the process is then
+//!    killed. A kill can truncate only the last line, which the reader skips.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -19,8 +21,9 @@ use leasehold_core::{Clock, Liveness, LivenessCell, Timestamp};
 use super::call::{Call, Outcome};
 use super::event::{Event, EventKind, OpId};
 
-/// Records what one process does; cheap to clone, and shared by any tasks and threads. All that it records, it records as
-/// [`record`](Recorder::record) does, with its panic.
+/// The event recorder of a process. Cheap to clone and to share between tasks and threads.
+///
+/// All recording methods can panic like [`record`](Recorder::record).
 #[derive(Debug, Clone)]
 pub struct Recorder {
     process: Arc<str>,
@@ -41,16 +44,16 @@ enum Sink {
 }
 
 impl Recorder {
-    /// Keeps the events in memory. The clock is the one of the deadlines: that of the backend.
+    /// Keeps the events in memory. `clock` must be the backend's clock, which measures deadlines.
     pub fn in_memory(process: &str, clock: Clock) -> Self {
         Self::with(process, clock, Sink::Memory(Vec::new()))
     }
 
-    /// Appends the events to a file, as JSON lines. Processes of one host that count on [`Clock::system`] have one clock, so
-    /// their files make one history.
+    /// Appends the events to a file as JSON lines. The processes of a host share [`Clock::system`],
+    /// so their files form one history.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Fails if the file cannot be opened.
     pub fn to_file(process: &str, clock: Clock, path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         Ok(Self::with(process, clock, Sink::File(file)))
@@ -61,12 +64,12 @@ impl Recorder {
         Self { process: process.into(), shared: Arc::new(shared) }
     }
 
-    /// Records in the name of another process, into the same history.
+    /// Returns a recorder for another process in the same history.
     pub fn process(&self, process: &str) -> Self {
         Self { process: process.into(), shared: Arc::clone(&self.shared) }
     }
 
-    /// Records something that happens now.
+    /// Records an event at the current time.
     ///
     /// # Panics
     /// If the file cannot be written: a history with holes proves nothing.
@@ -80,33 +83,33 @@ impl Recorder {
         }
     }
 
-    /// Records that an operation begins, and numbers it. Ask for it afterwards.
+    /// Records the start of an operation and returns its number. Send the request afterwards.
     pub fn invoke(&self, call: Call) -> OpId {
         let op = self.next_id();
         self.record(EventKind::Invoke { op, call });
         op
     }
 
-    /// Records that an operation was done.
+    /// Records the success of an operation.
     pub fn ok(&self, op: OpId, outcome: Outcome) {
         self.record(EventKind::Ok { op, outcome });
     }
 
-    /// Records that an operation was certainly not done.
+    /// Records that an operation failed without effect.
     pub fn fail(&self, op: OpId, error: impl ToString) {
         self.record(EventKind::Fail { op, error: error.to_string() });
     }
 
-    /// Records that nobody can tell whether an operation was done.
+    /// Records that an operation's outcome is unknown.
     pub fn info(&self, op: OpId, error: impl ToString) {
         self.record(EventKind::Info { op, error: error.to_string() });
     }
 
-    /// Records what is believed of a session, until it is over or nobody has it any more. It only looks: it is not the one that notices a
-    /// deadline.
+    /// Records a session's liveness until the session is lost or dropped. Only observes `cell`, and
+    /// does not detect a passed deadline itself.
     ///
     /// # Cancel safety
-    /// Dropped, nothing more is recorded of the session.
+    /// Dropping the future stops the recording.
     pub async fn record_session(self, session: String, cell: Arc<LivenessCell>) {
         let mut states = cell.subscribe();
         drop(cell);
@@ -131,17 +134,17 @@ impl Recorder {
         }
     }
 
-    /// A number that this recorder has not given before: for operations and faults.
+    /// Returns a new number for an operation or a fault.
     pub fn next_id(&self) -> u64 {
         self.shared.last.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// A time of the recorder's clock as the history has it: for deadlines.
+    /// Converts a time on the recorder's clock, such as a deadline, to history time.
     pub fn nanos(&self, time: Timestamp) -> u64 {
         u64::try_from(time.since_origin().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// The events so far, of all processes that share them; none if they go into a file.
+    /// Returns the events of all processes sharing this sink. Empty if the sink is a file.
     pub fn events(&self) -> Vec<Event> {
         match &*self.shared.sink.lock() {
             Sink::Memory(events) => events.clone(),

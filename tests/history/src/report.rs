@@ -1,4 +1,4 @@
-//! What a history was about, and what is wrong with it.
+//! The result of checking a history.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -9,29 +9,29 @@ use super::event_log::QueueHistory;
 use super::operations::{Completion, History};
 use super::violation::Violation;
 
-/// Beyond so many violations the text of a report only counts them.
+/// A report prints this many violations and only counts the rest.
 const MAX_SHOWN: usize = 20;
 
-/// What was in a history, and what is wrong with it.
+/// The statistics and violations of a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
     /// Events.
     pub events: usize,
     /// Operations that began.
     pub operations: usize,
-    /// Those of which nobody can tell what became of them.
+    /// Operations with an unknown outcome.
     pub unanswered: usize,
     /// Grants.
     pub grants: usize,
-    /// Entries that the service removed because their session had run out.
+    /// Entries removed because their session expired.
     pub expiries: usize,
-    /// Holders who were told of a loss.
+    /// Loss notifications to holders.
     pub losses: usize,
     /// Accesses that a fenced resource rejected.
     pub stale_rejections: usize,
     /// Faults by kind, with pauses and kills.
     pub faults: BTreeMap<String, usize>,
-    /// What is wrong, in the order of the events.
+    /// The violations in event order.
     pub violations: Vec<Violation>,
 }
 
@@ -66,13 +66,13 @@ impl Report {
         report
     }
 
-    /// Whether nothing is wrong.
+    /// Returns `true` if there is no violation.
     pub fn is_sound(&self) -> bool {
         self.violations.is_empty()
     }
 
     /// # Panics
-    /// If anything is wrong, with all that is.
+    /// If there is a violation. The message is the report.
     #[track_caller]
     pub fn assert_sound(&self) {
         assert!(self.is_sound(), "{self}");

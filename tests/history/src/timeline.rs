@@ -15,17 +15,18 @@ const LEFT: f64 = 130.0;
 const LANE: f64 = 26.0;
 const TOP: f64 = 46.0;
 
-/// Colours that differ for most people; locks beyond them share.
+/// Colours that most people can distinguish. Reused if there are more locks.
 const COLOURS: [&str; 6] = ["#0072b2", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#d55e00"];
 
-/// A timeline of a history as SVG: a lane for each process with who believed to hold what and when, and a lane for each kind of fault.
+/// Draws a history as an SVG timeline, with a lane for each process's holds and for each kind of
+/// fault.
 ///
-/// Shared holds are pale. Grey covers pauses; a black bar ends a killed process, a red cross is an access that a fenced resource rejected,
-/// a red line a loss that the holder was told of. Hovering shows locks, tokens and targets.
+/// Shared holds are pale and pauses grey. A black bar marks a kill, a red cross a rejected access,
+/// and a red line a loss notification. Hovering shows locks, tokens and targets.
 pub fn timeline(history: &History) -> String {
     let picture = Picture::of(history);
     let mut svg = String::new();
-    picture.draw(&mut svg).expect("a string takes it");
+    picture.draw(&mut svg).expect("writing to a string cannot fail");
     svg
 }
 
@@ -94,7 +95,7 @@ impl<'a> Picture<'a> {
         writeln!(svg, "</svg>")
     }
 
-    /// Ten marks of time, in milliseconds from the first event.
+    /// Draws the time axis in ten steps, in milliseconds from the first event.
     fn axis(&self, svg: &mut String, lanes: usize) -> std::fmt::Result {
         for tenth in 0..=10 {
             let at = self.from + (self.to - self.from) / 10 * tenth;
@@ -237,6 +238,6 @@ mod tests {
             assert!(svg.contains(part), "{part} is not in\n{svg}");
         }
         assert!(svg.starts_with("<svg") && svg.ends_with("</svg>\n"));
-        assert!(timeline(&History::new(Vec::new())).ends_with("</svg>\n"), "nothing is a picture, too");
+        assert!(timeline(&History::new(Vec::new())).ends_with("</svg>\n"), "an empty history is drawn too");
     }
 }

@@ -1,32 +1,32 @@
-//! What a check says when a promise was broken.
+//! Invariants and their violations.
 
 use std::fmt;
 
 use super::event::Event;
 use super::operations::History;
 
-/// A promise of the library, or a property that a history must have to be judged.
+/// A promise of the library, or a precondition for checking a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Invariant {
     /// A fenced resource is accessed in the order of the tokens and loses no update.
     S1,
-    /// No two believe at the same time that they hold what excludes the other, unless one is paused.
+    /// Conflicting holds do not overlap, unless a holder is paused.
     S2,
     /// Tokens strictly increase over the grants of a name, in grant order.
     S3,
-    /// A loss is signalled by the deadline, and before the service gives away what was lost.
+    /// A loss is signalled by the deadline, and before the service grants the lock again.
     S4,
-    /// Nothing is left once everybody has let go.
+    /// Nothing remains after all contenders have finished.
     L1,
-    /// Whoever waits gets on within a bound once no fault is left.
+    /// Waits are bounded while no fault is active.
     L2,
     /// First come, first served, in the service's order.
     L3,
-    /// Errors are documented ones, and nothing panics.
+    /// All errors are documented, and nothing panics.
     E1,
     /// A versioned register behaves as if its operations took effect one at a time.
     Linearizability,
-    /// The history is one: what ends has begun, and was expected to be seen.
+    /// The history is well-formed and contains the expected events.
     Soundness,
 }
 
@@ -36,62 +36,62 @@ impl fmt::Display for Invariant {
     }
 }
 
-/// What exactly went wrong.
+/// The kind of a violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ViolationKind {
-    /// A resource accepted an access after one with a higher token that shuts it out.
+    /// A resource accepted an access that a higher token had fenced off.
     TokenRegressed,
     /// A resource accepted a write that was not based on the version it replaced.
     LostUpdate,
-    /// A resource showed an older version than it had shown before.
+    /// A resource returned to an older version.
     WentBack,
     /// A write was applied more than once.
     AppliedTwice,
-    /// A resource has a version or a value that nobody wrote.
+    /// A resource has a version or a value that was never written.
     Unexplained,
-    /// A resource rejected an access though nobody had come with a higher token.
+    /// A resource rejected an access although no higher token had been sent.
     NeedlessRejection,
-    /// Two tenures worked on a resource at the same time, and at least one of them should have been alone.
+    /// Two holds used a resource at the same time, and at least one was exclusive.
     SectionsOverlap,
-    /// Two that exclude each other believed at the same time that they hold, and none was paused.
+    /// Conflicting holders considered the lock held at the same time, and neither was paused.
     TwoHolders,
-    /// A hold was granted whose entry did not exist at the service.
+    /// A lock was granted without an entry at the service.
     GrantedWithoutEntry,
     /// Two grants, or two entries of a queue, have the same token.
     TokenReused,
     /// A later grant has a lower token.
     TokenNotRising,
-    /// The holder was not told of a loss in time.
+    /// The holder was not notified of a loss in time.
     LossNotSignalled,
-    /// A session that was over was believed to live again.
+    /// An ended session was considered live again.
     Revived,
-    /// A grant was handed out when its session was over.
+    /// A lock was granted after its session ended.
     BornStale,
-    /// Something is left though everybody has let go.
+    /// Something remains after all contenders have finished.
     LeftBehind,
-    /// An operation took too long though no fault disturbed it.
+    /// An operation took too long although no fault was active.
     Stuck,
-    /// Somebody was granted while somebody ahead in the queue, whom that excludes, was still there.
+    /// A lock was granted while a conflicting predecessor was still queued.
     Overtaken,
-    /// A try was granted though its entry was made behind somebody whom it excludes.
+    /// A try was granted although its entry was created behind a conflicting predecessor.
     TryOvertook,
-    /// An operation ended with an error that is not documented for it.
+    /// An operation returned an undocumented error.
     UndocumentedError,
     /// Something panicked.
     Panicked,
-    /// No order of the operations explains what they showed.
+    /// No order of the operations explains their results.
     NotLinearizable,
-    /// Too many orders to tell whether one explains it.
+    /// There are too many possible orders to decide linearizability.
     Undecided,
-    /// The events contradict each other: an end without a beginning, two ends, an outcome of another operation.
+    /// The events are inconsistent: an end without a start, two ends, or a mismatched outcome.
     Malformed,
-    /// The run did not see what it was made to see.
+    /// The run did not produce the situation under test.
     NotSeen,
 }
 
 impl ViolationKind {
-    /// Which promise it breaks.
+    /// Returns the violated invariant.
     pub fn invariant(self) -> Invariant {
         match self {
             ViolationKind::TokenRegressed
@@ -116,14 +116,14 @@ impl ViolationKind {
     }
 }
 
-/// A promise that was broken, and the events that show it.
+/// A broken invariant, with evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// What went wrong.
+    /// The kind of violation.
     pub kind: ViolationKind,
-    /// The same in a sentence.
+    /// A description for the report.
     pub explanation: String,
-    /// The events that show it, with their places in the history, in order.
+    /// The relevant events in order, with their indices in the history.
     pub events: Vec<(usize, Event)>,
 }
 
@@ -141,13 +141,13 @@ impl Violation {
         Self { kind, explanation: why.into(), events }
     }
 
-    /// Which promise was broken.
+    /// Returns the violated invariant.
     pub fn invariant(&self) -> Invariant {
         self.kind.invariant()
     }
 }
 
-/// The sentence, and a line for each event.
+/// Prints the explanation and a line for each event.
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:?}: {}", self.invariant(), self.kind, self.explanation)?;

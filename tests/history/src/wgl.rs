@@ -1,76 +1,83 @@
-//! Is there an order of the operations that explains what they showed?
+//! A search for an order of operations that explains their results.
 //!
 //! # Implementation
 //!
-//! Wing and Gong's search ("Testing and verifying concurrent objects", 1993), as sets of configurations in the order of the events
-//! (Lowe's just-in-time linearization, "Testing for linearizability", 2017). A configuration is a state of the object and the
-//! pending operations that have taken effect in it. When an operation returns, each configuration is extended by pending operations in every
-//! order until that one has taken effect; those where it cannot are dropped. None left: no order explains it.
+//! This is Wing and Gong's search ("Testing and verifying concurrent objects", 1993) with Lowe's
+//! just-in-time linearization ("Testing for linearizability", 2017).
 //!
-//! Operations that never return stay pending for good. Four things keep them from doubling the configurations each:
+//! 1. The search follows the events with a set of configurations. A configuration is a state of the
+//!    object, plus the pending operations that have taken effect.
+//! 2. When an operation returns, each configuration is extended by pending operations in every
+//!    order, until the returning operation has taken effect.
+//! 3. Configurations where this is impossible are dropped. If none remains, no order exists.
 //!
-//! - They are tried only before an operation that cannot take effect without them. If it can, then either it changes the state, and nothing
-//!   is left of what was before, or it does not, and the lost one may as well come after it. This is why operations of a [`Model`] must not
-//!   build on the state.
-//! - Of equal ones only the first is tried.
-//! - What can never take effect any more is forgotten, and so is what has taken effect in all configurations.
-//! - Of two configurations that differ only in that one took more lost operations than the other, only the latter is kept.
+//! A lost operation never returns, and so stays pending. Four rules keep each lost operation from
+//! doubling the configurations:
 //!
-//! Linear in the operations, times the configurations, of which there are the more the more operations overlap, and times the lost answers.
+//! 1. Lost operations are tried only before an operation that needs them. Any other operation
+//!    either overwrites their effect, or keeps the state, so that they can follow it instead. This
+//!    is why operations of a [`Model`] must not build on the state.
+//! 2. Among equal lost operations, only the first is tried.
+//! 3. An operation is forgotten once it can never take effect, or has taken effect in all
+//!    configurations.
+//! 4. A configuration is dropped if it differs from another only by additional lost operations.
+//!
+//! The cost is linear in the operations, times the configurations, times the lost operations. More
+//! overlap between operations means more configurations.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::Hash;
 
-/// A sequential object whose operations either leave its state as it is or replace it by one that does not depend on it, as those of a register do.
-/// (A counter is none: what an increment makes depends on what was.)
+/// A sequential object like a register: each operation keeps the state, or replaces it with an
+/// independent state. A counter does not qualify, because an increment depends on the old state.
 pub trait Model {
-    /// What it is like.
+    /// The object's state.
     type State: Clone + Eq + Hash;
-    /// An operation with what it showed, if that is known. Equal ones are interchangeable.
+    /// An operation with its result, if known. Equal operations are interchangeable.
     type Operation: PartialEq;
 
-    /// What it is like in the beginning.
+    /// Returns the initial state.
     fn initial(&self) -> Self::State;
 
-    /// What it is like after the operation; `None` if the operation cannot show there what it showed.
+    /// Returns the state after the operation, or `None` if its result is impossible in `state`.
     fn step(&self, state: &Self::State, operation: &Self::Operation) -> Option<Self::State>;
 
-    /// Whether the operation can take effect neither here nor ever after.
+    /// Returns `true` if the operation cannot take effect in this or any later state.
     fn is_dead(&self, _state: &Self::State, _operation: &Self::Operation) -> bool {
         false
     }
 }
 
-/// An operation and when it was pending; two points never compare equal.
+/// An operation with its start and end. All points in time must be distinct.
 #[derive(Debug, Clone)]
 pub struct Pending<O> {
     /// The operation.
     pub operation: O,
-    /// When it was asked for.
+    /// The time of the request.
     pub begin: usize,
-    /// When it returned; `None` if it may take effect at any time later, or never.
+    /// The time of the reply; `None` if the operation may take effect at any later time, or never.
     pub end: Option<usize>,
 }
 
-/// What the search found.
+/// The result of the search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Linearizability {
-    /// There is such an order.
+    /// A valid order exists.
     Holds,
-    /// There is none. Up to this operation there was.
+    /// No valid order exists once this operation returns.
     Broken {
-        /// Its place in the list.
+        /// The operation's index.
         operation: usize,
     },
-    /// There were too many configurations to go on at this operation.
+    /// The search stopped at this operation with too many configurations.
     Undecided {
-        /// Its place in the list.
+        /// The operation's index.
         operation: usize,
     },
 }
 
-/// Configurations by their state and the operations that have taken effect and will return; for each the sets of lost
-/// operations that it took, none of which contains another.
+/// Configurations, keyed by state and by the applied operations that will return. Each value lists
+/// sets of applied lost operations, and no set contains another.
 struct Configurations<S>(HashMap<(S, BTreeSet<usize>), Vec<BTreeSet<usize>>>);
 
 #[derive(Clone)]
@@ -85,7 +92,7 @@ impl<S: Clone + Eq + Hash> Configurations<S> {
         Self(HashMap::new())
     }
 
-    /// Takes a configuration, unless one is there that can do all that it can; whether it did.
+    /// Adds `new` and returns `true`, unless an existing configuration allows all the same steps.
     fn admit(&mut self, new: &Configuration<S>) -> bool {
         let group = self.0.entry((new.state.clone(), new.returning.clone())).or_default();
         if group.iter().any(|lost| lost.is_subset(&new.lost)) {
@@ -107,7 +114,7 @@ impl<S: Clone + Eq + Hash> Configurations<S> {
     }
 }
 
-/// Searches an order, looking at no more than so many configurations for each operation that returns.
+/// Searches for a valid order, visiting up to `most` configurations per returning operation.
 pub fn linearizable<M: Model>(
     model: &M,
     operations: &[Pending<M::Operation>],
@@ -139,7 +146,8 @@ pub fn linearizable<M: Model>(
     Linearizability::Holds
 }
 
-/// All configurations in which the operation that returns has taken effect; `None` if there is too much to look at.
+/// Returns all configurations in which the operation `returns` has taken effect, or `None` if the
+/// search exceeds `most`.
 fn returned<M: Model>(
     model: &M,
     operations: &[Pending<M::Operation>],
@@ -154,7 +162,7 @@ fn returned<M: Model>(
     let mut reached = Configurations::new();
     let mut open: VecDeque<_> = configurations.into_iter().filter(|start| seen.admit(start)).collect();
     let mut looked_at = 0;
-    // Breadth first: what needs fewer operations comes first and keeps out what needs more.
+    // Breadth first, so configurations with fewer operations keep redundant larger ones out.
     while let Some(mut configuration) = open.pop_front() {
         if configuration.returning.remove(&returns) {
             reached.admit(&configuration);
@@ -190,8 +198,8 @@ fn returned<M: Model>(
     Some(reached.into_iter().collect())
 }
 
-/// The same without what can play no part any more: of a lost operation that is dead it does not matter whether it took effect, and one
-/// that took effect or is dead in all configurations is pending no longer.
+/// Removes dead lost operations from each configuration. Also removes a lost operation from
+/// `pending` if it is applied or dead in all configurations.
 fn settled<M: Model>(
     model: &M,
     operations: &[Pending<M::Operation>],
@@ -216,7 +224,7 @@ fn settled<M: Model>(
     kept.into_iter().collect()
 }
 
-/// What lost operations can make of a configuration, up to about so many.
+/// Returns up to about `most` configurations reachable through lost operations.
 fn with_lost<M: Model>(
     model: &M,
     operations: &[Pending<M::Operation>],
@@ -232,9 +240,10 @@ fn with_lost<M: Model>(
     };
     let mut seen = Configurations::new();
     let mut found = Vec::new();
-    // What can be done at once is not worth doing after another lost one, of which it would leave nothing.
+    // Retry only operations that cannot apply at once. The rest would just overwrite the previous
+    // lost operation.
     let mut later = Vec::new();
-    // Of equal ones it does not matter which.
+    // Equal operations are interchangeable.
     let mut distinct: Vec<usize> = Vec::new();
     for place in lost.iter().filter(|place| !configuration.lost.contains(place)) {
         if distinct.iter().any(|other| operations[*other].operation == operations[*place].operation) {

@@ -1,7 +1,8 @@
 //! `leasehold-check-history [OPTIONS] FILE…`: checks the histories of a run.
 //!
-//! The files, JSON lines of the processes of one host, are taken together as one history. The report goes to the standard output. Exit
-//! status: 0 if nothing is wrong, 1 if a promise was broken, 2 if that could not be found out.
+//! Merges the files (JSON lines from the processes of one host) into one history, and prints a
+//! report to standard output. Exit status: 0 without violations, 1 with violations, 2 if the check
+//! could not run.
 
 use std::ffi::OsString;
 use std::fs;
@@ -13,12 +14,12 @@ use leasehold_history::{Checker, History, read_files, timeline};
 
 const USAGE: &str = "usage: leasehold-check-history [OPTIONS] FILE...
 
-  --grace-ms N                  how long a process may take to be told of a loss
-  --tap-lag-ms N                how late the tap may be
-  --progress-ms N               how long an operation may take while nothing is disturbed
-  --expect-stale-rejections N   fail unless a fenced resource rejected so many accesses
-  --without-exclusive-belief    the service does not promise that there are no two believers
-  --without-order               the service does not promise first come, first served
+  --grace-ms N                  maximum delay until a process is notified of a loss
+  --tap-lag-ms N                maximum delay of the event log
+  --progress-ms N               maximum duration of an operation while no fault is active
+  --expect-stale-rejections N   fail unless a fenced resource rejected at least N accesses
+  --without-exclusive-belief    the service does not promise mutual exclusion
+  --without-order               the service does not promise grants in FIFO order
   --timeline FILE               also draw the history, as SVG";
 
 fn main() -> ExitCode {
@@ -32,7 +33,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether nothing is wrong.
+/// Returns `true` if the history has no violation.
 fn run(mut arguments: impl Iterator<Item = OsString>) -> Result<bool, String> {
     let mut checker = Checker::new();
     let mut files: Vec<PathBuf> = Vec::new();
@@ -63,11 +64,11 @@ fn run(mut arguments: impl Iterator<Item = OsString>) -> Result<bool, String> {
                 picture = Some(value()?.into());
                 checker
             }
-            _ => return Err(format!("{option} is no option\n{USAGE}")),
+            _ => return Err(format!("unknown option {option}\n{USAGE}")),
         };
     }
     if files.is_empty() {
-        return Err(format!("no file\n{USAGE}"));
+        return Err(format!("no file given\n{USAGE}"));
     }
     let events = read_files(&files).map_err(|error| match std::error::Error::source(&error) {
         Some(source) => format!("{error}: {source}"),

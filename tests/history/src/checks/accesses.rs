@@ -8,14 +8,14 @@ use crate::call::{Call, Outcome, STALE};
 use crate::event::EventKind;
 use crate::operations::{Completion, History};
 
-/// One access that was not certainly left undone.
+/// An access that took effect, or may have.
 #[derive(Debug)]
 pub(super) struct Access<'a> {
     pub(super) process: &'a str,
     pub(super) token: FencingToken,
     pub(super) shared: bool,
     pub(super) begin: usize,
-    /// The end of one that was accepted.
+    /// The end event, if the access was accepted.
     pub(super) accepted: Option<usize>,
     pub(super) kind: AccessKind,
 }
@@ -27,7 +27,7 @@ pub(super) enum AccessKind {
 }
 
 impl Access<'_> {
-    /// The version that it saw or made.
+    /// Returns the version read or written.
     pub(super) fn version(&self) -> Option<u64> {
         match self.kind {
             AccessKind::Read { version, .. } => Some(version),
@@ -36,7 +36,7 @@ impl Access<'_> {
     }
 }
 
-/// One access that the resource rejected.
+/// A rejected access.
 #[derive(Debug)]
 pub(super) struct Rejection {
     pub(super) token: FencingToken,
@@ -45,15 +45,15 @@ pub(super) struct Rejection {
     pub(super) end: usize,
 }
 
-/// All that is known of one resource.
+/// The recorded uses of a resource.
 #[derive(Debug, Default)]
 pub(super) struct ResourceHistory<'a> {
-    /// In the order of their beginnings.
+    /// Sorted by start.
     pub(super) accesses: Vec<Access<'a>>,
     pub(super) rejections: Vec<Rejection>,
-    /// Every token that came, whatever became of it: when, which, and whether of a shared hold.
+    /// Every token sent, with any outcome: the event, the token, and `true` for a shared hold.
     pub(super) tokens: Vec<(usize, FencingToken, bool)>,
-    /// What the judge saw: the event, the version and the value.
+    /// The final reads: the event, the version and the value.
     pub(super) verdicts: Vec<(usize, u64, u64)>,
 }
 
@@ -84,7 +84,7 @@ pub(super) fn resources(history: &History) -> BTreeMap<&str, ResourceHistory<'_>
                 }
                 continue;
             }
-            // A read whose answer was lost shows nothing.
+            // A read with a lost reply shows nothing.
             _ => continue,
         };
         let accepted = matches!(operation.completion, Completion::Done(_)).then_some(operation.end).flatten();

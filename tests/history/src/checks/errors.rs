@@ -1,4 +1,4 @@
-//! E1: errors are documented ones, and nothing panics.
+//! E1: all errors are documented, and nothing panics.
 
 use super::CheckInput;
 use crate::call::{CANCELLED, Call, STALE};
@@ -6,11 +6,11 @@ use crate::event::EventKind;
 use crate::operations::Completion;
 use crate::violation::{Violation, ViolationKind};
 
-/// What the service may answer to anything.
+/// Errors that any operation may return.
 const GENERAL: &[&str] =
     &["Unavailable", "Unauthenticated", "PermissionDenied", "TooLarge", "Closed", "DriverGone"];
 
-/// What may certainly fail, for a sound call.
+/// Returns the documented errors of a correct call that had no effect.
 fn failures(call: &Call) -> &'static [&'static str] {
     match call {
         Call::Acquire { .. } => &["Mismatch"],
@@ -21,12 +21,12 @@ fn failures(call: &Call) -> &'static [&'static str] {
     }
 }
 
-/// With what nobody can tell what became of it.
+/// Returns the documented errors of a call with an unknown outcome.
 fn uncertainties(call: &Call) -> &'static [&'static str] {
     match call {
         Call::Release { .. } => &["Unknown", CANCELLED],
         Call::Acquire { .. } => &[CANCELLED],
-        // Of a hold that was lost before the service's word came, others may have been let in by then.
+        // The hold was lost before the reply arrived, but readers may already have been granted.
         Call::Downgrade { .. } => &["Lost", CANCELLED],
         _ => &["Indeterminate", CANCELLED],
     }
@@ -44,7 +44,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
         if also || documented.iter().chain(GENERAL).any(|documented| documented == error) {
             continue;
         }
-        let why = format!("{error} is not documented for {} to end with", call.name());
+        let why = format!("{error} is not a documented error of {}", call.name());
         let events = [Some(operation.begin), operation.end].into_iter().flatten();
         violations.push(Violation::new(input.history, ViolationKind::UndocumentedError, why, events));
     }

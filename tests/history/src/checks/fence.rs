@@ -2,8 +2,13 @@
 //!
 //! # Implementation
 //!
-//! Two things put accesses into order: that one was over before the other began, and the versions, which are the resource's own order.
-//! By each of them no access may come after one that shuts it out. O(n log n) in the accesses.
+//! Accesses are ordered in two ways:
+//!
+//! 1. By time: an access ended before another began.
+//! 2. By version, which is the resource's own order.
+//!
+//! In neither order may an access follow a token that fences it off. The cost is O(n log n) in the
+//! accesses.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -17,11 +22,11 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (name, resource) in resources(input.history) {
         let mut reported = HashSet::new();
-        // What is wrong with the versions is the business of another check.
+        // `versions::check` reports version violations.
         let (writes, _) = writes_by_version(input.history, name, &resource);
         for (access, earlier) in by_time(&resource).into_iter().chain(by_version(&resource, &writes)) {
             if reported.insert(access.begin) {
-                let why = format!("{name:?} accepted {} after a token that shuts it out", access.token);
+                let why = format!("{name:?} accepted {} after a token that fences it off", access.token);
                 let events = [Some(earlier), Some(access.begin), access.accepted];
                 let events = events.into_iter().flatten();
                 violations.push(Violation::new(input.history, ViolationKind::TokenRegressed, why, events));
@@ -32,7 +37,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     violations
 }
 
-/// Accesses that began after the end of one that shuts them out.
+/// Returns the accesses that began after a completed access had fenced them off.
 fn by_time<'a>(resource: &'a ResourceHistory<'a>) -> Vec<(&'a Access<'a>, usize)> {
     let mut over: Vec<(usize, &Access<'_>)> =
         resource.accesses.iter().filter_map(|access| Some((access.accepted?, access))).collect();
@@ -49,7 +54,8 @@ fn by_time<'a>(resource: &'a ResourceHistory<'a>) -> Vec<(&'a Access<'a>, usize)
     found
 }
 
-/// Accesses whose version comes after that of one that shuts them out. The write that made a version comes first, then those who read it.
+/// Returns the accesses that are fenced off in version order. The write of a version precedes its
+/// reads.
 fn by_version<'a>(
     resource: &'a ResourceHistory<'a>,
     writes: &BTreeMap<u64, &'a Access<'a>>,
@@ -66,7 +72,7 @@ fn by_version<'a>(
     let mut marks = HighestTokens::default();
     let mut found = Vec::new();
     for (write, reads) in versions.values() {
-        // Reads of one version are in no order to each other but that of time.
+        // Reads of the same version are ordered only by time.
         for group in [write.as_slice(), reads] {
             let before = marks;
             for access in group {
@@ -78,9 +84,9 @@ fn by_version<'a>(
     found
 }
 
-/// Rejections before anybody had come with a token that shuts them out.
+/// Reports rejections that no earlier token justifies.
 fn needless_rejections(input: &CheckInput<'_>, name: &str, resource: &ResourceHistory<'_>) -> Vec<Violation> {
-    // Whoever comes may raise a mark, also if its answer was lost.
+    // Any request may raise a mark, even if its reply was lost.
     let mut tokens = resource.tokens.iter().peekable();
     let mut rejections: Vec<_> = resource.rejections.iter().collect();
     rejections.sort_unstable_by_key(|rejection| rejection.end);
@@ -92,7 +98,7 @@ fn needless_rejections(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
         }
         if marks.fenced_by(rejection.token, rejection.shared).is_none() {
             let why =
-                format!("{name:?} rejected {}, and nobody had come with a higher token", rejection.token);
+                format!("{name:?} rejected {}, although no higher token had been sent", rejection.token);
             let events = [rejection.begin, rejection.end];
             violations.push(Violation::new(input.history, ViolationKind::NeedlessRejection, why, events));
         }

@@ -2,7 +2,7 @@
 
 use leasehold_core::FencingToken;
 
-/// The highest tokens so far, and which event brought each.
+/// The highest tokens so far, each with its event.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct HighestTokens {
     exclusive: Option<(FencingToken, usize)>,
@@ -17,7 +17,8 @@ impl HighestTokens {
         }
     }
 
-    /// The event whose token shuts this one out: an exclusive token passes if none was higher, a shared one if no exclusive one was.
+    /// Returns the event that fences `token` off. Any higher token fences off an exclusive token.
+    /// Only a higher exclusive token fences off a shared token.
     pub(super) fn fenced_by(&self, token: FencingToken, shared: bool) -> Option<usize> {
         let highest = if shared { self.exclusive } else { self.exclusive.max(self.shared) };
         highest.filter(|(highest, _)| *highest > token).map(|(_, event)| event)

@@ -1,4 +1,4 @@
-//! L1: nothing is left once everybody has let go.
+//! L1: nothing remains after all contenders have finished.
 
 use super::CheckInput;
 use crate::event::EventKind;

@@ -8,10 +8,10 @@ use crate::operations::Completion;
 use crate::violation::{Violation, ViolationKind};
 use crate::wgl::{Linearizability, Model, Pending, linearizable};
 
-/// Beyond so many configurations at a time a history is given up as undecided.
+/// With more configurations at a time, the search ends as undecided.
 const MAX_CONFIGURATIONS: usize = 200_000;
 
-/// A register whose versions only grow and are chosen by the service.
+/// A register with increasing versions chosen by the service.
 struct Register;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -23,7 +23,7 @@ struct RegisterState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Version {
     Is(u64),
-    /// Nobody was told which one the last write made.
+    /// The reply to the last write was lost, so its version is unknown.
     Above(u64),
 }
 
@@ -33,7 +33,8 @@ enum Operation {
         version: u64,
         value: Option<String>,
     },
-    /// The value is left out if nobody ever reads it: what is lost with such a write is no more than any other.
+    /// `value` is `None` if the reply was lost and no read returns the value. This makes such
+    /// writes interchangeable.
     Write {
         value: Option<String>,
         if_version: Option<u64>,
@@ -83,14 +84,14 @@ impl Model for Register {
                 };
                 Some(RegisterState { value: value.clone(), version })
             }
-            // Of a version that nobody was told of, another one was expected, or it happens to be the same number.
+            // An unknown version may always differ from the expected version.
             Operation::Refused { if_version } => {
                 (state.version != Version::Is(*if_version)).then(|| state.clone())
             }
         }
     }
 
-    /// A version that was left never comes back.
+    /// An old version never returns.
     fn is_dead(&self, state: &RegisterState, operation: &Operation) -> bool {
         match (operation, state.version) {
             (Operation::Write { if_version: Some(expected), .. }, Version::Is(version)) => {
@@ -146,7 +147,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
         let (kind, place, why) = match linearizable(&Register, &operations, MAX_CONFIGURATIONS) {
             Linearizability::Holds => continue,
             Linearizability::Broken { operation } => {
-                (ViolationKind::NotLinearizable, operation, "up to here an order explains it, and no further")
+                (ViolationKind::NotLinearizable, operation, "no order of the operations explains this result")
             }
             Linearizability::Undecided { operation } => {
                 (ViolationKind::Undecided, operation, "too many orders are possible here")

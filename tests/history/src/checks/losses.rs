@@ -1,10 +1,13 @@
-//! S4: a loss is signalled by the deadline, and nothing that is lost comes back.
+//! S4: a loss is signalled by the deadline, and is final.
 //!
 //! # Implementation
 //!
-//! Three things end a hold without its holder: its local deadline, an expiry at the service, and somebody else's removal of its
-//! entry. From each on the holder has a grace to be told; a process that was paused meanwhile has it after it woke. A forced removal cannot be heard
-//! of while something is disturbed, and then the deadline decides. Linear in the holds and the renewals, times the pauses of a process.
+//! 1. A hold is lost at its local deadline, by an expiry at the service, or by a forced removal of
+//!    its entry.
+//! 2. The holder must be notified within the grace period. After a pause, the period starts again.
+//! 3. During a fault, the holder cannot detect a forced removal, so only the deadline applies.
+//!
+//! The cost is linear in the holds and renewals, times the pauses of a process.
 
 use super::CheckInput;
 use crate::event::RemovalCause;
@@ -52,7 +55,7 @@ fn not_signalled(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> 
         let told = hold.ended.map_or(history.last_at(), |told| history.moment(told).at);
         if told > due && since >= history.moment(hold.granted).at {
             let why = format!(
-                "{} was not told in time that it does not hold {:?} any more: {why} {} ns before",
+                "{} was not notified in time that it lost {:?}: {why} {} ns before",
                 hold.process,
                 hold.lock,
                 told - since
@@ -64,7 +67,7 @@ fn not_signalled(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> 
     None
 }
 
-/// Until when the process must have been told of something that happened at `since`.
+/// Returns the latest time to notify the holder of a loss at `since`.
 fn signal_deadline(input: &CheckInput<'_>, hold: &Hold, since: u64) -> u64 {
     let grace = input.checker.grace;
     let mut due = since.saturating_add(grace);
@@ -104,7 +107,7 @@ fn revived(
         let late = over.later(grace) < now && !history.paused_between(process, over, now);
         let lost = observed.lost.filter(|lost| lost < index);
         if late || lost.is_some() {
-            let why = format!("the session {session} of {process} was over and is said to live");
+            let why = format!("the session {session} of {process} was reported live after its end");
             return Some(Violation::new(
                 history,
                 ViolationKind::Revived,

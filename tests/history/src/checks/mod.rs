@@ -1,4 +1,4 @@
-//! The checks, one promise a file.
+//! The checks, one per file.
 
 pub(super) mod accesses;
 pub(super) mod errors;
@@ -23,7 +23,7 @@ use super::event_log::QueueHistory;
 use super::holds::Hold;
 use super::operations::History;
 
-/// What the checks look at.
+/// The input of every check.
 pub(super) struct CheckInput<'a> {
     pub(super) history: &'a History,
     pub(super) holds: &'a [Hold],
@@ -31,7 +31,7 @@ pub(super) struct CheckInput<'a> {
     pub(super) checker: &'a Checker,
 }
 
-/// Whether these may not be held side by side.
+/// Returns `true` if these modes cannot be held together.
 pub(super) fn exclude_each_other(modes: &[Mode]) -> bool {
     if modes.len() < 2 {
         return false;
@@ -41,7 +41,7 @@ pub(super) fn exclude_each_other(modes: &[Mode]) -> bool {
     }
     let (mut taken, mut permits) = (0, u64::MAX);
     for mode in modes {
-        // Whoever does not ask for permits is not to be beside anybody, or it is a lock of another recipe.
+        // Either an exclusive mode, or a mix of modes from different recipes.
         let Mode::Permits { count, limit, .. } = mode else { return true };
         taken += u64::from(*count);
         permits = permits.min(u64::from(*limit));

@@ -1,10 +1,16 @@
-//! S2: no two believers that exclude each other, unless one is paused.
+//! S2: conflicting holds do not overlap, unless a holder is paused.
 //!
 //! # Implementation
 //!
-//! A hold is believed in from its grant until it is let go, lost, or past its local deadline. Not counted is the time in which its process
-//! was paused, with a grace after it, in which a process that woke hears of its loss; nor the grace after somebody else
-//! removed its entry by force, which no service can tell before it has done it. What remains are spans, swept in the order of their beginnings. O(n log n), times the number of holders at one time.
+//! 1. A holder considers the lock held from the grant until a release, a loss or the local
+//!    deadline.
+//! 2. Pauses do not count. Nor does the grace period after a pause, in which the process detects
+//!    its loss.
+//! 3. The grace period after a forced removal does not count, because a service can report a
+//!    removal only afterwards.
+//! 4. A sweep visits the remaining spans in start order.
+//!
+//! The cost is O(n log n), times the number of concurrent holders.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +43,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     violations
 }
 
-/// Whether the last of the believers should not be beside the others at this moment.
+/// Returns a violation if the holders conflict at `moment`.
 fn conflict(
     input: &CheckInput<'_>,
     name: &str,
@@ -48,13 +54,14 @@ fn conflict(
     if !exclude_each_other(&modes) {
         return None;
     }
-    let who: Vec<_> = holders.iter().map(|(_, hold)| format!("{} ({})", hold.process, hold.token)).collect();
-    let why = format!("{} believe at the same time that they hold {name:?}", who.join(" and "));
+    let names: Vec<_> =
+        holders.iter().map(|(_, hold)| format!("{} ({})", hold.process, hold.token)).collect();
+    let why = format!("{} consider {name:?} held at the same time", names.join(" and "));
     let events = holders.iter().flat_map(|(_, hold)| [Some(hold.granted), hold.ended]).flatten();
     Some(Violation::new(input.history, ViolationKind::TwoHolders, why, events))
 }
 
-/// When the holder may be held to its belief.
+/// Returns the spans in which the hold must have no conflict.
 fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
     let history = input.history;
     let never = Moment { at: u64::MAX, index: usize::MAX };
@@ -66,7 +73,7 @@ fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
     let forced = input.queues.get(hold.lock.as_str()).and_then(|queue| {
         let (removed, why) = queue.of_order(hold.token.order())?.removed?;
         let removed = history.moment(removed);
-        // The client may know it before the event log does.
+        // The client may see the removal before the event log does.
         (why == RemovalCause::Forced).then(|| Span {
             from: Moment::at(removed.at.saturating_sub(input.checker.event_log_lag)),
             to: removed.later(input.checker.grace),

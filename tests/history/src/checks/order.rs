@@ -1,16 +1,21 @@
-//! L3: first come, first served, in the service's own order, and tries overtake nobody; and S2: no grant without an entry.
+//! L3: grants, including tries, follow the service's FIFO order. S2: no grant without an entry.
 //!
 //! # Implementation
 //!
-//! Nobody comes in ahead of an entry after it was created, so who is entitled stays so: a grant is out of order if, when it returned, somebody was
-//! still ahead whom the granted one excludes. A try must have been entitled from the beginning, when its entry was created; unless the service creates
-//! first and looks afterwards (`tries_are_atomic`), when the look lies anywhere up to the grant, and the first question is all there is to ask.
+//! 1. An entry never gains a predecessor, so an entry that may be granted stays so.
+//! 2. A grant is therefore out of order if a conflicting predecessor still existed when the grant
+//!    returned.
+//! 3. A try must also have had no conflicting predecessor when its entry was created. This applies
+//!    only with `tries_are_atomic`. Otherwise the try may read the queue at any time up to the
+//!    grant.
+//! 4. Both rules concern a queue at a given moment, so a single sweep checks them. The sweep sorts
+//!    the entries by position and drops them as they are removed.
+//! 5. The event log may be late. A removal logged within `event_log_lag` after a grant may have
+//!    preceded the grant. The same applies to an entry that expired before a try, because the
+//!    service removes expired entries with a delay.
 //!
-//! Both are questions about a queue at a moment, answered in one sweep: the entries stand by position, and those that are gone by then are taken
-//! out. O(n log n), times the entries ahead of a grant, which are its fellow holders as long as all is well.
-//!
-//! The event log may be late (`event_log_lag`): what it sees gone so much after a grant may have been gone before it. The same holds for an entry
-//! that had expired before a try: the service removes such entries some time after their expiry.
+//! The cost is O(n log n), times the predecessors of a grant. In a valid history, these are its
+//! fellow holders.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap};
@@ -24,7 +29,7 @@ use crate::holds::Hold;
 use crate::operations::Moment;
 use crate::violation::{Violation, ViolationKind};
 
-/// Was anybody ahead of this entry at that moment whom it excludes?
+/// A check for conflicting predecessors of `entry` at `moment`.
 struct OvertakeQuery<'a> {
     hold: &'a Hold,
     entry: &'a EntryHistory,
@@ -47,7 +52,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             let Some(entry) = queue.of_order(hold.token.order()) else { continue };
             let granted = input.history.moment(hold.granted).later(input.checker.event_log_lag);
             queries.push(OvertakeQuery { hold, entry, moment: granted, kind: ViolationKind::Overtaken });
-            // An entry that was there before is one that local turns share.
+            // An entry older than the request is shared by the turns of a cohort.
             if hold.only_if_free && input.checker.tries_are_atomic && entry.created > hold.requested {
                 let created = input.history.moment(entry.created);
                 queries.push(OvertakeQuery {
@@ -96,15 +101,15 @@ fn find_overtakes(
             .collect();
         let modes = ahead.iter().map(|entry| entry.mode_at(query.moment));
         let modes: Vec<Mode> = modes.chain([query.hold.modes[0].1]).collect();
-        // Two exclusive ones ahead exclude each other, and not for the sake of this one; but then it is behind them.
+        // A conflict among the predecessors counts too: this entry must wait behind them.
         if !exclude_each_other(&modes) {
             continue;
         }
         let why = match query.kind {
-            ViolationKind::TryOvertook => "whose entry a try had not waited for when it was made",
-            _ => "who was still ahead in the queue",
+            ViolationKind::TryOvertook => "that existed when the try created its entry",
+            _ => "that was still in the queue",
         };
-        let why = format!("{name:?} was granted to {} over somebody {why}", query.hold.process);
+        let why = format!("{name:?} was granted to {} ahead of a predecessor {why}", query.hold.process);
         let events =
             ahead.iter().flat_map(|entry| [Some(entry.created), entry.removed.map(|(index, _)| index)]);
         let own = [query.hold.requested, query.entry.created, query.hold.granted];
@@ -113,12 +118,13 @@ fn find_overtakes(
     violations
 }
 
-/// Whether an entry with a smaller position was there at all: a queue whose directory was deleted counts from the beginning again.
+/// Returns `true` if an entry with a smaller position already existed. Positions restart after a
+/// queue's directory is deleted.
 fn entry_existed(entry: &EntryHistory, query: &OvertakeQuery<'_>) -> bool {
     entry.created < query.entry.created || entry.created < query.hold.granted
 }
 
-/// Whether an entry had expired at that moment, although the event log may see its removal later.
+/// Returns `true` if the entry had expired at `moment`, allowing for the event log's delay.
 fn has_expired(input: &CheckInput<'_>, entry: &EntryHistory, moment: Moment) -> bool {
     let Some((removed, RemovalCause::Expired)) = entry.removed else { return false };
     input.history.moment(removed) <= moment.later(input.checker.event_log_lag)
@@ -132,7 +138,7 @@ pub(crate) fn entries(input: &CheckInput<'_>) -> Vec<Violation> {
         let granted = input.history.moment(hold.granted);
         let (why, event) = match queue.of_order(hold.token.order()) {
             None if input.history.last_at() > granted.at.saturating_add(input.checker.event_log_lag) => {
-                ("there never was", None)
+                ("never existed", None)
             }
             Some(EntryHistory { removed: Some((removed, _)), .. }) => {
                 let gone = input.history.moment(*removed);
@@ -141,11 +147,11 @@ pub(crate) fn entries(input: &CheckInput<'_>) -> Vec<Violation> {
                 {
                     continue;
                 }
-                ("was gone by then", Some(*removed))
+                ("was already removed", Some(*removed))
             }
             _ => continue,
         };
-        let why = format!("{:?} was granted to {} by an entry that {why}", hold.lock, hold.process);
+        let why = format!("{:?} was granted to {} with an entry that {why}", hold.lock, hold.process);
         let events = event.into_iter().chain([hold.granted]);
         violations.push(Violation::new(input.history, ViolationKind::GrantedWithoutEntry, why, events));
     }

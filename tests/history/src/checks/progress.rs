@@ -1,9 +1,11 @@
-//! L2: no operation takes longer than a bound while nothing is disturbed.
+//! L2: no operation exceeds a time bound while no fault is active.
 //!
 //! # Implementation
 //!
-//! Between the disturbances lie calm spans, which a new disturbance ends. An operation that was pending in one of them for longer than the bound
-//! is stuck. The bound covers what the last fault leaves behind: the TTL of who died, and the tenures of who is ahead.
+//! 1. Disturbances divide the history into fault-free spans.
+//! 2. An operation is stuck if it is pending longer than the bound within a single span.
+//! 3. The bound covers the effects of the last fault: the TTL of dead processes, and the holds of
+//!    predecessors.
 
 use super::CheckInput;
 use crate::operations::{Moment, Span};
@@ -28,7 +30,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
         if let Some(span) = stuck {
             let waited = span.to.min(to).at - span.from.max(from).at;
             let why = format!(
-                "{} waited for its {} for {waited} ns though nothing was disturbed",
+                "{} waited for its {} for {waited} ns although no fault was active",
                 operation.process,
                 operation.call.name()
             );
@@ -39,7 +41,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     violations
 }
 
-/// What lies between the disturbances, which come in the order of their beginnings.
+/// Returns the gaps between `disturbances`, which must be sorted by start.
 fn fault_free_spans(disturbances: &[Span], end: Moment) -> Vec<Span> {
     let mut calm = Vec::new();
     let mut from = Moment::at(0);

@@ -1,11 +1,14 @@
-//! S1: the effective sections of tenures are disjoint.
+//! S1: the effective sections of holds are disjoint.
 //!
 //! # Implementation
 //!
-//! The effective section of a tenure at a resource is what lies between its accesses: from the end of the first that was
-//! accepted to the beginning of the last. What a tenure is, is told by its process and its token, so this sees what a fence cannot: two
-//! holders with the same token. Swept in the order of the beginnings, with those that are not over yet: O(n log n), times the number of sections
-//! at one time.
+//! 1. A hold's effective section at a resource runs from the end of its first accepted access to
+//!    the start of its last.
+//! 2. Process and token identify a hold. So this check detects two holders with the same token,
+//!    which a fence cannot.
+//! 3. A sweep in start order compares each section with the open sections.
+//!
+//! The cost is O(n log n), times the number of concurrent sections.
 
 use std::collections::HashMap;
 
@@ -46,7 +49,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                     continue;
                 }
                 let why = format!(
-                    "{} with {token} and {} with {} were at {name:?} at the same time",
+                    "{} with {token} and {} with {} accessed {name:?} at the same time",
                     earlier.process, section.process, tenure.1
                 );
                 let events = [earlier.from, section.from, earlier.to, section.to];

@@ -2,12 +2,17 @@
 //!
 //! # Implementation
 //!
-//! Which grant came first is known where one had returned before the other was asked for; and where the two exclude each other also from
-//! the order in which they returned, unless the later one's process was paused on its way, or the event log shows that somebody else had removed its
-//! entry by force before it returned: then the others did not wait for it. Nor did they for one that had expired by then, which is no news where the
-//! service does not promise that its holder stops before. A cohort passes its turn on without asking the service. So it may do so after its entry was
-//! removed by force, until the process has had time to hear of the removal. The event log adds the order in which entries were
-//! created. No two may have the same token in any case. O(n log n) in the grants.
+//! 1. No two grants may have the same token.
+//! 2. Grant A precedes grant B if A returned before B was requested.
+//! 3. If A and B conflict, it is enough that A returned before B did, unless:
+//!    - B's process was paused during the acquisition.
+//!    - B's entry was removed by force before B returned, so A did not wait for B.
+//!    - B's entry had expired by then, on a service that does not promise mutual exclusion.
+//! 4. A cohort passes its turn on without a request. It may do so after a forced removal of its
+//!    entry, until the process has had time to detect the removal.
+//! 5. The event log adds the order in which entries were created.
+//!
+//! The cost is O(n log n) in the grants.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -76,7 +81,7 @@ fn not_rising(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violat
     asked.sort_unstable_by_key(|hold| hold.requested);
     let mut returned = holds.iter().peekable();
     let mut highest: Option<(_, usize)> = None;
-    // By the grant: the grant that should not have had a higher token.
+    // Maps a grant to an earlier grant with a higher token.
     let mut found = BTreeMap::new();
     for hold in asked {
         while let Some(earlier) = returned.next_if(|earlier| earlier.granted < hold.requested) {
@@ -111,7 +116,8 @@ fn not_rising(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violat
         .collect()
 }
 
-/// Whether a cohort passed its turn on after its entry was removed by force, but before the process could know.
+/// Returns `true` if a cohort passed its turn on after a forced removal, but before the process
+/// could detect the removal.
 fn passed_on_before_loss_signal(input: &CheckInput<'_>, hold: &Hold, highest: FencingToken) -> bool {
     let granted = input.history.moment(hold.granted);
     hold.token.sub_order() > 0
@@ -123,17 +129,18 @@ fn passed_on_before_loss_signal(input: &CheckInput<'_>, hold: &Hold, highest: Fe
         })
 }
 
-/// Whether the entry of a grant may have been gone before that returned, by something that the service allows.
+/// Returns `true` if the entry may have been removed for an allowed cause before the grant
+/// returned.
 fn removed_before_grant_returned(input: &CheckInput<'_>, hold: &Hold, granted: Moment) -> bool {
     removal(input, hold).is_some_and(|(removed, why)| {
         let allowed =
             why == RemovalCause::Forced || why == RemovalCause::Expired && !input.checker.mutual_exclusion;
-        // The event log may tell of it later than it told the others.
+        // The event log may see the removal later than the contenders.
         allowed && removed < granted.later(input.checker.event_log_lag)
     })
 }
 
-/// When and why the entry of a hold was removed, where the event log tells.
+/// Returns the time and cause of the entry's removal, if logged.
 fn removal(input: &CheckInput<'_>, hold: &Hold) -> Option<(Moment, RemovalCause)> {
     let (removed, why) = input.queues.get(hold.lock.as_str())?.of_order(hold.token.order())?.removed?;
     Some((input.history.moment(removed), why))

@@ -2,10 +2,12 @@
 //!
 //! # Implementation
 //!
-//! A resource counts the writes that it accepts, so the versions that were seen put the writes into the resource's own order, and
-//! what they made can be compared with what they were based on. A version that no answered write has made
-//! must be that of a write whose answer was lost: one that was based on the version before, each at most once. O(n log n) in the
-//! accesses, and for each version that nobody answered for one look at all lost answers.
+//! 1. A resource counts accepted writes, so the observed versions give the order of the writes.
+//! 2. Each write must be based on the version that it replaced.
+//! 3. A version without a confirmed write must come from a write with a lost reply, based on the
+//!    previous version. Each such write explains at most one version.
+//!
+//! The cost is O(n log n) in the accesses, plus a scan of all lost replies per unconfirmed version.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -26,7 +28,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     violations
 }
 
-/// The write that made each version, as far as that can be told, and what is wrong where it cannot.
+/// Returns the write of each version, and violations for versions without a unique write.
 pub(super) fn writes_by_version<'a>(
     history: &History,
     name: &str,
@@ -59,7 +61,7 @@ pub(super) fn writes_by_version<'a>(
                 continue;
             }
             violations.push(unexplained(history, name, missing, by, value, &writes));
-            // What else is missing here has the same cause.
+            // Further versions in this gap are missing for the same reason.
             break;
         }
         before = version;
@@ -67,7 +69,7 @@ pub(super) fn writes_by_version<'a>(
     (writes, violations)
 }
 
-/// The versions that somebody saw: the first event that shows it, and the value, where that was seen too.
+/// Returns each observed version with its first event and, if observed, its value.
 fn observed_versions(resource: &ResourceHistory<'_>) -> BTreeMap<u64, (usize, Option<u64>)> {
     let mut seen: BTreeMap<u64, (usize, Option<u64>)> = BTreeMap::new();
     let mut see = |version, event: usize, value: Option<u64>| {
@@ -91,7 +93,7 @@ fn observed_versions(resource: &ResourceHistory<'_>) -> BTreeMap<u64, (usize, Op
     seen
 }
 
-/// The writes whose answers were lost, by what they were based on.
+/// Writes with lost replies, keyed by base version.
 struct IndeterminateWrites<'a>(HashMap<u64, Vec<&'a Access<'a>>>);
 
 impl<'a> IndeterminateWrites<'a> {
@@ -105,8 +107,8 @@ impl<'a> IndeterminateWrites<'a> {
         Self(writes)
     }
 
-    /// The one that made `version`, which was seen at `by`: one that was based on the version before, or else, to be
-    /// reported, on an older one. It is not there a second time.
+    /// Removes and returns the write that made `version`, first seen at event `by`. Prefers a write
+    /// based on the previous version. An older base is later reported as a lost update.
     fn take(&mut self, version: u64, by: usize, value: Option<u64>) -> Option<&'a Access<'a>> {
         let possible = |access: &&'a Access<'a>| match access.kind {
             AccessKind::Write { value: written, .. } => {
@@ -119,7 +121,7 @@ impl<'a> IndeterminateWrites<'a> {
         };
         let based_on = self.0.iter().filter_map(older).max()?;
         let writes = self.0.get_mut(&based_on)?;
-        // The last of them: its holder saw the version before, after which nobody earlier could write.
+        // Take the last: its holder read the previous version, which fenced off earlier holders.
         let place = writes.iter().rposition(possible)?;
         Some(writes.remove(place))
     }
@@ -147,13 +149,13 @@ fn unexplained(
             Violation::new(history, ViolationKind::AppliedTwice, why, events)
         }
         None => {
-            let why = format!("nobody made version {version} of {name:?}");
+            let why = format!("no write made version {version} of {name:?}");
             Violation::new(history, ViolationKind::Unexplained, why, [by])
         }
     }
 }
 
-/// Each write is based on the version that it replaced.
+/// Checks that each write is based on the replaced version.
 fn lost_updates(input: &CheckInput<'_>, name: &str, writes: &BTreeMap<u64, &Access<'_>>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (version, access) in writes {
@@ -174,9 +176,9 @@ fn lost_updates(input: &CheckInput<'_>, name: &str, writes: &BTreeMap<u64, &Acce
     violations
 }
 
-/// Nobody sees less than was seen before, nor what is written only afterwards.
+/// Checks that no access sees an older version than an earlier access saw.
 fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHistory<'_>) -> Vec<Violation> {
-    // Per access: what was the highest version that an access had shown which was over when this one began?
+    // Compare each access with the highest version among the accesses that ended before it began.
     let mut over: Vec<(usize, u64)> =
         resource.accesses.iter().filter_map(|access| Some((access.accepted?, access.version()?))).collect();
     over.sort_unstable();
@@ -205,7 +207,7 @@ fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
     violations
 }
 
-/// Values are those that were written, and are not seen before.
+/// Checks that each value read was written, and that the write began before the read ended.
 fn values(
     input: &CheckInput<'_>,
     name: &str,
@@ -223,7 +225,7 @@ fn values(
         let why = if value != written {
             format!("version {version} of {name:?} was seen with {value}, and written with {written}")
         } else if index < access.begin {
-            format!("version {version} of {name:?} was seen before anybody wrote it")
+            format!("version {version} of {name:?} was seen before its write began")
         } else {
             continue;
         };

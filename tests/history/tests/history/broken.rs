@@ -1,4 +1,4 @@
-//! Histories that are broken by hand, each of which is rejected for the right reason and for no other.
+//! Hand-written invalid histories, each rejected for exactly the expected reasons.
 
 use std::collections::BTreeSet;
 
@@ -41,19 +41,19 @@ fn overlapping_holders() {
             s.lock_as("b", Mode::Permits { count: 2, limit: 3, granted: false }, 2);
             s.lock_as("c", P, 3);
         }),
-        ("the pause was over for long", &[ViolationKind::TwoHolders], |s| {
+        ("the pause ended long ago", &[ViolationKind::TwoHolders], |s| {
             s.lock("a", 1);
             s.pause("a").wait(100).resume("a").wait(500);
             s.lock("b", 2);
         }),
-        ("the holder woke and believed on", &[ViolationKind::TwoHolders], |s| {
+        ("the holder resumes and keeps holding", &[ViolationKind::TwoHolders], |s| {
             s.lock("a", 1);
             s.pause("a");
             s.lock("b", 2);
             s.resume("a").wait(500);
             s.lock("c", 3);
         }),
-        ("somebody else was paused", &[ViolationKind::TwoHolders], |s| {
+        ("an unrelated process was paused", &[ViolationKind::TwoHolders], |s| {
             s.lock("a", 1);
             s.pause("c");
             s.lock("b", 2);
@@ -63,7 +63,7 @@ fn overlapping_holders() {
             s.wait(900);
             s.lock("b", 2);
         }),
-        ("a release that failed before it was sent is none", &[ViolationKind::TwoHolders], |s| {
+        ("the release comes after the next grant", &[ViolationKind::TwoHolders], |s| {
             let a = s.lock("a", 1);
             s.lock("b", 2);
             s.release(a);
@@ -95,7 +95,7 @@ fn tokens() {
             s.release(a);
             s.grant(b, 1);
         }),
-        ("it was withdrawn, and is granted after the next one", &[ViolationKind::TokenNotRising], |s| {
+        ("a withdrawn entry is granted after its successor", &[ViolationKind::TokenNotRising], |s| {
             let b = s.invoke_acquire("b", X);
             s.entry(1, X).entry(2, X).entry_removed(1, RemovalCause::Withdrawn);
             let a = s.lock("a", 2);
@@ -103,7 +103,7 @@ fn tokens() {
             s.grant(b, 1);
         }),
         (
-            "it was removed by force only afterwards",
+            "the forced removal comes only after the grant",
             &[ViolationKind::Overtaken, ViolationKind::TokenNotRising],
             |s| {
                 let b = s.invoke_acquire("b", X);
@@ -127,7 +127,7 @@ fn tokens() {
                 s.grant_turn(next, 1, 1);
             },
         ),
-        ("a token comes again", &[ViolationKind::TokenReused], |s| {
+        ("a token is reused", &[ViolationKind::TokenReused], |s| {
             let a = s.lock("a", 1);
             s.release(a);
             s.lock("b", 1);
@@ -154,24 +154,24 @@ fn tokens() {
 #[test]
 fn losses() {
     assert_rejected(&[
-        ("nobody says that the deadline has passed", &[ViolationKind::LossNotSignalled], |s| {
+        ("a passed deadline is never signalled", &[ViolationKind::LossNotSignalled], |s| {
             s.lock_until("a", 1, 100);
             s.wait(500).quiescent(&[]);
         }),
-        ("it is said too late", &[ViolationKind::LossNotSignalled], |s| {
+        ("a loss is signalled late", &[ViolationKind::LossNotSignalled], |s| {
             let a = s.lock_until("a", 1, 100);
             s.wait(500).lost(a);
         }),
-        ("it is said too late after a pause", &[ViolationKind::LossNotSignalled], |s| {
+        ("a loss is signalled late after a pause", &[ViolationKind::LossNotSignalled], |s| {
             let a = s.lock_until("a", 1, 100);
             s.pause("a").wait(500).resume("a").wait(200).lost(a);
         }),
-        ("the session expired and its holder believes on", &[ViolationKind::LossNotSignalled], |s| {
+        ("an expiry is signalled late", &[ViolationKind::LossNotSignalled], |s| {
             s.entry(1, X);
             let a = s.lock("a", 1);
             s.entry_removed(1, RemovalCause::Expired).wait(500).lost(a);
         }),
-        ("an administrator removed it and its holder believes on", &[ViolationKind::LossNotSignalled], |s| {
+        ("a forced removal is signalled late", &[ViolationKind::LossNotSignalled], |s| {
             s.entry(1, X);
             let a = s.lock("a", 1);
             s.entry_removed(1, RemovalCause::Forced).wait(500).lost(a);
@@ -210,7 +210,7 @@ fn losses() {
 fn queues() {
     assert_rejected(&[
         (
-            "somebody comes first out of turn",
+            "a waiter overtakes its predecessor",
             &[ViolationKind::Overtaken, ViolationKind::TokenNotRising],
             |s| {
                 let (a, b) = (s.invoke_acquire("a", X), s.invoke_acquire("b", X));
@@ -253,7 +253,7 @@ fn queues() {
             let a = s.lock("a", 1);
             s.release(a).quiescent(&[]);
         }),
-        ("a ghost comes and stays", &[ViolationKind::LeftBehind], |s| {
+        ("a cancelled request leaves an entry", &[ViolationKind::LeftBehind], |s| {
             let asked = s.invoke_acquire("a", X);
             s.info(asked, "Cancelled").entry(1, X).quiescent(&[]);
         }),
@@ -283,12 +283,12 @@ fn progress_and_errors() {
             let asked = s.invoke_acquire("a", X);
             s.fail(asked, "Corrupt");
         }),
-        ("a downgrade that may have been made told as a failure", &[ViolationKind::UndocumentedError], |s| {
+        ("an uncertain downgrade reported as a failure", &[ViolationKind::UndocumentedError], |s| {
             let a = s.lock("a", 1);
             let downgrade = s.invoke("a", Call::Downgrade { hold: a.op });
             s.fail(downgrade, "Lost");
         }),
-        ("an uncertain outcome told as a failure", &[ViolationKind::UndocumentedError], |s| {
+        ("an uncertain outcome reported as a failure", &[ViolationKind::UndocumentedError], |s| {
             let asked = s.invoke_register_write("a", "one", None);
             s.fail(asked, "Indeterminate");
         }),
@@ -318,7 +318,7 @@ fn registers() {
                 (s.invoke_register_write("b", "b", Some(1)), s.invoke_register_write("c", "c", Some(1)));
             s.ok(b, Outcome::Written { version: 2 }).ok(c, Outcome::Written { version: 3 });
         }),
-        ("a compare-and-set loses against nobody", &[ViolationKind::NotLinearizable], |s| {
+        ("a compare-and-set fails without a conflict", &[ViolationKind::NotLinearizable], |s| {
             s.register_write("a", "one", 1);
             let b = s.invoke_register_write("b", "b", Some(1));
             s.ok(b, Outcome::VersionDiffers);
@@ -364,7 +364,7 @@ fn malformed_histories() {
         ("a release of nothing", &[ViolationKind::Malformed], |s| {
             s.invoke("a", Call::Release { hold: 77 });
         }),
-        ("a process wakes that did not sleep", &[ViolationKind::Malformed], |s| {
+        ("a process resumes without a pause", &[ViolationKind::Malformed], |s| {
             s.resume("a");
         }),
         ("time runs backwards", &[ViolationKind::Malformed], |s| {

@@ -1,4 +1,4 @@
-//! Broken histories of fenced resources, of those who held before and after.
+//! Invalid histories of fenced resources with old and new holders.
 
 use leasehold_history::{EventKind, Outcome, ViolationKind};
 
@@ -55,7 +55,7 @@ fn fenced_resources() {
             let a = s.lock("a", 1);
             s.read(a, 0, 0).write(a, 0, 1).write(a, 0, 2);
         }),
-        ("an update is lost by a write whose answer is lost", &[ViolationKind::LostUpdate], |s| {
+        ("an unanswered write causes a lost update", &[ViolationKind::LostUpdate], |s| {
             let a = s.lock("a", 1);
             s.read(a, 0, 0).write(a, 0, 1).write_lost(a, 0, 77).read(a, 2, 77);
         }),
@@ -117,15 +117,19 @@ fn fenced_resources() {
             let (a, b) = (s.lock_as("a", S, 1), s.lock_as("b", S, 2));
             s.read(b, 0, 0).stale_read(a);
         }),
-        ("two with one token at once", &[ViolationKind::SectionsOverlap, ViolationKind::TokenReused], |s| {
-            let a = s.lock("a", 1);
-            let b = hold_after_pause(s, "a", "b", 1);
-            s.read(a, 0, 0).read(b, 0, 0).write(a, 0, 1).write(b, 1, 2);
-        }),
+        (
+            "two holders with the same token",
+            &[ViolationKind::SectionsOverlap, ViolationKind::TokenReused],
+            |s| {
+                let a = s.lock("a", 1);
+                let b = hold_after_pause(s, "a", "b", 1);
+                s.read(a, 0, 0).read(b, 0, 0).write(a, 0, 1).write(b, 1, 2);
+            },
+        ),
     ]);
 }
 
-/// The old holder is paused while somebody else is granted, and told of its loss on waking.
+/// Pauses `old`, grants the lock to `new`, then resumes `old` and notifies it of the loss.
 pub(crate) fn hold_after_pause(s: &mut Script, old: &'static str, new: &'static str, order: u64) -> Hold {
     s.pause(old);
     let new = s.lock(new, order);
@@ -134,7 +138,7 @@ pub(crate) fn hold_after_pause(s: &mut Script, old: &'static str, new: &'static 
         EventKind::Ok { op, outcome: Outcome::Granted { .. } } if event.process == old => Some(*op),
         _ => None,
     });
-    let hold = hold.expect("the old one was granted");
+    let hold = hold.expect("the old holder was granted");
     s.record(old, EventKind::Lost { hold, reason: "DeadlinePassed".into() });
     new
 }

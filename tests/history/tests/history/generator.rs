@@ -1,4 +1,5 @@
-//! Valid histories of a service that keeps its promises, by chance: waiting, cancelling, lost answers, pauses beyond the deadline, stale accesses.
+//! Random valid histories with waits, cancellations, lost replies, pauses beyond the deadline and
+//! stale accesses.
 
 use fastrand::Rng;
 use leasehold_core::Mode;
@@ -10,7 +11,7 @@ use crate::script::{Hold, P, PendingOp, S, Script, X, checker};
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const TTL_MS: u64 = 1_000;
 
-/// What the workers do with the lock.
+/// The kind of lock that the workers use.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Workload {
     Mutex,
@@ -43,12 +44,12 @@ struct Generator {
     last_order: u64,
     last_session: u64,
     fence: Fence,
-    /// The values that were written; their number is the version.
+    /// The written values. Their count is the version.
     values: Vec<u64>,
     register: (u64, String),
 }
 
-/// A history of about so many events.
+/// Generates a history of about `events` events.
 pub(crate) fn generate(seed: u64, usage: Workload, events: usize) -> Vec<Event> {
     let worker = |name| Worker { name, stage: WorkerState::Idle, session: 0, until: 0, register: None };
     let mut generator = Generator {

@@ -1,4 +1,5 @@
-//! The search against an independent one, on random histories of which about half have an order.
+//! Compares the search with an independent implementation, on random histories of which about half
+//! are linearizable.
 
 use fastrand::Rng;
 use leasehold_history::wgl::{Linearizability, Model, Pending, linearizable};
@@ -51,7 +52,8 @@ impl Specification for Cell {
     }
 }
 
-/// Operations of some processes, each at a time; now and then one whose process never hears of it, and goes on as another.
+/// Generates operations of several sequential processes. Some replies are lost, and the process
+/// then continues as a new process.
 fn random(rng: &mut Rng) -> Vec<Pending<Operation>> {
     let processes = rng.usize(1..5);
     let mut pending: Vec<Option<usize>> = vec![None; processes];
@@ -70,7 +72,7 @@ fn random(rng: &mut Rng) -> Vec<Pending<Operation>> {
             continue;
         }
         *process = Some(operations.len());
-        // Mostly what is true when it begins: with wild ones there hardly ever is an order.
+        // Mostly use the current state: with random values, a valid order is rare.
         let (old, new) = (if rng.u8(0..8) > 0 { state } else { rng.u8(0..3) }, rng.u8(0..3));
         let operation = match rng.u8(0..3) {
             0 => Operation::Read(old),
@@ -80,12 +82,13 @@ fn random(rng: &mut Rng) -> Vec<Pending<Operation>> {
         state = step(state, &operation).unwrap_or(state);
         operations.push(Pending { operation, begin: point, end: None });
     }
-    // What is pending in the end and is not a write could not be judged without its answer.
+    // Only a write can be checked without its reply.
     operations.retain(|pending| pending.end.is_some() || matches!(pending.operation, Operation::Write(_)));
     operations
 }
 
-/// The other search knows no lost answers: a write that returns after everything else does the same as one that never does.
+/// Runs the independent search, which does not support lost replies. A write that returns last
+/// stands in for a lost write.
 fn other_verdict(operations: &[Pending<Operation>]) -> bool {
     let mut points = Vec::new();
     for (process, pending) in operations.iter().enumerate() {

@@ -11,7 +11,7 @@ use leasehold_history::{
 use crate::generator::{Workload, generate};
 use crate::script::{X, token};
 
-/// What a lost update looks like on disk.
+/// A history file with a lost update.
 const LOST_UPDATE: &str = r#"
 # a and b write, both based on nothing
 {"at":1000,"process":"a","event":"invoke","op":1,"call":"write","resource":"disk","token":"00000000000000000000000100000000","based_on":0,"value":1}

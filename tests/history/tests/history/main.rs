@@ -1,4 +1,5 @@
-//! The checker of histories, checked: what it must accept, what it must reject and for which reason.
+//! Tests that the checker accepts valid histories and rejects invalid histories for the right
+//! reason.
 
 mod broken;
 mod fences;

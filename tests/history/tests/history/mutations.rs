@@ -1,4 +1,4 @@
-//! Valid histories, each broken in one way at a random place: every break is found.
+//! Tests that the checker detects a mutation at a random place in a valid history.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use leasehold_history::{Call, Event, EventKind, History, Outcome, STALE, Violati
 use crate::generator::{Workload, generate};
 use crate::script::{X, checker, token};
 
-/// Breaks a history, if it has a place for it.
+/// A function that breaks a history, or returns `None` if no place is suitable.
 type Mutation = fn(&mut Vec<Event>, &mut Rng) -> Option<()>;
 
 const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
@@ -66,7 +66,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         *version = 0;
         Some(())
     }),
-    ("nobody has written it", ViolationKind::Unexplained, |events, rng| {
+    ("a version without a write", ViolationKind::Unexplained, |events, rng| {
         if unanswered_write(events) {
             return None;
         }
@@ -95,7 +95,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         let ok = pick(events, rng, |events, index| {
             matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Written { .. }, .. })
                 && begins(events, index).is_some_and(|begin| is_write(&events[begin]))
-                // Somebody looks before the next write.
+                // A read comes before the next write.
                 && events[index..].iter().find(|e| is_write(e) || shows(e).is_some()).is_some_and(|e| shows(e).is_some())
         })?;
         let EventKind::Ok { outcome: Outcome::Written { version: made }, .. } = events[ok].kind else {
@@ -115,7 +115,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
                 EventKind::Invoke { call: Call::Write { based_on, .. }, .. } if *based_on >= made => {
                     *based_on += 1
                 }
-                // Those of the register have numbers of their own.
+                // The register has separate versions.
                 EventKind::Ok { outcome: Outcome::Written { version }, .. } if writes_resource => {
                     *version += 1
                 }
@@ -145,7 +145,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         *granted_mut(&mut events[other])? = first;
         Some(())
     }),
-    ("who was granted never had an entry", ViolationKind::GrantedWithoutEntry, |events, rng| {
+    ("a holder never had an entry", ViolationKind::GrantedWithoutEntry, |events, rng| {
         let ok = pick(events, rng, |events, index| granted(&events[index]).is_some())?;
         let gone = granted(&events[ok])?.order().to_string();
         events.retain(|event| match &event.kind {
@@ -159,12 +159,12 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         let release = (0..other).rev().find(|index| {
             matches!(events[*index].kind, EventKind::Invoke { call: Call::Release { .. }, .. })
         })?;
-        // Only if it was asked for before, and follows that release.
+        // The request must precede the release, and the grant must follow it.
         let begin = begins(events, other)?;
         if !is_exclusive(&events[begin]) {
             return None;
         }
-        // Nor has anybody just woken, who would be excused.
+        // A recently resumed holder would be excused.
         let recent = events.partition_point(|event| event.at + 60_000_000 < events[release].at);
         let between = &events[release..other];
         if events[recent..release].iter().any(is_pause) {
@@ -176,7 +176,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         move_before(events, other, release);
         Some(())
     }),
-    ("the next is granted before who is ahead is gone", ViolationKind::Overtaken, |events, rng| {
+    ("a grant before the predecessor's removal", ViolationKind::Overtaken, |events, rng| {
         let (_, other) = two_grants(events, rng)?;
         let begin = begins(events, other)?;
         let order = granted(&events[other])?.order();
@@ -207,7 +207,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
             let made = (begin..index).find(
                 |at| matches!(events[*at].kind, EventKind::EntryCreated { order, .. } if order == token.order()),
             );
-            // Somebody ahead went away meanwhile, and had held.
+            // A predecessor held the lock and left during the wait.
             made.is_some_and(|made| {
                 (made..index).any(|at| match &events[at].kind {
                     EventKind::EntryRemoved { entry, .. } => {
@@ -227,9 +227,9 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         *only_if_free = true;
         Some(())
     }),
-    ("a loss is not told", ViolationKind::LossNotSignalled, |events, rng| {
+    ("a loss is not signalled", ViolationKind::LossNotSignalled, |events, rng| {
         let lost = pick(events, rng, |events, index| {
-            // Who is paused again has more time to be told.
+            // Another pause would extend the time allowed for the notification.
             let again = |event: &Event| matches!(&event.kind, EventKind::Paused { whom } if *whom == events[index].process);
             matches!(events[index].kind, EventKind::Lost { .. })
                 && index + 60 < events.len()
@@ -279,7 +279,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         quiescent.kind = EventKind::Quiescent { left: vec!["a lease".into()] };
         Some(())
     }),
-    ("somebody waits for long", ViolationKind::Stuck, |events, rng| {
+    ("an operation takes too long", ViolationKind::Stuck, |events, rng| {
         let begin = pick(events, rng, |events, index| {
             matches!(events[index].kind, EventKind::Invoke { .. })
                 && events[index + 1].process == events[index].process
@@ -336,13 +336,13 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
     }),
 ];
 
-/// A random place of which `fits` is true.
+/// Returns a random index that satisfies `fits`.
 fn pick(events: &[Event], rng: &mut Rng, fits: impl Fn(&[Event], usize) -> bool) -> Option<usize> {
     let places: Vec<_> = (0..events.len()).filter(|index| fits(events, *index)).collect();
     rng.choice(places)
 }
 
-/// The beginning of the operation that ends there.
+/// Returns the start of the operation ending at `end`.
 fn begins(events: &[Event], end: usize) -> Option<usize> {
     let (EventKind::Ok { op, .. } | EventKind::Fail { op, .. } | EventKind::Info { op, .. }) =
         &events[end].kind
@@ -359,7 +359,8 @@ fn is_write(event: &Event) -> bool {
     matches!(event.kind, EventKind::Invoke { call: Call::Write { .. }, .. })
 }
 
-/// Whether there is a write of the resource whose answer was lost, which would explain, badly, what nobody else did.
+/// Returns `true` if a resource write lost its reply. Such a write could wrongly explain a mutated
+/// version.
 fn unanswered_write(events: &[Event]) -> bool {
     (0..events.len()).any(|index| {
         matches!(events[index].kind, EventKind::Info { .. })
@@ -367,7 +368,7 @@ fn unanswered_write(events: &[Event]) -> bool {
     })
 }
 
-/// Process and number of an operation that begins or is done there.
+/// Returns the process and operation number of an `Invoke` or `Ok` event.
 fn operation(event: &Event) -> Option<(String, u64)> {
     match event.kind {
         EventKind::Invoke { op, .. } | EventKind::Ok { op, .. } => Some((event.process.clone(), op)),
@@ -375,7 +376,7 @@ fn operation(event: &Event) -> Option<(String, u64)> {
     }
 }
 
-/// One that needs room which nobody but the last of the others makes.
+/// Returns `true` for an exclusive request, which must wait for all predecessors.
 fn is_exclusive(event: &Event) -> bool {
     matches!(event.kind, EventKind::Invoke { call: Call::Acquire { mode: X, .. }, .. })
 }
@@ -392,7 +393,7 @@ fn shows(event: &Event) -> Option<(u64, u64)> {
     }
 }
 
-/// Whether it was accepted by the resource, and showed or made at least the first version.
+/// Returns `true` if the resource accepted the access after its first write.
 fn accepted(events: &[Event], end: usize) -> bool {
     match events[end].kind {
         EventKind::Ok { outcome: Outcome::Value { version, .. }, .. } => version > 0,
@@ -425,7 +426,7 @@ fn granted_mut(event: &mut Event) -> Option<&mut leasehold_core::FencingToken> {
     }
 }
 
-/// Two grants of which the later was asked for after the earlier.
+/// Picks two grants, the second requested after the first returned.
 fn two_grants(events: &[Event], rng: &mut Rng) -> Option<(usize, usize)> {
     let other = pick(events, rng, |events, index| granted(&events[index]).is_some())?;
     let begin = begins(events, other)?;
@@ -433,7 +434,6 @@ fn two_grants(events: &[Event], rng: &mut Rng) -> Option<(usize, usize)> {
     Some((one, other))
 }
 
-/// Whether nobody is paused.
 fn no_process_is_paused(events: &[Event]) -> bool {
     let count = |wanted: fn(&EventKind) -> bool| events.iter().filter(|event| wanted(&event.kind)).count();
     count(|what| matches!(what, EventKind::Paused { .. }))
@@ -462,6 +462,6 @@ fn every_mutation_is_detected() {
                 assert!(kinds.contains(kind), "{name}: {usage:?} with seed {seed}\n{report}");
             }
         }
-        assert!(broken >= 5, "{name}: only {broken} histories had a place for it");
+        assert!(broken >= 5, "{name}: only {broken} histories could be mutated");
     }
 }

@@ -16,7 +16,7 @@ fn a_hundred_thousand_events_take_seconds() {
         let took = start.elapsed();
         report.assert_sound();
         assert!(report.events >= 100_000 && report.operations > 20_000, "{report}");
-        // Without optimization and beside other tests; something quadratic takes minutes.
+        // Allows for a debug build and parallel tests. A quadratic algorithm takes minutes.
         assert!(took < Duration::from_secs(30), "{usage:?}: {took:?}");
         println!("{usage:?}: {took:?}");
     }

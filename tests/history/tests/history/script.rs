@@ -1,4 +1,4 @@
-//! Histories in few words.
+//! A compact notation for histories.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub(crate) const P: Mode = Mode::Permits { count: 1, limit: 3, granted: false };
 
 const MS: u64 = 1_000_000;
 
-/// The grace of all scripts.
+/// The grace period of all scripts.
 pub(crate) const GRACE: Duration = Duration::from_millis(50);
 
 /// The bound on progress of all scripts.
@@ -26,14 +26,13 @@ pub(crate) fn token(order: u64) -> FencingToken {
     FencingToken::new(0, order, 0)
 }
 
-/// An operation that was asked for.
+/// An invoked operation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PendingOp {
     pub(crate) process: &'static str,
     pub(crate) op: OpId,
 }
 
-/// A hold.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Hold {
     pub(crate) process: &'static str,
@@ -42,7 +41,8 @@ pub(crate) struct Hold {
     pub(crate) shared: bool,
 }
 
-/// Writes a history. There is one lock, `L`, one resource, `R`, and one register, `V`; each event comes a millisecond after the one before.
+/// A history builder with the lock `L`, the resource `R` and the register `V`. Each event advances
+/// the time by a millisecond.
 #[derive(Debug, Default)]
 pub(crate) struct Script {
     pub(crate) events: Vec<Event>,
@@ -56,7 +56,7 @@ impl Script {
         self
     }
 
-    /// A time that many milliseconds from now.
+    /// Returns the time `ms` milliseconds from now.
     pub(crate) fn later(&self, ms: u64) -> u64 {
         self.now + ms * MS
     }
@@ -106,7 +106,7 @@ impl Script {
         Hold { process: asked.process, op: asked.op, token: token(order), shared: false }
     }
 
-    /// A later turn of a cohort, under an entry that it has already.
+    /// Grants a later turn of a cohort under its existing entry.
     pub(crate) fn grant_turn(&mut self, asked: PendingOp, order: u64, turn: u32) -> Hold {
         let token = FencingToken::new(0, order, turn);
         self.ok(asked, Outcome::Granted { token, session: None });
@@ -122,7 +122,7 @@ impl Script {
         Hold { shared: mode == S, ..self.grant(asked, order) }
     }
 
-    /// Locks in a session whose deadline is so many milliseconds from now.
+    /// Acquires the lock in a session with a deadline `ms` milliseconds from now.
     pub(crate) fn lock_until(&mut self, process: &'static str, order: u64, ms: u64) -> Hold {
         self.live(process, ms);
         let asked = self.invoke_acquire(process, X);
@@ -164,13 +164,13 @@ impl Script {
         self.invoke(hold.process, Call::Write { resource, token: hold.token, based_on, value })
     }
 
-    /// A write that makes `version`, with ten times its number as value.
+    /// Records a write of `version` with the value `10 * version`.
     pub(crate) fn write(&mut self, hold: Hold, based_on: u64, version: u64) -> &mut Self {
         let asked = self.invoke_write(hold, based_on, 10 * version);
         self.ok(asked, Outcome::Written { version })
     }
 
-    /// A write whose answer is lost.
+    /// Records a write with a lost reply.
     pub(crate) fn write_lost(&mut self, hold: Hold, based_on: u64, value: u64) -> &mut Self {
         let asked = self.invoke_write(hold, based_on, value);
         self.info(asked, "Indeterminate")
@@ -261,12 +261,12 @@ impl Script {
     }
 }
 
-/// The checker of the scripts and of what is generated.
+/// Returns the checker for scripted and generated histories.
 pub(crate) fn checker() -> Checker {
     Checker::new().grace(GRACE).progress_within(PROGRESS)
 }
 
-/// What a checker finds, each kind once.
+/// Returns the kinds of violation found in `events`.
 pub(crate) fn kinds(checker: &Checker, events: Vec<Event>) -> BTreeSet<ViolationKind> {
     let report = checker.check(&History::new(events));
     report.violations.iter().map(|violation| violation.kind).collect()

@@ -1,4 +1,4 @@
-//! Histories that look odd and are sound.
+//! Unusual but valid histories.
 
 use std::time::Duration;
 
@@ -25,21 +25,21 @@ fn lost_replies() {
             let a = s.lock("a", 1);
             s.write(a, 0, 1).write_lost(a, 1, 77).read(a, 2, 77).write(a, 2, 3).verdict(3, 30);
         }),
-        ("an unanswered write that did not", |s| {
+        ("an unanswered write without effect", |s| {
             let a = s.lock("a", 1);
             s.write(a, 0, 1).write_lost(a, 1, 77).read(a, 1, 10).write(a, 1, 2).verdict(2, 20);
         }),
-        ("of two that were based on the same one did", |s| {
+        ("one of two unanswered writes with the same base took effect", |s| {
             let a = s.lock("a", 1);
             s.write_lost(a, 0, 5).write_lost(a, 0, 6).read(a, 1, 6).verdict(1, 6);
         }),
-        ("of two by different holders the later one did", |s| {
+        ("the later of two holders' unanswered writes took effect", |s| {
             let a = s.lock("a", 1);
             s.write_lost(a, 0, 5).release(a);
             let b = s.lock("b", 2);
             s.read(b, 0, 0).write_lost(b, 0, 5).read(b, 1, 5);
         }),
-        ("an unanswered write that only the judge sees", |s| {
+        ("an unanswered write that only the final read sees", |s| {
             let a = s.lock("a", 1);
             s.write_lost(a, 0, 5).verdict(1, 5);
         }),
@@ -80,13 +80,13 @@ fn lost_replies() {
 #[test]
 fn overlaps_that_are_explained() {
     assert_accepted(&[
-        ("a paused holder and the next one", |s| {
+        ("a paused holder and its successor", |s| {
             let a = s.lock("a", 1);
             s.pause("a");
             let b = s.lock("b", 2);
             s.wait(500).resume("a").wait(20).lost(a).release(b);
         }),
-        ("who is paused on its way hears of its grant after the next one's", |s| {
+        ("a paused waiter's grant returns after its successor's grant", |s| {
             s.entry(1, X);
             let b = s.invoke_acquire("b", X);
             s.pause("b").entry_removed(1, RemovalCause::Expired).entry(2, X).wait(1_000);
@@ -94,7 +94,7 @@ fn overlaps_that_are_explained() {
             s.grant(b, 1);
             s.resume("b").release(a);
         }),
-        ("whose entry was removed by force hears of its grant after the next one's", |s| {
+        ("the grant of an entry removed by force returns after its successor's grant", |s| {
             let b = s.invoke_acquire("b", X);
             s.entry(1, X).entry(2, X).entry_removed(1, RemovalCause::Forced);
             let a = s.lock("a", 2);
@@ -112,7 +112,7 @@ fn overlaps_that_are_explained() {
             let next = s.grant_turn(next, 1, 1);
             s.lost(next).release(b);
         }),
-        ("the deadline ends a belief", |s| {
+        ("the deadline ends a hold", |s| {
             let a = s.lock_until("a", 1, 100);
             s.wait(120);
             s.lock("b", 2);
@@ -136,7 +136,7 @@ fn overlaps_that_are_explained() {
             s.kill("a");
             s.lock("b", 2);
         }),
-        ("readers, and a writer that becomes one", |s| {
+        ("readers, and a writer that downgrades", |s| {
             let (a, b) = (s.lock_as("a", S, 1), s.lock_as("b", S, 2));
             s.release(a).release(b);
             let w = s.lock("w", 3);
@@ -157,13 +157,13 @@ fn overlaps_that_are_explained() {
             s.grant(four, 4);
             s.grant(three, 3);
         }),
-        ("a stale holder is rejected, and the resource heard of the newer one only from a read", |s| {
+        ("a stale holder is rejected after the new holder has only read", |s| {
             let a = s.lock("a", 1);
             s.pause("a");
             let b = s.lock("b", 2);
             s.read(b, 0, 0).resume("a").stale_read(a).lost(a).write(b, 0, 1);
         }),
-        ("a stale holder passes until the newer one's first touch", |s| {
+        ("a stale holder passes until the new holder's first access", |s| {
             let a = s.lock("a", 1);
             s.pause("a");
             let b = s.lock("b", 2);
@@ -175,7 +175,7 @@ fn overlaps_that_are_explained() {
 #[test]
 fn queues() {
     assert_accepted(&[
-        ("first come, first served, and one gave up", |s| {
+        ("FIFO order with a cancelled waiter", |s| {
             let (a, b, c) = (s.invoke_acquire("a", X), s.invoke_acquire("b", X), s.invoke_acquire("c", X));
             s.entry(1, X).entry(2, X).entry(3, X);
             let a = s.grant(a, 1);
@@ -190,7 +190,7 @@ fn queues() {
             s.lock_as("a", two, 1);
             s.lock_as("b", P, 2);
         }),
-        ("tries that found nobody and somebody", |s| {
+        ("tries on a free and on a held lock", |s| {
             let a = s.invoke_try("a");
             s.entry(1, X);
             let a = s.grant(a, 1);
@@ -205,7 +205,7 @@ fn queues() {
             s.lock_as("r", S, 2);
             s.ok(downgrade, Outcome::Done);
         }),
-        ("a downgrade that nobody confirmed in time has let a reader in", |s| {
+        ("an unconfirmed downgrade has let a reader in", |s| {
             s.entry(1, X).entry(2, S);
             let w = s.lock("w", 1);
             let downgrade = s.invoke("w", Call::Downgrade { hold: w.op });
@@ -221,7 +221,7 @@ fn queues() {
             let token = leasehold_core::FencingToken::new(0, 1, 1);
             s.ok(b, Outcome::Granted { token, session: None });
         }),
-        ("a queue whose directory was deleted counts from the beginning again", |s| {
+        ("positions restart after the queue's directory is deleted", |s| {
             let created = |order, position| {
                 let (lock, entry) = ("L".into(), format!("{order}"));
                 EventKind::EntryCreated { lock, entry, order, position, mode: X }
@@ -251,7 +251,7 @@ fn waiting_that_is_explained() {
             }
             s.grant(asked, 1);
         }),
-        ("somebody is paused", |s| {
+        ("the holder is paused", |s| {
             let a = s.lock("a", 1);
             let b = s.invoke_acquire("b", X);
             s.pause("a").wait(20_000).resume("a").release(a);
@@ -279,7 +279,7 @@ fn disabled_checks_report_no_violations() {
     assert_eq!(strict, [TwoHolders, TokenNotRising, Overtaken]);
 }
 
-/// As after a jump of the clock that a service counts expiries by.
+/// This can happen after a jump of the service's expiry clock.
 #[test]
 fn grant_of_expired_entry_may_return_after_the_next_grant() {
     use leasehold_history::ViolationKind::TokenNotRising;
@@ -298,7 +298,7 @@ fn grant_of_expired_entry_may_return_after_the_next_grant() {
     assert!(!rises(Checker::new()));
 }
 
-/// The next one is granted at the removal, and the event log reads of it at its own pace.
+/// The successor is granted at the removal, but the event log sees the removal later.
 #[test]
 fn a_forced_removal_may_be_seen_after_the_grants_around_it() {
     use leasehold_history::ViolationKind::TokenNotRising;
@@ -339,11 +339,11 @@ fn try_may_read_the_queue_after_creating_its_entry() {
     let later = || Checker::new().without_atomic_tries();
     assert_eq!(order(Checker::new(), &tries(true)), [TryOvertook]);
     assert_eq!(order(later(), &tries(true)), []);
-    assert_eq!(order(later(), &tries(false)), [Overtaken], "somebody is still ahead");
+    assert_eq!(order(later(), &tries(false)), [Overtaken], "the predecessor is still queued");
 }
 
 #[test]
-fn try_passes_an_entry_whose_expiry_is_logged_late() {
+fn try_passes_an_expired_entry_that_is_logged_late() {
     use leasehold_history::ViolationKind::TryOvertook;
     let overtakes = |why| {
         let mut script = Script::default();
@@ -356,5 +356,5 @@ fn try_passes_an_entry_whose_expiry_is_logged_late() {
         checked.violations.iter().any(|violation| violation.kind == TryOvertook)
     };
     assert!(!overtakes(RemovalCause::Expired));
-    assert!(overtakes(RemovalCause::Withdrawn), "it was there when the try was made");
+    assert!(overtakes(RemovalCause::Withdrawn), "the predecessor existed at the time of the try");
 }
