@@ -1,16 +1,17 @@
-//! Whether a lock was lost, or a free one not granted in time, while the service could serve.
+//! Checks for lost locks and late grants while the service was available.
 //!
 //! # Implementation
 //!
-//! Whether it could is measured by a [probe](watch_service) beside the run, by the service's own client and without this library. It records a fault of the
-//! kind [`OUTAGE`] from when a request is open for [`PROBE_TIMEOUT`] until one is answered.
-//!
-//! - The loss of a session or a hold is *needless* unless the service was away for half a TTL at a stretch, in the TTL before. A service that is merely slow can renew.
-//! - A mutex is free from the confirmed release of its last holder. The next holder gets it late if that takes longer than the limit, counted from the
-//!   release, from the request, or from the moment at which the service came back, whichever was last. Without a confirmed release it is not known when
-//!   the mutex was free.
-//!
-//! Nothing is concluded from a time in which the machine [stood still](STALLED).
+//! 1. A [probe](watch_service) measures availability with the service's own client, without this
+//!    library. An [`OUTAGE`] starts when a request has been pending for [`PROBE_TIMEOUT`], and ends
+//!    with the next reply.
+//! 2. The loss of a session or hold is *needless* unless a continuous outage covered half of the
+//!    preceding TTL. A service that is only slow can still renew.
+//! 3. A mutex is free from the confirmed release of its last holder. Without a confirmation, this
+//!    time is unknown.
+//! 4. A grant is *late* if its delay exceeds the limit. The delay starts at the release, the
+//!    request or the end of an outage, whichever came last.
+//! 5. Periods in which the machine [stalled](STALLED) are ignored.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -26,19 +27,20 @@ use crate::run::STALLED;
 use crate::service::Service;
 use crate::worker::CLOSED;
 
-/// The kind of what the probe writes down.
+/// The fault kind recorded by the probe.
 pub(crate) const OUTAGE: &str = "service-away";
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long an answer takes at most from a service that is not disturbed.
+/// The longest reply time of a healthy service.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Writes down when the service cannot serve, until it is dropped.
+/// Records the service's outages until the future is dropped.
 pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
     let mut away = None;
     loop {
-        // Earlier requests stay open: a slow service answers them, and one that has changed its leader answers later ones.
+        // Keep earlier requests open, because a slow service still replies to them. After a leader
+        // change, the service replies to later requests.
         let mut probes = FuturesUnordered::new();
         loop {
             probes.push(service.serves());
@@ -66,37 +68,37 @@ pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
     }
 }
 
-/// What was seen of it.
+/// The availability figures of a run.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Availability {
     /// Sessions and holds that were lost needlessly.
     lost: usize,
-    /// Free mutexes that were granted to a waiter, and how many of them late.
+    /// Grants of a free mutex. `late` counts the late grants among them.
     grants: usize,
     late: usize,
     slowest: Duration,
 }
 
-/// What is known while a history is read.
+/// The state of a pass through a history.
 #[derive(Default)]
 struct HistoryScan<'a> {
-    /// The times in which the service was away, the latest one perhaps without an end.
+    /// The start and end of each outage. The last may be ongoing.
     outages: Vec<(u64, Option<u64>)>,
     outage_id: Option<u64>,
     over: HashSet<&'a str>,
-    /// What was asked for: of an acquisition its time and its mutex, of a release the hold.
+    /// The request time and mutex of each acquisition.
     asked: HashMap<(&'a str, OpId), (u64, &'a str)>,
     releases: HashMap<(&'a str, OpId), OpId>,
-    /// The last acquisition of each mutex that was granted.
+    /// The last granted acquisition of each mutex.
     granted: HashMap<&'a str, (&'a str, OpId)>,
-    /// Since when a mutex is free, where that is known.
+    /// The time each mutex became free, if known.
     free: HashMap<&'a str, u64>,
-    /// When the machine stood still for the last time.
+    /// The time of the machine's last stall.
     stalled: Option<u64>,
 }
 
 impl Availability {
-    /// Looks through a history, whose events are in order.
+    /// Computes the figures from ordered events.
     pub(crate) fn of(events: &[Event], ttl: Duration, limit: Duration) -> Self {
         let mut seen = Self::default();
         let mut reading = HistoryScan::default();
@@ -141,7 +143,7 @@ impl Availability {
                 EventKind::Ok { op, outcome: Outcome::Done } => {
                     let Some(hold) = reading.releases.get(&(process, *op)) else { continue };
                     let Some((_, lock)) = reading.asked.get(&(process, *hold)).copied() else { continue };
-                    // The next holder may be faster than the answer to the release.
+                    // The next grant may arrive before the reply to the release.
                     if reading.granted.get(lock) == Some(&(process, *hold)) {
                         reading.free.insert(lock, event.at);
                     }
@@ -152,14 +154,15 @@ impl Availability {
         seen
     }
 
-    /// What is wrong with it.
+    /// Reports needless losses and late grants.
     pub(crate) fn problems(&self) -> Vec<String> {
         if self.lost + self.late == 0 { Vec::new() } else { vec![self.to_string()] }
     }
 }
 
 impl HistoryScan<'_> {
-    /// Whether a session could be renewed in the TTL before: the service was never away for half of it at a stretch, and this machine ran.
+    /// Returns `true` if a renewal was possible in the TTL before `at`: no outage covered half of
+    /// the TTL, and the machine did not stall.
     fn could_serve(&self, at: u64, ttl: Duration) -> bool {
         let ttl = u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX);
         let since = at.saturating_sub(ttl);

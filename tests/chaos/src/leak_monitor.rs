@@ -1,4 +1,4 @@
-//! What may not grow in a long run: the memory of the workers, and what the servers keep.
+//! Detects growth of the workers' memory and the servers' objects in a long run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,28 +9,27 @@ use tokio::time::sleep;
 use crate::nemesis::FaultContext;
 use crate::run::NAMESPACE;
 
-/// Between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How much more of something there may be in the last quarter than in the second, as a factor and beyond that.
+/// The allowed growth from the second quarter to the last: `before * factor + more`.
 #[derive(Debug, Clone, Copy)]
 struct Tolerance {
     factor: f64,
     more: f64,
 }
 
-/// Kilobytes that an allocator keeps. Workers of fifteen megabytes differ by less than half of one.
+/// In KB, for memory retained by the allocator. Workers of 15 MB vary by less than 0.5 MB.
 const MEMORY_TOLERANCE: Tolerance = Tolerance { factor: 1.1, more: 1024.0 };
 
-/// Keys and watches of who happens to wait.
+/// Allows for the keys and watches of a varying number of waiters.
 const COUNT_TOLERANCE: Tolerance = Tolerance { factor: 1.25, more: 24.0 };
 
-/// Samples of what is counted, in the order of time.
+/// A time series for each measured quantity.
 #[derive(Debug, Default, Clone)]
 pub struct LeakMonitor(BTreeMap<String, Vec<f64>>);
 
 impl LeakMonitor {
-    /// Adds to it until it is dropped.
+    /// Collects samples until the future is dropped.
     pub async fn collect_samples(&mut self, context: &FaultContext) {
         loop {
             sleep(SAMPLE_INTERVAL).await;
@@ -45,15 +44,13 @@ impl LeakMonitor {
         }
     }
 
-    /// What has grown from the second quarter of the time to the last, of so many things at least.
+    /// Reports each series that grew from the second quarter to the last. Also reports if fewer
+    /// than `of` series exist.
     pub fn leaks(&self, of: usize) -> Vec<String> {
         let grown = |(what, samples): (&String, &Vec<f64>)| {
             let quarter = samples.len() / 4;
             if quarter == 0 {
-                return Some(format!(
-                    "{what}: {} samples are too few to tell whether it grows",
-                    samples.len()
-                ));
+                return Some(format!("{what}: {} samples are too few to detect growth", samples.len()));
             }
             let (before, after) = (median(&samples[quarter..2 * quarter]), median(&samples[3 * quarter..]));
             let noise = if what.ends_with("KB") { MEMORY_TOLERANCE } else { COUNT_TOLERANCE };
@@ -61,16 +58,16 @@ impl LeakMonitor {
                 .then(|| format!("{what} has grown from {before} to {after}"))
         };
         let counted = self.0.len();
-        let uncounted = (counted < of).then(|| format!("{counted} of {of} things were counted"));
+        let uncounted = (counted < of).then(|| format!("{counted} of {of} quantities were measured"));
         uncounted.into_iter().chain(self.0.iter().filter_map(grown)).collect()
     }
 
-    /// The medians of the second and the last quarter, for a reader.
+    /// Formats the medians of the second and the last quarter.
     pub fn summary(&self) -> String {
         let line = |(what, samples): (&String, &Vec<f64>)| {
             let quarter = samples.len() / 4;
             let (before, after) = (median(&samples[quarter..2 * quarter]), median(&samples[3 * quarter..]));
-            format!("{what}: {before} then, {after} in the end")
+            format!("{what}: {before} in the second quarter, {after} in the last")
         };
         self.0.iter().map(line).collect::<Vec<_>>().join("; ")
     }
@@ -82,7 +79,7 @@ fn median(samples: &[f64]) -> f64 {
     sorted.get(sorted.len() / 2).copied().unwrap_or_default()
 }
 
-/// The resident memory of a process (proc(5)).
+/// Returns the resident memory of a process (proc(5)).
 fn resident_kb(pid: u32) -> Option<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -99,8 +96,8 @@ mod tests {
         let of = |count: fn(u32) -> f64| census((0..40).map(count).collect());
         assert_eq!(of(|n| 100.0 + f64::from(n % 7)).leaks(1), Vec::<String>::new());
         assert_eq!(of(|n| 100.0 + 4.0 * f64::from(n)).leaks(1).len(), 1);
-        assert_eq!(census(vec![1.0]).leaks(1).len(), 1, "one sample tells nothing");
-        assert_eq!(LeakMonitor::default().leaks(1), ["0 of 1 things were counted"]);
+        assert_eq!(census(vec![1.0]).leaks(1).len(), 1, "a single sample is too few");
+        assert_eq!(LeakMonitor::default().leaks(1), ["0 of 1 quantities were measured"]);
         let memory = |kb: fn(u32) -> f64| {
             LeakMonitor(BTreeMap::from([("memory, KB".to_owned(), (0..40).map(kb).collect())]))
         };

@@ -1,12 +1,16 @@
-//! Real clusters, real faults, and a checker that can say no.
+//! Chaos tests with real clusters and real faults.
 //!
-//! A [run](run::run) starts the servers of one service, a [resource] that checks tokens in a process of its own, and
-//! [worker processes](worker) that lock, work on the resource and let go, each through proxies of its own. A [nemesis] stops and kills processes and
-//! servers, breaks connections and takes things away, seeded. Everybody writes a history by one clock, and so does an [event log](event_log) of the service; at the
-//! end all is healed, everybody lets go, and the [verdict] is the history checker's.
+//! A [run](run::run) starts the servers of a service, a [resource] process that checks fencing
+//! tokens, and [worker processes](worker) with their own proxies. The workers acquire locks, access
+//! the resource and release the locks. A seeded [nemesis] pauses and kills workers and servers,
+//! breaks connections, and removes sessions and entries.
 //!
-//! In every run processes are stopped for longer than their TTL, so that leases expire all the time. The run fails if too few did, if nothing was
-//! rejected by the fence where only the fence can help, and if anything is wrong.
+//! The processes and the service's [event log](event_log) record a history with a shared clock. At
+//! the end, all faults are healed, the workers stop, and the history checker gives the [verdict].
+//!
+//! Most scenarios keep pausing workers beyond their TTL, so sessions keep expiring. A run fails on
+//! any violation, if too few sessions expired, or if the fence rejected nothing although the faults
+//! required it.
 
 mod availability;
 pub mod event_log;

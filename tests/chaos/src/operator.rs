@@ -1,8 +1,9 @@
-//! Replaces a server whose data differ from those of the others.
+//! Replacement of servers with diverged data.
 //!
-//! ZooKeeper 3.8.0 may keep nodes whose deletion it had acknowledged, at one server and not at the others, when the leader changes under load (compare
-//! ZOOKEEPER-5010 and ZOOKEEPER-4785): whoever is connected there waits for entries that are long gone. The followers notice, since every transaction
-//! comes with a digest of the leader's data, and only count that. Nothing that a client does can help.
+//! After a leader change under load, a single ZooKeeper 3.8.0 server may keep nodes despite an
+//! acknowledged deletion (compare ZOOKEEPER-5010 and ZOOKEEPER-4785). Its clients then wait for
+//! deleted entries. Followers detect this from the leader's digest in each transaction, but only
+//! count the mismatch. Clients have no workaround.
 
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use tokio::time::sleep;
 
 use crate::nemesis::FaultContext;
 
-/// What it is called in the history: a fault, which nobody made.
+/// The fault kind of a divergence, which is observed rather than injected.
 pub(crate) const DIVERGED: &str = "server-astray";
 
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Looks after them until this is dropped, but not while [somebody else has the servers](FaultContext::reserve_servers).
+/// Replaces diverged servers until the future is dropped, except while a fault has [reserved the
+/// servers](FaultContext::reserve_servers).
 pub(crate) async fn replace_diverged_servers(context: &FaultContext) {
     loop {
         sleep(POLL_INTERVAL).await;
@@ -28,7 +29,7 @@ pub(crate) async fn replace_diverged_servers(context: &FaultContext) {
     }
 }
 
-/// Has it learn everything from the others.
+/// Restarts the server empty, so it copies all data from its peers.
 async fn replace(context: &FaultContext, server: usize) {
     let id = context.recorder.next_id();
     let (kind, target) = (DIVERGED.to_owned(), format!("server {server}"));

@@ -1,4 +1,4 @@
-//! What a run looks like to a reader: a text, and a page with its timeline.
+//! The text report of a run, and an HTML page with its timeline.
 
 use std::fmt::Write as _;
 use std::{fs, io};
@@ -10,7 +10,7 @@ use crate::verdict::Verdict;
 /// Writes `report.txt` and `page.html` beside the histories.
 ///
 /// # Errors
-/// Those of the file system.
+/// Fails if a file cannot be written.
 pub fn write(verdict: &Verdict, history: &History) -> io::Result<()> {
     fs::write(verdict.dir.join("report.txt"), format!("{verdict}\n\n{}\n", verdict.report))?;
     fs::write(verdict.dir.join("page.html"), page(verdict, history))
@@ -24,7 +24,7 @@ fn page(verdict: &Verdict, history: &History) -> String {
     };
     row("operations", format!("{} ({} unanswered)", report.operations, report.unanswered));
     row("grants", report.grants.to_string());
-    row("losses that holders were told of", report.losses.to_string());
+    row("losses reported to holders", report.losses.to_string());
     row("sessions that expired", verdict.expiries.to_string());
     row("stale operations rejected", report.stale_rejections.to_string());
     for (kind, count) in &report.faults {
@@ -39,8 +39,8 @@ fn page(verdict: &Verdict, history: &History) -> String {
         "<!doctype html>\n<meta charset=\"utf-8\">\n<title>{title}</title>\n\
          <style>body{{font-family:sans-serif;margin:1em}}th{{text-align:left;padding-right:2em}}pre{{background:#fee}}</style>\n\
          <h1>{title}</h1>\n<table>\n{rows}</table>\n{wrong}\
-         <p>A lane a process, with what it believed to hold. Grey: it was stopped. Black: it was killed. A red cross: \
-         the resource rejected a stale operation. A red line: the holder was told of a loss. Below: the faults.</p>\n{svg}",
+         <p>Each lane shows the holds of a process. Grey: paused. Black: killed. A red cross: \
+         the resource rejected a stale operation. A red line: the holder was notified of a loss. Below: the faults.</p>\n{svg}",
         title = escaped(&verdict.title),
         svg = timeline(history),
     )

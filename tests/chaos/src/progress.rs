@@ -1,4 +1,4 @@
-//! Whether a run went on all the time: what was lost, and how long nobody was granted anything.
+//! Checks for losses and for long gaps between grants.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -8,19 +8,19 @@ use leasehold_history::{Call, Event, EventKind, Outcome};
 
 use crate::worker::CLOSED;
 
-/// What was seen of it.
+/// The progress figures of a run.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// Sessions that were lost before their owners closed them.
     sessions: usize,
-    /// Holders who were told of a loss.
+    /// Loss notifications to holders.
     holds: usize,
-    /// The longest time between two grants, while somebody asked.
+    /// The longest time without a grant while workers made requests.
     longest_stall: Duration,
 }
 
 impl Progress {
-    /// Looks through a history, whose events are in order.
+    /// Computes the figures from ordered events.
     pub(crate) fn of(events: &[Event]) -> Self {
         let mut seen = Self::default();
         let mut over: HashSet<&str> = HashSet::new();
@@ -45,24 +45,24 @@ impl Progress {
         seen
     }
 
-    /// Nobody was granted anything from `since` to this event.
+    /// Records a period without grants from `since` to `event`.
     fn record_stall(&mut self, since: Option<u64>, event: &Event) {
         let still = event.at.saturating_sub(since.unwrap_or(event.at));
         self.longest_stall = self.longest_stall.max(Duration::from_nanos(still));
     }
 
-    /// What is wrong with it in a run in which nothing may be lost, and somebody granted at least that often.
+    /// Reports any loss, and a stall longer than `bound`.
     pub(crate) fn problems(&self, bound: Duration) -> Vec<String> {
         let mut problems = Vec::new();
         if self.sessions + self.holds > 0 {
             problems.push(format!(
-                "{} sessions and {} holds were lost, and the TTL is long",
+                "{} sessions and {} holds were lost despite the long TTL",
                 self.sessions, self.holds
             ));
         }
         if self.longest_stall > bound {
             problems.push(format!(
-                "nobody was granted anything for {:?}, and the bound is {bound:?}",
+                "no lock was granted for {:?}, and the bound is {bound:?}",
                 self.longest_stall
             ));
         }
@@ -109,7 +109,7 @@ pub(crate) mod tests {
     fn run_with_steady_grants_has_no_problems() {
         let events = [asked(10, 1), granted(11, 1), asked(15, 2), granted(16, 2), over(40, CLOSED)];
         let seen = Progress::of(&events);
-        assert_eq!(seen.longest_stall, BOUND, "what comes after the last asking is no stillness");
+        assert_eq!(seen.longest_stall, BOUND, "the time after the last request is not a stall");
         assert_eq!(seen.problems(BOUND), Vec::<String>::new());
     }
 

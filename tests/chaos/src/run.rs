@@ -25,62 +25,63 @@ use crate::worker::{Recipe, WorkerPlan};
 use crate::worker_pool::{self, WorkerPool};
 use crate::{availability, operator};
 
-/// What the locks of a run are below.
+/// The namespace of a run's locks.
 pub const NAMESPACE: &str = "chaos";
 
-/// What is run.
+/// The options of a run.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// On which service.
+    /// The service under test.
     pub service: ServiceKind,
-    /// The faults: each strand injects its own, one at a time. Pauses come with every run.
+    /// The faults of each loop. A loop injects one fault at a time. Pauses have an extra loop.
     pub fault_loops: Vec<Vec<FaultFactory>>,
-    /// In which way.
+    /// The scenario.
     pub scenario: Scenario,
-    /// What it is called: the faults, as on the command line.
+    /// The run's name: the faults or the scenario, as on the command line.
     pub name: String,
-    /// What repeats its choices.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// How long all of it takes, roughly.
+    /// The approximate total duration.
     pub time: Duration,
     /// The recipes under test.
     pub recipes: Vec<Recipe>,
     /// The TTL of the sessions.
     pub ttl: Duration,
-    /// Who works.
+    /// The workload.
     pub workload: Workload,
-    /// `false` to see that the checker notices.
+    /// `false` to test that the checker detects a missing fence.
     pub fenced: bool,
-    /// `true` to see that the leak monitor notices.
+    /// `true` to test that the leak monitor detects leaks.
     pub leaks: bool,
-    /// How many sessions have to expire while everything is disturbed for so long.
+    /// The required number of expired sessions, given the duration of the fault phase.
     pub min_expiries: fn(Duration) -> usize,
-    /// Where the histories and the page go.
+    /// The output directory for the histories and the page.
     pub dir: PathBuf,
-    /// Where the worker and the resource are.
+    /// The directory of the worker and resource programs.
     pub programs: PathBuf,
 }
 
-/// Who works, and on what.
+/// The number and behaviour of the workers.
 #[derive(Debug, Clone, Copy)]
 pub struct Workload {
     /// Worker processes.
     pub processes: usize,
-    /// Sessions of each.
+    /// Sessions per process.
     pub sessions: usize,
-    /// Tasks of each session.
+    /// Tasks per session.
     pub tasks: usize,
-    /// Names of each recipe.
+    /// Lock names per recipe.
     pub names: usize,
-    /// The longest time between two accesses of a tenure.
+    /// The longest time between two accesses of a hold.
     pub longest_rest: Duration,
     /// The longest time between two rounds of a task.
     pub longest_pause: Duration,
-    /// Whether processes are paused all the time.
+    /// `true` if processes are paused repeatedly.
     pub pauses: bool,
-    /// Whether memory, keys and watches are counted. Then no process is killed, because the next one would begin with less memory.
+    /// `true` if memory, keys and watches are measured. No process is then killed, because a
+    /// restart would reset its memory use.
     pub monitor_leaks: bool,
-    /// Whether nothing may be lost, and somebody is served all the time.
+    /// `true` if nothing may be lost and grants may not stall.
     pub steady: bool,
 }
 
@@ -100,16 +101,16 @@ impl Default for Workload {
     }
 }
 
-/// A fault that nobody made: the machine itself stood still.
+/// The fault kind of a stall of the machine, which is observed rather than injected.
 pub(crate) const STALLED: &str = "machine-stalled";
 
-/// How long a request of a worker may take.
+/// The request timeout of the workers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs it.
+/// Executes a run.
 ///
 /// # Errors
-/// If it could not be run to its end; what is wrong with the library is in the verdict.
+/// Fails if the run cannot be completed. Violations are reported in the verdict instead.
 pub async fn run(options: &Options) -> Result<Verdict, String> {
     let start = Instant::now();
     prepare_dir(&options.dir).map_err(|error| format!("{}: {error}", options.dir.display()))?;
@@ -138,7 +139,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
     };
     let machine = tokio::spawn(watch_machine(recorder.clone()));
     let bound = verdict::progress_bound(options, &exemptions);
-    // Long enough that whoever is stuck shows, and some more to let go.
+    // Long enough to reveal a stuck operation, plus time to release.
     let calm = bound + Duration::from_secs(3);
     let until =
         start + options.time.saturating_sub(calm + Duration::from_secs(6)).max(Duration::from_secs(10));
@@ -148,7 +149,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
         inject_faults(&context, options, faults, until).await;
         context.service.servers().ready().await;
         sleep(calm).await;
-        // Whoever is about to start one again is waited for.
+        // Wait for any server replacement in progress.
         let _servers = context.servers.lock().await;
     };
     let counted = async {
@@ -169,7 +170,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
         () = operator::replace_diverged_servers(&context) => {}
         () = probed => {}
     }
-    // Of the service two things, and the memory of each process.
+    // Two series for the service, and the memory of each process.
     let counted = if options.workload.monitor_leaks { options.workload.processes + 2 } else { 0 };
     let mut problems = leak_monitor.leaks(counted);
     problems.extend(worker_pool::wait_until_stopped(&context.pool).await.err());
@@ -192,7 +193,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
     verdict::judge(options, evidence)
 }
 
-/// Writes down when this process was not run for so long that nobody can be blamed for being late.
+/// Records scheduling stalls of this process that are long enough to excuse delays.
 async fn watch_machine(recorder: Recorder) {
     const TICK: Duration = Duration::from_millis(50);
     const STALL: Duration = Duration::from_millis(700);
@@ -207,7 +208,7 @@ async fn watch_machine(recorder: Recorder) {
     }
 }
 
-/// An empty directory.
+/// Creates `dir` as an empty directory.
 fn prepare_dir(dir: &Path) -> std::io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
@@ -257,7 +258,7 @@ async fn start_workers(
     WorkerPool::start(program, plans.collect(), &service.servers().endpoints(), recorder).await
 }
 
-/// The disturbed part.
+/// Runs the fault phase.
 async fn inject_faults(
     context: &FaultContext,
     options: &Options,
@@ -284,7 +285,6 @@ async fn inject_faults(
     tokio::join!(pauses, run_concurrently(fault_loops));
 }
 
-/// Runs all of them to their ends, side by side.
 async fn run_concurrently(futures: impl Iterator<Item = impl Future<Output = ()>>) {
     let mut futures: Vec<_> = futures.map(Box::pin).collect();
     std::future::poll_fn(|context| {
@@ -294,7 +294,8 @@ async fn run_concurrently(futures: impl Iterator<Item = impl Future<Output = ()>
     .await;
 }
 
-/// Waits until nothing is left of what the workers had, the dead ones too; what is left all the same goes into the history.
+/// Waits until the service keeps nothing of the workers, including killed workers. Records any
+/// leftovers in the history.
 async fn wait_for_cleanup(context: &FaultContext, recorder: &Recorder, recovery: Duration) {
     let limit = context.ttl * 3 + Duration::from_secs(10) + recovery;
     let gone = async {
@@ -331,7 +332,8 @@ struct ResourceProcess {
 impl ResourceProcess {
     async fn start(options: &Options) -> Result<Self, String> {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
-        // A socket's path is short, which a directory's is not always. One process may run several at a time.
+        // The output directory may be too long for a socket path. The number separates concurrent
+        // runs within a process.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let socket = std::env::temp_dir().join(format!("leasehold-chaos-{}-{number}", std::process::id()));
         let _ = fs::remove_file(&socket);
@@ -345,7 +347,7 @@ impl ResourceProcess {
         Ok(Self { socket, log, _process: process })
     }
 
-    /// Writes down what the registers hold in the end.
+    /// Records the final state of the registers.
     async fn inspect(&self, recorder: &Recorder) -> Result<(), String> {
         let asked = async { ResourceClient::connect(&self.socket).await?.request(&Request::Inspect).await };
         match asked.await.map_err(|error| error.to_string())? {
@@ -355,7 +357,7 @@ impl ResourceProcess {
                 }
                 Ok(())
             }
-            other => Err(format!("{other:?} is no answer to the judge")),
+            other => Err(format!("unexpected reply to the final read: {other:?}")),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is run by name: one fault, two, all of them; under load; for long.
+//! The named scenarios and their options.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -11,16 +11,16 @@ use crate::run::{Options, Workload};
 use crate::service::ServiceKind;
 use crate::worker::Recipe;
 
-/// A way of running.
+/// A kind of run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scenario {
-    /// A few processes, which are paused all the time, and the faults that are asked for.
+    /// A few repeatedly paused processes, plus the selected faults.
     Faults,
-    /// 3 processes with 64 tasks each and 200 names, while the servers are restarted one after the other.
+    /// Three processes with 64 tasks each and 200 names, during rolling restarts.
     Load,
     /// All faults, while memory, watches and keys are counted.
     Endurance,
-    /// Something happens to one member of a cluster at a time, and no lock may be lost.
+    /// Faults of one cluster member at a time. No lock may be lost.
     Member,
 }
 
@@ -33,33 +33,33 @@ impl FromStr for Scenario {
             "load" => Ok(Scenario::Load),
             "endurance" => Ok(Scenario::Endurance),
             "member" => Ok(Scenario::Member),
-            _ => Err(format!("{text:?} is no scenario; there are faults, load, endurance and member")),
+            _ => Err(format!("unknown scenario {text:?}; expected faults, load, endurance or member")),
         }
     }
 }
 
-/// What all runs of a command line have in common.
+/// The options shared by all runs of a command line.
 #[derive(Debug, Clone)]
 pub struct CommonOptions {
-    /// How long one run takes.
+    /// The duration of a run.
     pub time: Duration,
     /// The recipes under test.
     pub recipes: Vec<Recipe>,
-    /// Whether the resource has its fence.
+    /// `true` if the resource checks fencing tokens.
     pub fenced: bool,
-    /// Whether the workers leave something behind of every round.
+    /// `true` if the workers leak on purpose in every round.
     pub leaks: bool,
-    /// Where the directories of the runs are.
+    /// The parent of the runs' directories.
     pub dir: PathBuf,
-    /// Where the worker and the resource are.
+    /// The directory of the worker and resource programs.
     pub programs: PathBuf,
 }
 
 impl CommonOptions {
-    /// The options of one run. `fault` is a name, several with `+` between them, or `all`.
+    /// Returns the options of a run. `fault` is a name, several names joined by `+`, or `all`.
     ///
     /// # Errors
-    /// If there is no such fault of this service.
+    /// Fails if the service has no such fault or scenario.
     pub fn options(
         &self,
         service: ServiceKind,
@@ -86,7 +86,9 @@ impl CommonOptions {
                     no_min_expiries,
                 ),
                 Scenario::Member if service == ServiceKind::Redis => {
-                    return Err("one Redis server is no member of a cluster".to_owned());
+                    return Err(
+                        "the member scenario needs a cluster, but Redis runs as a single server".to_owned()
+                    );
                 }
                 Scenario::Member => {
                     let faults = vec![registry::member_faults()];
@@ -117,15 +119,15 @@ impl CommonOptions {
     }
 }
 
-/// How many sessions have to expire for a run to tell something: twenty, and of one that is disturbed for too short a time for that its share. Each waits
-/// for the service, which takes as long as a change of leaders adds.
+/// Returns the required number of expiries: 20, or proportionally fewer in a short run. Each expiry
+/// waits for the service, and leader changes add to the wait.
 fn min_expiries(disturbed_for: Duration) -> usize {
     const ENOUGH: u64 = 20;
     const TIME: u64 = 150;
     usize::try_from((disturbed_for.as_secs() * ENOUGH / TIME).min(ENOUGH)).unwrap_or(0)
 }
 
-/// A thousand in an hour.
+/// Requires 1,000 expiries per hour.
 fn min_expiries_for_endurance(disturbed_for: Duration) -> usize {
     usize::try_from(disturbed_for.as_secs() * 1000 / 3600).unwrap_or(0)
 }
@@ -163,7 +165,8 @@ fn endurance() -> Workload {
     Workload { longest_pause: Duration::from_secs(3), monitor_leaks: true, ..Workload::default() }
 }
 
-/// The strands of faults that a name stands for: `all` for two with everything, names with `+` between them for one each.
+/// Returns the fault loops for `name`. `all` means two loops with every fault. Names joined by `+`
+/// get a loop each.
 fn fault_loops(service: ServiceKind, name: &str) -> Result<Vec<Vec<FaultFactory>>, String> {
     if name == "all" {
         return Ok(vec![registry::for_service(service).collect(); 2]);
@@ -172,7 +175,7 @@ fn fault_loops(service: ServiceKind, name: &str) -> Result<Vec<Vec<FaultFactory>
         let make = registry::by_name(name)?;
         match make().services().contains(&service) {
             true => Ok(vec![make]),
-            false => Err(format!("{name} cannot be done to {}", service.name())),
+            false => Err(format!("the fault {name} does not support {}", service.name())),
         }
     };
     name.split('+').map(strand).collect()

@@ -1,14 +1,14 @@
-//! Chance that a seed repeats.
+//! Repeatable random numbers.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Random numbers of one actor of a run. What the actor asks for follows from the seed of the run and its own name alone.
+/// The random number generator of an actor, determined by the run's seed and the actor's name.
 #[derive(Debug)]
 pub struct SeededRng(fastrand::Rng);
 
 impl SeededRng {
-    /// Those of an actor.
+    /// Creates the generator of `actor`.
     pub fn for_actor(seed: u64, actor: &str) -> Self {
         // FNV-1a: the same on every machine and with every compiler.
         let name = actor.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -17,27 +17,27 @@ impl SeededRng {
         Self(fastrand::Rng::with_seed(name ^ seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
     }
 
-    /// A number below `end`, which is not 0.
+    /// Returns a number below `end`, which must not be 0.
     pub fn below(&mut self, end: usize) -> usize {
         self.0.usize(..end)
     }
 
-    /// Any number that a JSON number holds everywhere.
+    /// Returns a number that every JSON parser represents exactly.
     pub fn number(&mut self) -> u64 {
         self.0.u64(..1 << 53)
     }
 
-    /// Whether it is one of so many percent.
+    /// Returns `true` with a probability of `percent` percent.
     pub fn percent(&mut self, percent: u32) -> bool {
         self.0.u32(..100) < percent
     }
 
-    /// So many milliseconds.
+    /// Returns a duration within `range`, in milliseconds.
     pub fn millis(&mut self, range: RangeInclusive<u64>) -> Duration {
         Duration::from_millis(self.0.u64(range))
     }
 
-    /// One of them; there is one.
+    /// Returns an element of `from`, which must not be empty.
     pub fn one_of<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         &from[self.below(from.len())]
     }

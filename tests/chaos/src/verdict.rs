@@ -1,4 +1,4 @@
-//! What the history checker says of a run, and what else has to be so.
+//! The verdict on a run: the history checker's report, plus further checks.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -17,72 +17,74 @@ use crate::run::{Options, STALLED};
 use crate::scenario::Scenario;
 use crate::service::ServiceKind;
 
-/// How long it may take a process to hear of a loss: the longest timer of the library is one second, and the machine is busy.
+/// The time allowed to detect a loss: the library's longest timer (one second), plus a margin for a
+/// busy machine.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// How much later than it happened the event log may see something, on a busy machine.
+/// The maximum delay of the event log on a busy machine.
 const EVENT_LOG_LAG: Duration = Duration::from_millis(1500);
 
-/// By when etcd has a free lock granted, if it can serve.
+/// The time allowed to grant a free lock while etcd is available.
 const ETCD_MAX_GRANT_DELAY: Duration = Duration::from_secs(2);
 
-/// In so much disturbed time somebody is stopped who holds, and goes on after another has held: some five of ten who are stopped do.
+/// A fault phase of this length should resume a paused holder after its successor's grant. About
+/// half of all pauses do so.
 const MIN_TIME_FOR_STALE_ACCESS: Duration = Duration::from_secs(75);
 
-/// With fewer faults a run has tested nothing: one for each 15 seconds of disturbance, and five for a long run.
+/// Returns the required number of faults: one per 15 seconds of the fault phase, up to five.
 fn min_faults(disturbed_for: Duration) -> usize {
     usize::try_from(disturbed_for.as_secs() / 15).map_or(5, |faults| faults.clamp(1, 5))
 }
 
-/// What a run left, besides the histories.
+/// The results of a run, apart from the histories.
 #[derive(Debug)]
 pub struct Evidence {
-    /// What went wrong with processes.
+    /// Problems with processes.
     pub problems: Vec<String>,
-    /// The sessions that the service has ended, and when.
+    /// The expired sessions with their expiry times.
     pub expired: HashMap<String, u64>,
-    /// How long there were faults.
+    /// The duration of the fault phase.
     pub disturbed_for: Duration,
-    /// What the faults break by design.
+    /// The guarantees that the faults weaken by design.
     pub exemptions: Exemptions,
-    /// Where the resource wrote down what it decided.
+    /// The path of the resource's log.
     pub resource_log: PathBuf,
-    /// What was counted of what may not grow.
+    /// The leak monitor's summary.
     pub leak_summary: String,
-    /// How long it took.
+    /// The run's duration.
     pub took: Duration,
 }
 
-/// What is said of a run.
+/// The verdict on a run.
 #[derive(Debug)]
 pub struct Verdict {
-    /// Of which run.
+    /// The run's service, name and seed.
     pub title: String,
-    /// What the checker says.
+    /// The history checker's report.
     pub report: Report,
-    /// The sessions that expired.
+    /// The number of expired sessions.
     pub expiries: usize,
-    /// What is wrong beyond the history: processes, expiries that were not, accounts that differ.
+    /// Further problems, such as failed processes, too few expiries or mismatching logs.
     pub problems: Vec<String>,
-    /// What else was measured, for a reader.
+    /// Further measurements, as text.
     pub seen: String,
-    /// How long it took.
+    /// The run's duration.
     pub took: Duration,
-    /// Where everything is.
+    /// The output directory.
     pub dir: PathBuf,
-    /// What repeats it.
+    /// The command that repeats the run.
     pub command: String,
 }
 
 impl Verdict {
-    /// Whether nothing is wrong.
+    /// Returns `true` if the run has no violation and no problem.
     pub fn is_sound(&self) -> bool {
         self.report.is_sound() && self.problems.is_empty()
     }
 }
 
 impl Verdict {
-    /// The run in one line.
+    /// Returns a single-line summary.
     pub fn line(&self) -> String {
         let report = &self.report;
         let faults: Vec<usize> = injected_faults(report).map(|(_, count)| count).collect();
@@ -126,19 +128,19 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// How long anybody may wait once nothing is disturbed: until the sessions of the dead have ended, if there are any, those who wait have a session again,
-/// and the tenures of all who are ahead are over.
+/// Returns the longest allowed wait while no fault is active. The bound covers the expiry of dead
+/// workers' sessions, new sessions for the waiters, and the holds of all predecessors.
 pub fn progress_bound(options: &Options, exemptions: &Exemptions) -> Duration {
     let workload = &options.workload;
     let tasks = u32::try_from(workload.processes * workload.sessions * workload.tasks).unwrap_or(u32::MAX);
     let names = u32::try_from(workload.names * options.recipes.len()).unwrap_or(1).max(1);
-    // A tenure has at most two rests and four requests.
+    // A hold has at most two sleeps and four requests.
     let tenures = (workload.longest_rest * 2 + Duration::from_millis(100)) * (tasks / names + 1);
     let ended = if workload.steady { Duration::ZERO } else { options.ttl * 3 };
     ended + Duration::from_secs(5) + tenures + exemptions.recovery
 }
 
-/// Judges a run by what it left.
+/// Checks a run's histories and evidence.
 ///
 /// # Errors
 /// If a history cannot be read.
@@ -158,7 +160,7 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
     let expiries = expiries(&evidence.expired, &events);
     let min_expiries = (options.min_expiries)(evidence.disturbed_for);
     if expiries < min_expiries {
-        problems.push(format!("{expiries} sessions have expired, and the run is about {min_expiries}"));
+        problems.push(format!("{expiries} sessions expired, but the run requires {min_expiries}"));
     }
     let mut seen = evidence.leak_summary;
     if options.scenario == Scenario::Member {
@@ -190,7 +192,7 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
     let report = checker.check(&history);
     let faults: usize = injected_faults(&report).map(|(_, count)| count).sum();
     if faults < min_faults(evidence.disturbed_for) {
-        problems.push(format!("{faults} faults are too few to tell anything"));
+        problems.push(format!("{faults} faults are too few for a meaningful run"));
     }
     let verdict = Verdict {
         title: format!("{} {} seed {}", options.service.name(), options.name, options.seed),
@@ -206,13 +208,13 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
     Ok(verdict)
 }
 
-/// The faults that were made, by kind.
+/// Counts the injected faults by kind.
 fn injected_faults(report: &Report) -> impl Iterator<Item = (&str, usize)> {
     let faults = report.faults.iter().map(|(kind, count)| (kind.as_str(), *count));
     faults.filter(|(kind, _)| ![STALLED, DIVERGED, OUTAGE].contains(kind))
 }
 
-/// What repeats a run.
+/// Returns the command that repeats a run.
 fn command(options: &Options) -> String {
     let what = if options.scenario == Scenario::Faults { "fault" } else { "scenario" };
     let mut command = format!(
@@ -228,7 +230,8 @@ fn command(options: &Options) -> String {
     command
 }
 
-/// How many of these sessions have expired: not those that their owners had closed before. One that was lost first, as in an outage, was closed in vain.
+/// Counts the expired sessions, except sessions that their owners closed first. A close after a
+/// loss, as in an outage, has no effect and is ignored.
 fn expiries(expired: &HashMap<String, u64>, events: &[Event]) -> usize {
     let mut over: HashMap<&str, (u64, &str)> = HashMap::new();
     for event in events {

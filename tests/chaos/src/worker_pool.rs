@@ -1,9 +1,10 @@
-//! The worker processes of a run, each with its ways to the servers.
+//! The worker processes of a run, each with its proxies.
 //!
 //! # Implementation
 //!
-//! A task owns each process: it reads what that says and does to it what it is asked for, one thing after the other. Nobody else disturbs a
-//! process while a fault has it [reserved](WorkerPool::reserve).
+//! 1. A supervisor task owns each process, reads its output and executes commands in sequence.
+//! 2. While a fault has [reserved](WorkerPool::reserve) a process, no second fault pauses or kills
+//!    the process.
 
 use std::cmp::Reverse;
 use std::path::PathBuf;
@@ -20,7 +21,7 @@ use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 use crate::seeded_rng::SeededRng;
 use crate::worker::WorkerPlan;
 
-/// How long a worker may take to let go of everything and say so.
+/// The time for a worker to release everything and print `done`.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// All worker processes.
@@ -29,22 +30,22 @@ pub struct WorkerPool {
     workers: Vec<WorkerHandle>,
 }
 
-/// One worker process, over all of its lives.
+/// A handle to a worker process, valid across restarts.
 #[derive(Debug)]
 pub struct WorkerHandle {
-    /// Its ways to the servers.
+    /// The worker's proxies, one per server.
     pub proxies: Vec<Proxy>,
     commands: mpsc::UnboundedSender<WorkerCommand>,
     status: Arc<WorkerStatus>,
     reserved: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// What is known of a process without asking it.
+/// The last known state of a process.
 #[derive(Debug, Default)]
 struct WorkerStatus {
     sessions: Mutex<Vec<String>>,
     rounds: AtomicU64,
-    /// Of the lives before this one.
+    /// The rounds before the last restart.
     earlier_rounds: AtomicU64,
     lives: AtomicUsize,
     pid: AtomicU64,
@@ -60,17 +61,17 @@ enum WorkerCommand {
     Stop(oneshot::Sender<()>),
 }
 
-/// A process that is one fault's alone.
+/// A worker reserved for a single fault.
 #[derive(Debug)]
 pub struct ReservedWorker {
-    /// Its number.
+    /// The worker's index.
     pub worker: usize,
     _guard: OwnedMutexGuard<()>,
 }
 
 impl WorkerPool {
-    /// Starts a process for each plan, with proxies for the servers at `upstreams`. A plan names a process and its history; the endpoints are put
-    /// in here.
+    /// Starts a process for each plan, with proxies to `upstreams`. Sets each plan's endpoints to
+    /// its proxies.
     pub async fn start(
         program: PathBuf,
         plans: Vec<WorkerPlan>,
@@ -105,17 +106,17 @@ impl WorkerPool {
         pool
     }
 
-    /// The processes.
+    /// Returns the workers.
     pub fn workers(&self) -> &[WorkerHandle] {
         &self.workers
     }
 
-    /// One that no fault has, for one fault alone.
+    /// Reserves a random unreserved worker.
     pub fn reserve(&self, rng: &mut SeededRng) -> Option<ReservedWorker> {
         self.reserve_by(rng, |_| 0)
     }
 
-    /// The one that no fault has of which this is the most; of equal ones any.
+    /// Reserves the unreserved worker with the highest value of `most`. Breaks ties randomly.
     pub fn reserve_by(
         &self,
         rng: &mut SeededRng,
@@ -136,22 +137,22 @@ impl WorkerPool {
         self.send_command(member, WorkerCommand::Pause).await;
     }
 
-    /// Lets it go on.
+    /// Resumes a paused process.
     pub async fn resume(&self, member: usize) {
         self.send_command(member, WorkerCommand::Resume).await;
     }
 
-    /// Kills it with SIGKILL.
+    /// Kills a process with SIGKILL.
     pub async fn kill(&self, member: usize) {
         self.send_command(member, WorkerCommand::Kill).await;
     }
 
-    /// Gives it another life.
+    /// Restarts a killed process.
     pub async fn restart(&self, member: usize) {
         self.send_command(member, WorkerCommand::Restart).await;
     }
 
-    /// Has all of them let go of everything and shut down.
+    /// Makes all workers release everything and shut down.
     pub async fn stop(&self) {
         let mut stopped = Vec::new();
         for member in &self.workers {
@@ -167,28 +168,28 @@ impl WorkerPool {
     async fn send_command(&self, member: usize, command: impl FnOnce(oneshot::Sender<()>) -> WorkerCommand) {
         let (done, obeyed) = oneshot::channel();
         let _ = self.workers[member].commands.send(command(done));
-        // A task that has ended has said why.
+        // If the supervisor has ended, it has already reported the reason.
         let _ = obeyed.await;
     }
 
-    /// What went wrong with processes, apart from what was done to them.
+    /// Returns the workers' problems, excluding injected faults.
     pub fn problems(&self) -> Vec<String> {
         self.workers.iter().flat_map(|member| member.status.problems.lock().clone()).collect()
     }
 
-    /// The rounds that all tasks have ended.
+    /// Returns the number of rounds completed by all tasks.
     pub fn rounds(&self) -> u64 {
         self.workers.iter().map(WorkerHandle::rounds).sum()
     }
 }
 
 impl WorkerHandle {
-    /// The sessions that this life has opened.
+    /// Returns the sessions opened since the last restart.
     pub fn sessions(&self) -> Vec<String> {
         self.status.sessions.lock().clone()
     }
 
-    /// The process id of this life.
+    /// Returns the current process ID.
     pub fn pid(&self) -> u32 {
         u32::try_from(self.status.pid.load(Ordering::Relaxed)).unwrap_or_default()
     }
@@ -198,7 +199,7 @@ impl WorkerHandle {
     }
 }
 
-/// Owns one process.
+/// The task that owns a process.
 struct Supervisor {
     program: PathBuf,
     plan: WorkerPlan,
@@ -230,7 +231,7 @@ impl Supervisor {
         let done = match command {
             WorkerCommand::Pause(done) => {
                 if let Some(worker) = &self.worker {
-                    // Before it stops: from now on it may not act.
+                    // Record first, so the recorded pause covers the real pause.
                     self.recorder.record(EventKind::Paused { whom: self.name() });
                     worker.pause();
                     self.is_paused = true;
@@ -292,11 +293,11 @@ impl Supervisor {
         self.worker = Some(worker);
     }
 
-    /// Records the end of a process that was not killed, and has not said that it is done.
+    /// Records an unexpected exit: without a kill and before `done`.
     async fn record_exit(&mut self) {
         if let Some(mut worker) = self.worker.take() {
             let status = worker.wait().await;
-            self.status.problems.lock().push(format!("{} ended by itself, with {status}", self.name()));
+            self.status.problems.lock().push(format!("{} exited unexpectedly with {status}", self.name()));
         }
         self.stopping = None;
     }
@@ -311,12 +312,17 @@ impl Supervisor {
                     let _ = stopping.send(());
                 }
             }
-            _ => self.status.problems.lock().push(format!("{} says {line:?}", self.name())),
+            _ => self
+                .status
+                .problems
+                .lock()
+                .push(format!("{} printed the unexpected line {line:?}", self.name())),
         }
     }
 }
 
-/// The next line of a worker. One that lets go of everything has a while for it, though it says that it is alive all the time.
+/// Returns the worker's next line. Heartbeats continue during a shutdown, so the shutdown has a
+/// separate timeout.
 async fn next_output_line(worker: &mut Option<Worker>) -> Option<String> {
     match worker {
         Some(worker) => worker.line().await,
@@ -327,7 +333,7 @@ async fn next_output_line(worker: &mut Option<Worker>) -> Option<String> {
 /// Waits for the worker pool to stop.
 ///
 /// # Errors
-/// If it does not within a minute.
+/// Fails after a minute.
 pub async fn wait_until_stopped(pool: &WorkerPool) -> Result<(), String> {
     let stop = tokio::time::timeout(SHUTDOWN_TIMEOUT, pool.stop());
     stop.await.map_err(|_| format!("the workers have not shut down within {SHUTDOWN_TIMEOUT:?}"))

@@ -1,5 +1,5 @@
-//! The harness says no: without its fence the resource takes what is stale, and the checker has to notice; of workers that leave something behind, the
-//! leak monitor has to.
+//! Tests that the harness can fail: the checker must detect a missing fence, and the leak monitor
+//! must detect leaking workers.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use leasehold_chaos::service::ServiceKind;
 use leasehold_chaos::worker::Recipe;
 use leasehold_history::{ViolationKind, parse_lines};
 
-/// Long enough for some ten pauses, each with holders that never look whether they hold.
+/// Long enough for about ten pauses, each with holders that never check `is_held`.
 const TIME: Duration = Duration::from_secs(75);
 
 fn common(fenced: bool) -> CommonOptions {
@@ -34,21 +34,21 @@ async fn without_a_fence_pauses_break_the_resource() {
     let broken: Vec<ViolationKind> = broken
         .filter(|kind| matches!(kind, ViolationKind::TokenRegressed | ViolationKind::LostUpdate))
         .collect();
-    assert!(!broken.is_empty(), "nobody noticed that there is no fence\n{verdict}");
+    assert!(!broken.is_empty(), "the missing fence was not detected\n{verdict}");
     assert!(!verdict.is_sound() && verdict.report.stale_rejections == 0, "{verdict}");
     let said = verdict.to_string();
     assert!(
         said.contains("ci/chaos.sh --service etcd --fault pause --seed 7"),
-        "it tells how to repeat it: {said}"
+        "the verdict shows the command to repeat the run: {said}"
     );
     let history = std::fs::read_to_string(options.dir.join("w0.jsonl")).unwrap();
-    assert!(!parse_lines("w0", &history).unwrap().is_empty(), "the histories are left");
+    assert!(!parse_lines("w0", &history).unwrap().is_empty(), "the histories are kept");
     let page = std::fs::read_to_string(options.dir.join("page.html")).unwrap();
     assert!(page.contains("<svg") && page.contains("paused"), "the page has a timeline");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes minutes, and is run by night, with the runs that it is the control of"]
+#[ignore = "takes minutes; runs nightly as the control for the endurance runs"]
 async fn leaks_of_workers_are_detected() {
     // A sample is taken every ten seconds, and there have to be some in each quarter.
     let common = CommonOptions { leaks: true, time: TIME * 2, ..common(true) };

@@ -16,10 +16,9 @@ const USAGE: &str = "usage: leasehold-chaos [--service etcd|zookeeper|redis] [--
                        [--scenario faults|load|endurance|member] [--each] [--recipe mutex|rw-lock|semaphore|election]
                        [--no-fence] [--leak] [--dir DIRECTORY] [--list]";
 
-/// How many random pairs `--each` runs on each service.
+/// The number of random fault pairs that `--each` runs per service.
 const PAIRS: usize = 5;
 
-/// What the command line says.
 struct Arguments {
     service: Option<ServiceKind>,
     scenario: Scenario,
@@ -91,7 +90,7 @@ async fn main() -> ExitCode {
     run_all(&runs).await
 }
 
-/// Runs them one after the other; prints each, and all once more at the end.
+/// Executes the runs in sequence. Prints each verdict, then a summary.
 async fn run_all(runs: &[Options]) -> ExitCode {
     let (mut lines, mut sound) = (Vec::new(), true);
     for options in runs {
@@ -125,11 +124,11 @@ fn list() {
     }
 }
 
-/// The runs that a command line asks for.
+/// Returns the runs selected by the command line.
 fn runs(line: Arguments) -> Result<Vec<Options>, String> {
     let programs = std::env::current_exe().map_err(|error| error.to_string())?;
     let services = line.service.map_or(ServiceKind::ALL.to_vec(), |service| vec![service]);
-    // In a selection the time is that of all services together.
+    // Without `--each`, the services share the given time.
     let (minutes, shared) = match (line.minutes, line.each) {
         (minutes, true) => (minutes.unwrap_or(2.0), 1.0),
         (minutes, false) => (minutes.unwrap_or(10.0), services.len() as f64),
@@ -140,7 +139,7 @@ fn runs(line: Arguments) -> Result<Vec<Options>, String> {
         fenced: line.fenced,
         leaks: line.leaks,
         dir: line.dir,
-        programs: programs.parent().ok_or("this program is nowhere")?.to_owned(),
+        programs: programs.parent().ok_or("the executable has no parent directory")?.to_owned(),
     };
     let seed = line.seed.unwrap_or_else(|| fastrand::u64(..100_000));
     let mut runs = Vec::new();
@@ -157,7 +156,7 @@ fn runs(line: Arguments) -> Result<Vec<Options>, String> {
     Ok(runs)
 }
 
-/// Every fault of a service, and some pairs of different ones.
+/// Returns every fault of a service, and some random pairs.
 fn faults_and_pairs(service: ServiceKind, seed: u64) -> Vec<String> {
     let names: Vec<&str> = registry::for_service(service).map(|make| make().name()).collect();
     let mut rng = SeededRng::for_actor(seed, service.name());

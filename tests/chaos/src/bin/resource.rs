@@ -1,4 +1,5 @@
-//! The fenced resource: `leasehold-chaos-resource SOCKET LOG [--no-fence]`. It prints `serves`, and ends with its standard input.
+//! The fenced resource: `leasehold-chaos-resource SOCKET LOG [--no-fence]`. Prints `serves` when
+//! ready, and exits when standard input closes.
 
 use std::error::Error;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! A worker process: `leasehold-chaos-worker PLAN`, the plan as JSON. See [`leasehold_chaos::worker`].
+//! A worker process: `leasehold-chaos-worker PLAN`, with the plan as JSON. See
+//! [`leasehold_chaos::worker`].
 
 use std::error::Error;
 

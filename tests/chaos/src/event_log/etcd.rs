@@ -1,12 +1,12 @@
-//! The event log of etcd: a watch of the namespace at each server, from the first revision on.
+//! The event log of etcd: a watch of the namespace on each member, from the first revision.
 //!
 //! # Implementation
 //!
-//! Each server delivers all changes in the order of their revisions, some earlier than others, and none while it is dead or stopped. What the first of
-//! them delivers is written down; the others' word on revisions that were seen is passed over. A change that comes with an earlier one of
-//! its revision is in the same answer, since nobody asked for fragments.
-//!
-//! When a lease ends, all its keys go in one revision, among them the one by which its session is known.
+//! 1. Each running member delivers all changes in revision order, at its own pace.
+//! 2. Only the first delivery of a revision is recorded.
+//! 3. All changes of a revision arrive in the same response, because the watch does not request
+//!    fragments.
+//! 4. When a lease ends, a single revision deletes all its keys, including the session key.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use tokio::time::sleep;
 use super::{EventLog, ObservedEntry};
 use crate::service::etcd_connect as connect;
 
-/// Between two attempts to reach a server that is down.
+/// The delay between attempts to reach a member.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts to read.
+/// Starts a reader for each member.
 pub(crate) fn start(endpoints: Vec<String>, event_log: &EventLog) {
     let seen = Arc::new(Mutex::new(RecordedChanges::default()));
     for endpoint in endpoints {
@@ -32,12 +32,12 @@ pub(crate) fn start(endpoints: Vec<String>, event_log: &EventLog) {
     }
 }
 
-/// What any reader has written down.
+/// The changes recorded by all readers.
 #[derive(Default)]
 struct RecordedChanges {
     /// The newest revision.
     newest: i64,
-    /// By key: the attempts whose entries are there.
+    /// The attempt of each existing entry, by key.
     entries: HashMap<String, String>,
 }
 
@@ -45,14 +45,14 @@ struct Reader {
     endpoint: String,
     event_log: EventLog,
     seen: Arc<Mutex<RecordedChanges>>,
-    /// The first revision that this one has not seen.
+    /// The first revision not yet seen by this reader.
     next: i64,
 }
 
 impl Reader {
     async fn run(mut self) {
         loop {
-            // A server that is down is asked again, from where it ended.
+            // After a failure, resume the watch at `next`.
             let _ = self.watch().await;
             sleep(RECONNECT_INTERVAL).await;
         }
@@ -85,7 +85,7 @@ impl Reader {
         }
     }
 
-    /// What one transaction, or the end of one lease, did.
+    /// Records the changes of a transaction or of a lease's end.
     fn changed(&self, change: &[Event], entries: &mut HashMap<String, String>) {
         let sessions = format!("{}/!sessions/", self.event_log.namespace());
         for event in change {
@@ -101,7 +101,7 @@ impl Reader {
             let Some((lock, _slot)) = key.rsplit_once('/') else { continue };
             if event.event_type() == EventType::Delete {
                 if let Some(entry) = entries.remove(key) {
-                    // Unless it went with its session.
+                    // No effect if the session's end already removed the entry.
                     self.event_log.removed(lock, &entry);
                 }
                 continue;
@@ -126,7 +126,7 @@ impl Reader {
     }
 }
 
-/// The attempt and the mode of an entry, by the first line of its value.
+/// Parses the attempt and mode from the first line of an entry's value.
 fn header(value: &[u8]) -> Option<(&str, Mode)> {
     let line = std::str::from_utf8(value.split(|byte| *byte == b'\n').next()?).ok()?;
     let (attempt, mode) = line.split_once(' ')?;

@@ -1,4 +1,4 @@
-//! The service's own word: what it does to queues and sessions, told by itself and not by its clients.
+//! Changes to queues and sessions, read from the service itself instead of its clients.
 
 pub(crate) mod etcd;
 pub(crate) mod redis;
@@ -14,7 +14,7 @@ use leasehold_history::{EventKind, Recorder, RemovalCause};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// What the event log has seen and writes down; cheap to clone.
+/// A recorder of the service's changes. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct EventLog {
     namespace: Arc<str>,
@@ -34,37 +34,37 @@ struct Shared {
 struct ObservedState {
     /// By queue and entry.
     entries: BTreeMap<(String, String), ObservedEntry>,
-    /// When each session expired.
+    /// The expiry time of each session.
     expired: HashMap<String, u64>,
-    /// The sessions that are over, for whatever reason.
+    /// Sessions that ended for any reason.
     ended_sessions: HashSet<String>,
-    /// What somebody other than the owner is about to remove: sessions, and entries by name and key. Alone neither tells them apart:
-    /// an entry may go on under another key, and a key may be that of many entries, or of one after the other.
+    /// The sessions and entries that a fault is about to remove. An entry needs both name and key
+    /// for identification: its key can change, and entries can share or reuse a key.
     forced_sessions: HashSet<String>,
     forced_entries: HashSet<(String, String)>,
 }
 
-/// An entry that is there.
+/// An entry that exists at the service.
 #[derive(Debug, Clone)]
 pub struct ObservedEntry {
     /// The queue.
     pub lock: String,
-    /// Whose entry.
+    /// The entry's name in the history.
     pub entry: String,
-    /// What the service calls it.
+    /// The entry's key at the service.
     pub key: String,
-    /// The session that it is tied to.
+    /// The owning session.
     pub session: String,
     /// The order in its fencing token.
     pub order: u64,
-    /// Its place in the queue.
+    /// The position in the queue.
     pub position: u64,
-    /// What it asks for.
+    /// The requested mode.
     pub mode: Mode,
 }
 
 impl EventLog {
-    /// One that has seen nothing.
+    /// Creates an empty event log.
     pub fn new(namespace: &str, recorder: Recorder) -> Self {
         let shared =
             Shared { seen: Mutex::default(), ended: watch::Sender::new(0), readers: Mutex::default() };
@@ -75,12 +75,12 @@ impl EventLog {
         &self.namespace
     }
 
-    /// Takes charge of a task that reads; it ends with the event log.
+    /// Registers a reader task for `close` to abort.
     pub(crate) fn reader(&self, task: JoinHandle<()>) {
         self.shared.readers.lock().push(task);
     }
 
-    /// Ends the reading.
+    /// Stops all readers.
     pub fn close(&self) {
         let mut readers = self.shared.readers.lock();
         readers.drain(..).for_each(|reader| reader.abort());
@@ -100,7 +100,7 @@ impl EventLog {
         }
     }
 
-    /// An entry goes on under another name of the service's, and in another mode.
+    /// Records an entry's new key and mode.
     pub(crate) fn replaced(&self, lock: &str, entry: &str, key: &str, mode: Mode) {
         if let Some(known) = self.shared.seen.lock().entries.get_mut(&(lock.to_owned(), entry.to_owned())) {
             known.key = key.to_owned();
@@ -108,7 +108,7 @@ impl EventLog {
         self.changed(lock, entry, mode);
     }
 
-    /// An entry is gone while its session goes on.
+    /// Records the removal of an entry from a live session.
     pub(crate) fn removed(&self, lock: &str, entry: &str) {
         let mut seen = self.shared.seen.lock();
         let Some(known) = seen.entries.remove(&(lock.to_owned(), entry.to_owned())) else { return };
@@ -117,7 +117,8 @@ impl EventLog {
         self.recorder.record(EventKind::EntryRemoved { lock: lock.into(), entry: entry.into(), why });
     }
 
-    /// A session is over, and so are its entries. `by_owner` where the service tells that its owner closed it.
+    /// Records the end of a session and its entries. `by_owner` is `true` if the service reports
+    /// that the owner closed the session.
     pub(crate) fn session_ended(&self, session: &str, by_owner: bool) {
         let mut seen = self.shared.seen.lock();
         let why = match (seen.forced_sessions.contains(session), by_owner) {
@@ -141,22 +142,22 @@ impl EventLog {
         self.shared.ended.send_modify(|ended| *ended += 1);
     }
 
-    /// What happens to this session next is somebody else's doing.
+    /// Marks the coming end of this session as forced.
     pub fn force_session(&self, session: &str) {
         self.shared.seen.lock().forced_sessions.insert(session.to_owned());
     }
 
-    /// What happens to this entry next is somebody else's doing.
+    /// Marks the coming removal of this entry as forced.
     pub fn force_entry(&self, entry: &ObservedEntry) {
         self.shared.seen.lock().forced_entries.insert((entry.entry.clone(), entry.key.clone()));
     }
 
-    /// The entries that are there now.
+    /// Returns the existing entries.
     pub fn entries(&self) -> Vec<ObservedEntry> {
         self.shared.seen.lock().entries.values().cloned().collect()
     }
 
-    /// The session of the first in each queue that hands out a hold of its own: those who hold now, as a rule.
+    /// Returns the session of each queue's first entry, usually the holder. Skips semaphores.
     pub fn first_sessions(&self) -> Vec<String> {
         let seen = self.shared.seen.lock();
         let mut firsts: BTreeMap<&str, &ObservedEntry> = BTreeMap::new();
@@ -169,7 +170,7 @@ impl EventLog {
         firsts.into_values().map(|entry| entry.session.clone()).collect()
     }
 
-    /// Returns once these sessions are over, or that time is.
+    /// Waits until these sessions have ended, or for `at_most`.
     pub async fn wait_for_sessions_to_end(&self, sessions: &[String], at_most: Duration) {
         let mut ended = self.shared.ended.subscribe();
         let all = ended.wait_for(|_| {
@@ -179,12 +180,13 @@ impl EventLog {
         let _ = tokio::time::timeout(at_most, all).await;
     }
 
-    /// Whether a session is over.
+    /// Returns `true` if the session has ended.
     pub fn has_session_ended(&self, session: &str) -> bool {
         self.shared.seen.lock().ended_sessions.contains(session)
     }
 
-    /// The sessions that the service has ended by itself, and when. Some of them were closed by their owners, where the service does not tell.
+    /// Returns the expired sessions with their expiry times. Includes closed sessions if the
+    /// service does not distinguish them.
     pub fn expired(&self) -> HashMap<String, u64> {
         self.shared.seen.lock().expired.clone()
     }
@@ -194,7 +196,7 @@ impl EventLog {
 mod tests {
     use super::*;
 
-    /// As the entries of a namespace of Redis have.
+    /// On Redis, all entries of a namespace share a key.
     #[test]
     fn forced_removal_is_tracked_per_entry_not_per_key() {
         let recorder = Recorder::in_memory("tap", leasehold_core::Clock::system());

@@ -1,10 +1,11 @@
-//! The event log of Redis: its append-only file, which has what scripts did, command by command, and what expired.
+//! The event log of Redis: the append-only file, with every write of a script and every expiry.
 //!
 //! # Implementation
 //!
-//! What lies between `MULTI` and `EXEC` is one transaction; one that has no end yet may be cut off when the server starts again, so it is read the
-//! next time. A session is over when its key is gone. Its entries are
-//! removed later, by whoever comes across them; they hold nothing by then.
+//! 1. The commands between `MULTI` and `EXEC` form a transaction. An incomplete transaction waits
+//!    for the next read, because a server restart may truncate it.
+//! 2. A session ends when its key is deleted. Its entries then hold nothing, and the next script to
+//!    find them removes them.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -17,19 +18,19 @@ use tokio::time::sleep;
 
 use super::{EventLog, ObservedEntry};
 
-/// Between two looks at the file.
+/// The delay between reads of the file.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How much is read at once.
+/// Bytes per read.
 const CHUNK: usize = 1 << 20;
 
-/// Starts to read below the server's data directory.
+/// Starts reading the file under the server's data directory.
 pub(crate) fn start(data: PathBuf, event_log: &EventLog) {
     let mut reader = Reader { event_log: event_log.clone(), offset: 0, queues: HashMap::new() };
     event_log.reader(tokio::spawn(async move {
         loop {
             if let Some(file) = log(&data) {
-                // A file that cannot be read now is read later; the judge misses what is never read.
+                // Retry a failed read later. The checker detects events that stay missing.
                 let _ = reader.read_more(&file);
             }
             sleep(POLL_INTERVAL).await;
@@ -37,7 +38,7 @@ pub(crate) fn start(data: PathBuf, event_log: &EventLog) {
     }));
 }
 
-/// The file that commands are appended to: there is one as long as nothing is rewritten.
+/// Returns the incremental append-only file, which is unique while rewrites are disabled.
 fn log(data: &Path) -> Option<PathBuf> {
     let files = fs::read_dir(data.join("appendonlydir")).ok()?.flatten().map(|file| file.path());
     files.into_iter().find(|path| path.to_string_lossy().ends_with(".incr.aof"))
@@ -48,7 +49,7 @@ type Command = Vec<Vec<u8>>;
 struct Reader {
     event_log: EventLog,
     offset: u64,
-    /// The queue of each entry that is there, by hash and attempt.
+    /// The queue of each existing entry, by hash and attempt.
     queues: HashMap<(String, String), String>,
 }
 
@@ -74,7 +75,7 @@ impl Reader {
     }
 
     fn apply_command(&mut self, command: &Command) {
-        // What is not text is a value of an entry.
+        // Only the values of entries can be binary.
         let words: Vec<&str> =
             command.iter().map(|word| std::str::from_utf8(word).unwrap_or_default()).collect();
         let start = format!("{{{}}}:", self.event_log.namespace());
@@ -106,7 +107,7 @@ impl Reader {
         }
     }
 
-    /// `<order> <version> <session> <mode> <queue>`, as an entry's header is.
+    /// Records a write of an entry's header: `<order> <version> <session> <mode> <queue>`.
     fn stored(&mut self, key: &str, attempt: &str, header: &str) {
         let parts: Vec<&str> = header.split(' ').collect();
         let [order, version, session, mode, queue] = parts[..] else { return };
@@ -136,7 +137,7 @@ fn is_command(word: &str, name: &str) -> bool {
     word.eq_ignore_ascii_case(name)
 }
 
-/// The first command, or all from `MULTI` to `EXEC`, and what comes after; `None` if it is not whole.
+/// Splits off the first command, or all from `MULTI` to `EXEC`. Returns `None` if incomplete.
 fn transaction(bytes: &[u8]) -> Option<(Vec<Command>, &[u8])> {
     let (first, mut rest) = command(bytes)?;
     let names =
@@ -155,7 +156,7 @@ fn transaction(bytes: &[u8]) -> Option<(Vec<Command>, &[u8])> {
     }
 }
 
-/// One command; an annotation (`#`) is one without words.
+/// Splits off a command. An annotation (`#`) counts as an empty command.
 fn command(bytes: &[u8]) -> Option<(Command, &[u8])> {
     let (head, mut rest) = line(bytes)?;
     if head.starts_with('#') {

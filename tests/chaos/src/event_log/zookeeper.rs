@@ -2,11 +2,14 @@
 //!
 //! # Implementation
 //!
-//! A server writes a transaction to its log before it acknowledges it, so a log may hold one that no quorum has and that is cut off again. A
-//! transaction counts once two of the three logs hold it; then so does everything before it in those logs. What a server cut off from its log, when it was
-//! restarted, is taken back: that has happened before it begins its next file.
-//!
-//! Within a transaction what is created comes before what is deleted: a change of mode replaces an entry's node by another in one.
+//! 1. A server logs a transaction before acknowledging it. So a log may contain a transaction that
+//!    never reaches a quorum and is later truncated.
+//! 2. A transaction counts once two of the three logs contain it. All earlier transactions in these
+//!    logs then count too.
+//! 3. A log's vote for a truncated transaction is withdrawn. A restarted server truncates its log
+//!    before starting the next file.
+//! 4. Within a transaction, creations are handled before deletions, because a mode change replaces
+//!    an entry's node in a single transaction.
 
 mod log;
 
@@ -20,10 +23,10 @@ use tokio::time::sleep;
 use super::{EventLog, ObservedEntry};
 use log::{Change, LogReader, Transaction};
 
-/// Between two looks at the logs.
+/// The delay between reads of the logs.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How many logs make a quorum of three.
+/// A majority of three logs.
 const QUORUM: u32 = 2;
 
 /// Starts to read the logs in these directories.
@@ -47,11 +50,11 @@ pub(crate) fn start(directories: Vec<PathBuf>, event_log: &EventLog) {
 struct Reader {
     logs: Vec<LogReader>,
     event_log: EventLog,
-    /// By zxid: what is not known to be committed, and which logs hold it.
+    /// Transactions not known to be committed, by zxid, with a bit mask of their logs.
     pending: BTreeMap<i64, (u32, Transaction)>,
-    /// The newest transaction that was written down.
+    /// The newest recorded transaction.
     newest: i64,
-    /// By path: the entries that are there.
+    /// The existing entries, by path.
     nodes: HashMap<String, (String, String)>,
 }
 
@@ -106,14 +109,14 @@ impl Reader {
         let Some(name) = NodeName::read(name).filter(|_| path.starts_with(&prefix)) else { return };
         let (lock, attempt) = (lock.to_owned(), name.attempt.to_string());
         if name.origin.is_some() {
-            // The same entry in another mode: the node of the last mode goes in the same transaction.
+            // A mode change. The same transaction deletes the entry's old node.
             self.nodes.retain(|_, known| known.0 != lock || known.1 != attempt);
             self.nodes.insert(path.to_owned(), (lock.clone(), attempt.clone()));
             self.event_log.replaced(&lock, &attempt, path, name.mode);
             return;
         }
         let taken = self.nodes.values().any(|known| known.0 == lock && known.1 == attempt);
-        // A second node of one attempt is a ghost, which has to go by itself.
+        // A second node of the same attempt is a duplicate, and needs its own removal.
         let entry = if taken { format!("{attempt}-{}", name.sequence) } else { attempt };
         self.nodes.insert(path.to_owned(), (lock.clone(), entry.clone()));
         self.event_log.created(ObservedEntry {
@@ -134,7 +137,8 @@ impl Reader {
     }
 }
 
-/// What the name of an entry's node says: `<attempt>-<mode>-<sequence>`, with the zxid of the first node before the sequence if this is a later one.
+/// A parsed node name: `<attempt>-<mode>-<sequence>`. After a mode change, the zxid of the entry's
+/// first node precedes the sequence.
 struct NodeName {
     attempt: AttemptId,
     mode: Mode,

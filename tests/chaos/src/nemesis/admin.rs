@@ -1,4 +1,4 @@
-//! What somebody else takes away: sessions, and entries.
+//! Forced removal of sessions and entries.
 
 use std::time::Duration;
 
@@ -8,13 +8,14 @@ use super::fault::{Fault, FaultClass, FaultContext, Injection};
 use crate::event_log::ObservedEntry;
 use crate::seeded_rng::SeededRng;
 
-/// A session that an administrator ends: a lease that is revoked, a ZooKeeper session that a second connection closes.
+/// A forced end of a session: revokes an etcd lease, or closes a ZooKeeper session from a second
+/// connection.
 #[derive(Debug, Default)]
 pub(super) struct EndSession {
     session: String,
 }
 
-/// An entry that an administrator deletes.
+/// A forced deletion of an entry.
 #[derive(Debug, Default)]
 pub(super) struct DeleteEntry {
     entry: Option<ObservedEntry>,
@@ -42,7 +43,7 @@ impl Fault for EndSession {
 
     async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
         context.event_log.force_session(&self.session);
-        // Where it fails, the servers are disturbed: then nothing was done, or it is done later.
+        // May fail during a server fault. The request then takes effect later or never.
         let _ = context.service.end_session(&self.session).await;
     }
 }

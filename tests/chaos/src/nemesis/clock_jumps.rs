@@ -1,4 +1,4 @@
-//! The wall clock of the servers is set while locks are held.
+//! Jumps of the servers' wall clock while locks are held.
 
 use std::ops::RangeInclusive;
 use std::sync::OnceLock;
@@ -12,15 +12,18 @@ use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
 use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
-/// Forward, in milliseconds: past every TTL.
+/// The size of a forward jump in milliseconds; beyond every TTL.
 const FORWARD: RangeInclusive<u64> = 10_000..=15_000;
 
-/// By so much later may be free, or gone, what was written by the clock that was wrong: of one that was set forward when the clock is right
-/// again, of one that was set back at once.
+/// The longest extra delay of an expiry. Expiries are delayed by a backward jump, and by the
+/// correction of a forward jump.
 const LATER: Duration = Duration::from_millis(*FORWARD.end());
 
-/// Forward past every TTL, or back by some seconds; all servers of the service go by one clock. Redis counts its expiries on it, so two may believe
-/// there and the fence has to save the resource; ZooKeeper counts on another. etcd cannot be given a clock: it asks the kernel by itself.
+/// A jump of the clock shared by all servers: forward beyond every TTL, or back by some seconds.
+///
+/// Redis expires keys by this clock, so holds may overlap and only the fence protects the resource.
+/// ZooKeeper uses another clock for expiry. etcd calls the kernel directly, so its clock cannot be
+/// replaced.
 #[derive(Debug, Default)]
 pub(super) struct ClockJump {
     clock: OnceLock<WallClock>,

@@ -1,4 +1,4 @@
-//! The ways between worker processes and servers: cut, silent, one-way, slow, and cut at the worst moment.
+//! Faults of the connections between workers and servers.
 
 use std::time::Duration;
 
@@ -9,34 +9,33 @@ use tokio::time::sleep;
 use super::fault::{Fault, FaultClass, FaultContext, Injection};
 use crate::seeded_rng::SeededRng;
 
-/// What happens to a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConnectionFaultKind {
-    /// Closed, and refused.
+    /// Connections are closed, and new connections refused.
     Cut,
-    /// Aborted, and refused.
+    /// Connections are aborted, and new connections refused.
     Reset,
-    /// Silent both ways.
+    /// No data passes in either direction.
     BlackHole,
     /// Requests wait, replies pass.
     HoldRequests,
     /// Requests pass, replies are lost.
     DropReplies,
-    /// Everything comes later.
+    /// All data is delayed.
     Delay,
-    /// Each new connection is cut in the middle of a reply: what was asked for is done, and nobody hears so.
+    /// Each new connection is cut during a reply, so the request takes effect unconfirmed.
     CutOnReply,
     /// Each new connection is cut in the middle of a request.
     CutOnRequest,
-    /// The client's end is closed, and what it had sent arrives long after.
+    /// The client's end is closed, and its requests arrive much later.
     LateRequests,
 }
 
-/// One kind of trouble, for some of the ways of one process, or the ways of all to one server.
+/// A fault on all routes of a worker, or on all routes to a server.
 #[derive(Debug)]
 pub(super) struct ConnectionFault {
     kind: ConnectionFaultKind,
-    /// The ways: process and server.
+    /// Pairs of worker and server.
     routes: Vec<(usize, usize)>,
 }
 
@@ -99,7 +98,7 @@ impl Fault for ConnectionFault {
                 ConnectionFaultKind::DropReplies => proxy.drop_replies(),
                 ConnectionFaultKind::Delay => proxy.delay(delay),
                 ConnectionFaultKind::CutOnReply | ConnectionFaultKind::CutOnRequest => {
-                    // Nobody connects anew as long as the old connection is good.
+                    // Clients reconnect only after the old connection fails.
                     proxy.cut();
                     proxy.heal();
                     match self.kind {
@@ -110,7 +109,7 @@ impl Fault for ConnectionFault {
             }
         }
         if self.kind == ConnectionFaultKind::LateRequests {
-            // Some requests are to be under way.
+            // Let some requests accumulate.
             sleep(Duration::from_millis(300)).await;
             self.proxies(context).for_each(Proxy::close_clients);
         }
@@ -120,7 +119,8 @@ impl Fault for ConnectionFault {
         if self.kind == ConnectionFaultKind::LateRequests {
             self.proxies(context).for_each(Proxy::release);
             sleep(Duration::from_millis(50)).await;
-            // Else nobody ever tells the server that these clients have gone, and one that does not ask keeps what they had: Redis their subscriptions.
+            // Otherwise the server never sees the clients disconnect. Redis, which does not probe
+            // them, would keep their subscriptions.
             self.proxies(context).for_each(Proxy::cut);
         }
         self.proxies(context).for_each(Proxy::heal);

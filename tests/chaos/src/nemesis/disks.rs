@@ -1,6 +1,6 @@
-//! A server's disk that is slow, fails or is full.
+//! Slow, failing and full server disks.
 //!
-//! A server that cannot write ends; it is started again over what it has when its disk is well again.
+//! A server that cannot write exits. After the fault, the server restarts with its existing data.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use tokio::time::timeout;
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection, LONGER_THAN_A_TTL};
 use crate::seeded_rng::SeededRng;
 
-/// A server that ends, starts, and catches up; and for as long nobody may lead.
+/// The time for a server to exit, restart and catch up. The cluster may have no leader meanwhile.
 const RECOVERY: Duration = Duration::from_secs(10);
 
-/// What every service starts on: etcd preallocates two segments of 64 MB.
+/// Large enough for every service to start: etcd preallocates two segments of 64 MB.
 const SMALL_DISK_SIZE: Storage = Storage::Small(200);
 
 const STRACE: &[(&str, &str)] = &[("strace", "strace")];
 
-/// The leader, or now and then another one.
+/// Reserves the servers and picks a target, usually the leader.
 async fn target(context: &FaultContext, rng: &mut SeededRng) -> Option<(usize, OwnedMutexGuard<()>)> {
     let reserved = context.reserve_servers()?;
     let servers = context.service.servers().endpoints().len();
@@ -29,12 +29,12 @@ async fn target(context: &FaultContext, rng: &mut SeededRng) -> Option<(usize, O
     Some(((leader + step) % servers, reserved))
 }
 
-/// Starts a server again if it has ended, and waits for it: the next fault may take another one out. What keeps it from starting, now or the next time, is taken
-/// away as its operator would, when the others have all that it has.
+/// Restarts the server if necessary and waits until it is ready, because the next fault may stop
+/// another server. Wipes corrupted data as an operator would; the remaining servers have a copy.
 async fn recover_server(context: &FaultContext, server: usize) {
     let servers = context.service.servers();
     let is_corrupted = || context.service.is_corrupted(server);
-    // The server may still be about to exit. It may also find its data corrupted only when it starts again.
+    // Two rounds: the server may be about to exit, or may detect corruption only at its restart.
     for _ in 0..2 {
         if is_running(context, server) {
             // A server with corrupted data may neither serve nor exit.
@@ -44,7 +44,7 @@ async fn recover_server(context: &FaultContext, server: usize) {
             if is_running(context, server) {
                 servers.kill(server).await;
             }
-            eprintln!("server {server} has corrupted data, and starts again without them");
+            eprintln!("server {server} has corrupted data, and restarts empty");
             context.service.wipe(server);
         }
         if !is_running(context, server) {
@@ -61,7 +61,8 @@ fn is_running(context: &FaultContext, server: usize) -> bool {
 /// Each sync takes longer.
 #[derive(Debug, Default)]
 pub(super) struct SlowFsync {
-    /// By how much, for longer than any TTL; if not given, by up to a TTL, for some seconds.
+    /// A fixed delay, applied for longer than any TTL. With `None`, a random delay of up to a TTL
+    /// applies for some seconds.
     always_by: Option<Duration>,
     target: Option<(usize, OwnedMutexGuard<()>)>,
     by: Duration,
@@ -124,7 +125,7 @@ impl Fault for SlowFsync {
     }
 }
 
-/// Each sync fails until the server ends.
+/// Each sync fails until the server exits.
 #[derive(Debug, Default)]
 pub(super) struct Eio {
     target: Option<(usize, OwnedMutexGuard<()>)>,
@@ -170,7 +171,7 @@ impl Fault for Eio {
     }
 }
 
-/// No room is left until the server ends, or for a while.
+/// The disk is full for some seconds. The server may exit.
 #[derive(Debug, Default)]
 pub(super) struct DiskFull {
     target: Option<(usize, OwnedMutexGuard<()>)>,

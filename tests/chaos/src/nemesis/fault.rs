@@ -1,4 +1,4 @@
-//! What a fault is.
+//! The `Fault` trait and its supporting types.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -15,27 +15,27 @@ use crate::seeded_rng::SeededRng;
 use crate::service::{Service, ServiceKind};
 use crate::worker_pool::WorkerPool;
 
-/// The milliseconds of a fault that outlasts the TTL that a coordinator has by default.
+/// A fault duration in milliseconds that exceeds the default TTL.
 pub(super) const LONGER_THAN_A_TTL: RangeInclusive<u64> = 17_000..=25_000;
 
-/// Where faults happen.
+/// The parts of a run that faults act on.
 pub struct FaultContext {
     /// The servers.
     pub service: Box<dyn Service>,
     /// The worker processes with their proxies.
     pub pool: WorkerPool,
-    /// The service's own word.
+    /// The service's event log.
     pub event_log: EventLog,
-    /// In the name of the nemesis.
+    /// The recorder of the nemesis.
     pub recorder: Recorder,
     /// The TTL of the sessions.
     pub ttl: Duration,
-    /// Who has the servers: see [`FaultContext::reserve_servers`].
+    /// The reservation of the servers; see [`FaultContext::reserve_servers`].
     pub servers: Arc<Mutex<()>>,
 }
 
 impl FaultContext {
-    /// The servers for one fault alone: two at once could take the quorum for as long as either lasts.
+    /// Reserves the servers for a single fault. Two concurrent faults could break the quorum.
     pub fn reserve_servers(&self) -> Option<OwnedMutexGuard<()>> {
         Arc::clone(&self.servers).try_lock_owned().ok()
     }
@@ -47,75 +47,76 @@ impl fmt::Debug for FaultContext {
     }
 }
 
-/// What a fault does something to.
+/// The kind of target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultClass {
     /// A worker process.
     Client,
-    /// The way between a worker process and a server.
+    /// The connection between a worker process and a server.
     Connection,
     /// A server.
     Server,
-    /// What is kept at the service, by somebody else's hand.
+    /// The service's data, changed by an administrator.
     Admin,
 }
 
-/// What a fault breaks by design, so that nobody can promise it.
+/// The guarantees that a fault weakens by design.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Exemptions {
-    /// Only the fence saves the resource: a run with this fault has to see at least one stale access rejected.
+    /// `true` if only the fence protects the resource. The run must then have a stale rejection.
     pub only_the_fence: bool,
-    /// Two may believe at the same time that they hold.
+    /// `true` if conflicting holds may overlap.
     pub two_holders: bool,
-    /// How much later than it happened the event log may see something, beyond what it may anyway.
+    /// The additional delay allowed for the event log.
     pub event_log_lag: Duration,
-    /// How much longer than otherwise it may take until everybody gets on after it.
+    /// The additional time allowed for progress after the fault.
     pub recovery: Duration,
 }
 
-/// What a fault is about to do.
+/// A planned injection of a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Injection {
-    /// To what, for the history.
+    /// The target's name in the history.
     pub target: String,
-    /// How long it goes on; one that takes no time is not healed.
+    /// The fault's duration. If zero, `heal` is not called.
     pub duration: Duration,
 }
 
 /// A family of faults.
 ///
-/// The nemesis calls [`choose_target`](Fault::choose_target), [`inject`](Fault::inject), and after the time that it lasts [`heal`](Fault::heal), in this order and each once,
-/// again and again. What was reserved for it is given back by `heal`. A fault that lasts no time is over when `inject` returns, and gives
-/// back there.
+/// For each injection, the nemesis calls [`choose_target`](Fault::choose_target), then
+/// [`inject`](Fault::inject), then [`heal`](Fault::heal) after the fault's duration. `heal`
+/// releases any reservation. A fault with zero duration must end and release its reservation within
+/// `inject`.
 #[async_trait]
 pub trait Fault: Send {
-    /// As it is called on a command line and in the history.
+    /// Returns the name used on the command line and in the history.
     fn name(&self) -> &'static str;
 
-    /// What it does something to.
+    /// Returns the kind of target.
     fn class(&self) -> FaultClass;
 
-    /// The services that it can be done to.
+    /// Returns the supported services.
     fn services(&self) -> &'static [ServiceKind] {
         &ServiceKind::ALL
     }
 
-    /// The programs that have to be installed, each with its Debian package.
+    /// Returns the required programs, each with its Debian package.
     fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
         &[]
     }
 
-    /// How the servers have to be started for it.
+    /// Adds the server options that the fault needs.
     fn prepare(&self, options: ServerOptions) -> ServerOptions {
         options
     }
 
-    /// What it breaks by design.
+    /// Returns the guarantees that the fault weakens by design.
     fn exemptions(&self) -> Exemptions {
         Exemptions::default()
     }
 
-    /// Whether it is written down by itself, with events of its own, and not as a fault.
+    /// Returns `true` if the fault records its own events instead of a `Fault` event.
     fn records_own_events(&self) -> bool {
         false
     }
@@ -123,9 +124,9 @@ pub trait Fault: Send {
     /// Chooses a target; `None` if there is none at the moment.
     async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection>;
 
-    /// Does it.
+    /// Injects the fault.
     async fn inject(&mut self, context: &FaultContext, rng: &mut SeededRng);
 
-    /// Ends it; returns when it is over.
+    /// Ends the fault and waits for the recovery.
     async fn heal(&mut self, _context: &FaultContext) {}
 }

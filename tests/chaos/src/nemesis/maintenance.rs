@@ -1,4 +1,4 @@
-//! What an administrator does to the service's own keeping: etcd's history is compacted, ZooKeeper's directories go.
+//! Maintenance of a service: compaction of etcd's history, and deletion of queues.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::fault::{Fault, FaultClass, FaultContext, Injection};
 use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
-/// etcd forgets its history up to now, while everybody watches.
+/// A compaction of etcd's history up to the current revision, while clients watch.
 #[derive(Debug, Default)]
 pub(super) struct Compact;
 
@@ -31,12 +31,13 @@ impl Fault for Compact {
     }
 
     async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
-        // Where it fails, the servers are disturbed.
+        // May fail during a server fault.
         let _ = context.service.compact().await;
     }
 }
 
-/// A queue's directory is deleted whenever it happens to be empty, as a container is reaped; with entries in it, they go too.
+/// A deletion of a queue's entries and then of its directory, as ZooKeeper deletes an empty
+/// container.
 #[derive(Debug, Default)]
 pub(super) struct DeleteQueue {
     lock: String,

@@ -1,6 +1,6 @@
-//! What disturbs a run: one file a family of faults, and [`registry`] has them all.
+//! Fault injection, with a file per family of faults.
 //!
-//! To add a family: a file with a type that implements [`Fault`], and a line in the table of [`registry`].
+//! To add a family, implement [`Fault`] in a new file and add a line to the table in [`registry`].
 
 mod admin;
 mod clock_jumps;
@@ -22,17 +22,17 @@ pub use fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
 
 use crate::seeded_rng::SeededRng;
 
-/// How long a strand rests between two faults.
+/// The delay between two faults of a loop.
 #[derive(Debug, Clone, Copy)]
 pub struct FaultInterval {
-    /// At least, in milliseconds.
+    /// The minimum in milliseconds.
     pub min_ms: u64,
-    /// At most, in milliseconds.
+    /// The maximum in milliseconds.
     pub max_ms: u64,
 }
 
-/// Injects these faults, one at a time and each time another one by chance, until `until`; then everything is healed. Several strands may
-/// do so side by side.
+/// Injects randomly chosen faults in sequence until `until`, and leaves them all healed. Several
+/// loops may run concurrently.
 pub async fn run_fault_loop(
     context: &FaultContext,
     mut faults: Vec<Box<dyn Fault>>,
@@ -55,7 +55,7 @@ pub async fn run_fault_loop(
     }
 }
 
-/// Injects a fault once, and heals it: after its time, or when the run is over.
+/// Injects a fault, and heals it after its duration or at `until`.
 async fn inject_once(context: &FaultContext, fault: &mut dyn Fault, rng: &mut SeededRng, until: Instant) {
     let Some(injection) = fault.choose_target(context, rng).await else { return };
     let id = context.recorder.next_id();

@@ -1,4 +1,4 @@
-//! A member that is cut from its quorum while its clients stay attached to it.
+//! Partitions that separate a member from its quorum while its clients stay connected.
 //!
 //! The servers run in network namespaces of their own: see [`leasehold_testkit::network`].
 
@@ -14,17 +14,16 @@ use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
 use crate::seeded_rng::SeededRng;
 use crate::service::ServiceKind;
 
-/// What is sent again after a cut comes some seconds after it, and then a member has to catch up.
+/// The time for retransmissions after a partition (some seconds), and for the member to catch up.
 const RECOVERY: Duration = Duration::from_secs(10);
 
-/// Which member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MemberRole {
     Leader,
     Follower,
 }
 
-/// Packets between one member and all others are dropped, both ways.
+/// A loss of all packets between a member and its peers, in both directions.
 #[derive(Debug)]
 pub(super) struct Partition {
     role: MemberRole,
@@ -79,7 +78,7 @@ impl Fault for Partition {
             MemberRole::Follower => (leader + 1 + rng.below(2)) % 3,
         };
         self.target = Some((target, reserved));
-        // From shorter than a TTL to longer than what any service serves on without its quorum.
+        // From less than a TTL to longer than any server keeps serving without a quorum.
         Some(Injection { target: format!("server {target}"), duration: rng.millis(500..=8_000) })
     }
 
@@ -93,7 +92,7 @@ impl Fault for Partition {
         if let Some(network) = self.network.get() {
             network.heal();
         }
-        // Before the next fault takes another one out.
+        // Recover before the next fault removes another member.
         context.service.servers().ready().await;
         self.target = None;
     }

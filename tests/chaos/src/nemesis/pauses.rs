@@ -1,6 +1,7 @@
-//! Worker processes that are stopped, for longer than their TTL as a rule, and worker processes that die.
+//! Pauses and kills of worker processes.
 //!
-//! These make the expiries of a run: a process is not let go on before the service has ended its sessions.
+//! These faults cause a run's expiries: most pauses last until the service has ended the worker's
+//! sessions.
 
 use std::time::Duration;
 
@@ -10,15 +11,15 @@ use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
 use crate::seeded_rng::SeededRng;
 use crate::worker_pool::{ReservedWorker, WorkerHandle};
 
-/// Beyond this the service is too disturbed to end anything.
+/// The longest wait for an expiry. A disturbed service may not expire any session.
 const LONGEST_PAUSE: Duration = Duration::from_secs(12);
 
-/// SIGSTOP, and SIGCONT after the sessions have expired; sometimes earlier. Most often to a process that holds, so that it has something stale to
-/// send when it goes on.
+/// SIGSTOP, then SIGCONT, usually after the sessions have expired. Prefers a holder, which sends a
+/// stale access after the pause.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
     victim: Option<ReservedWorker>,
-    /// How long it goes on after the sessions have expired, or in all.
+    /// The pause's duration, counted from the expiry if `until_expired` is set.
     time: Duration,
     until_expired: bool,
 }
@@ -51,7 +52,7 @@ impl Fault for Pause {
             context.pool.reserve(rng)?
         } else {
             let victim = context.pool.reserve_by(rng, holds)?;
-            // While nobody gets anything, it waits until somebody does.
+            // Skip the pause while no worker holds a lock.
             (holds(&context.pool.workers()[victim.worker]) > 0).then_some(victim)?
         };
         self.until_expired = rng.percent(80);
@@ -71,7 +72,7 @@ impl Fault for Pause {
         let Some(victim) = self.victim.take() else { return };
         context.pool.pause(victim.worker).await;
         if self.until_expired {
-            // Those that it opens are none of the ones that it has to lose.
+            // Wait only for the sessions opened so far.
             let sessions = context.pool.workers()[victim.worker].sessions();
             context.event_log.wait_for_sessions_to_end(&sessions, LONGEST_PAUSE).await;
         }
@@ -80,7 +81,7 @@ impl Fault for Pause {
     }
 }
 
-/// SIGKILL, and another life some time later.
+/// SIGKILL, followed by a restart.
 #[derive(Debug, Default)]
 pub(super) struct Kill {
     victim: Option<ReservedWorker>,

@@ -14,10 +14,9 @@ use super::pauses::{Kill, Pause};
 use super::servers::{ServerAction, ServerFault, ServerSelection};
 use crate::service::ServiceKind;
 
-/// Makes a fault.
+/// A function that creates a fault.
 pub type FaultFactory = fn() -> Box<dyn Fault>;
 
-/// One line a fault.
 const FAULTS: &[FaultFactory] = &[
     || Box::<Pause>::default(),
     || Box::<Kill>::default(),
@@ -48,7 +47,8 @@ const FAULTS: &[FaultFactory] = &[
     || Box::<Compact>::default(),
 ];
 
-/// What happens to one member of a cluster, and may cost nobody a lock. A frozen one takes so long that other runs do not have it.
+/// Faults of a single cluster member, which must not cause the loss of a lock. Freezes take too
+/// long for the remaining scenarios.
 const MEMBER_FAULTS: &[FaultFactory] = &[
     || Box::new(ServerFault::new(ServerAction::Frozen, ServerSelection::Any)),
     || Box::new(ServerFault::new(ServerAction::Frozen, ServerSelection::Leader)),
@@ -61,41 +61,41 @@ const MEMBER_FAULTS: &[FaultFactory] = &[
     || Box::new(Partition::of(MemberRole::Follower)),
 ];
 
-/// All faults of one member.
+/// Returns the faults of a single member.
 pub fn member_faults() -> Vec<FaultFactory> {
     MEMBER_FAULTS.to_vec()
 }
 
-/// The one of this name.
+/// Returns the fault with this name.
 ///
 /// # Errors
-/// If there is none, with the names of all.
+/// Fails if the name is unknown. The message lists all names.
 pub fn by_name(name: &str) -> Result<FaultFactory, String> {
     let names = || all().map(|make| make().name()).collect::<Vec<_>>().join(", ");
     all()
         .find(|make| make().name() == name)
-        .ok_or_else(|| format!("{name:?} is no fault; there are {}", names()))
+        .ok_or_else(|| format!("unknown fault {name:?}; expected one of {}", names()))
 }
 
-/// All of them.
+/// Returns all faults.
 pub fn all() -> impl Iterator<Item = FaultFactory> {
     FAULTS.iter().copied()
 }
 
-/// Those that can be done to a service.
+/// Returns the faults that support `service`.
 pub fn for_service(service: ServiceKind) -> impl Iterator<Item = FaultFactory> {
     all().filter(move |make| make().services().contains(&service))
 }
 
-/// Those of a class that can be done to a service.
+/// Returns the faults of `class` that support `service`.
 pub fn of_class(service: ServiceKind, class: FaultClass) -> impl Iterator<Item = FaultFactory> {
     for_service(service).filter(move |make| make().class() == class)
 }
 
-/// Whether the programs that a fault needs are there.
+/// Checks that the fault's programs are installed.
 ///
 /// # Errors
-/// If one is missing, with its package.
+/// Fails if a program is missing. The message names its package.
 pub fn check_required_programs(fault: &dyn Fault) -> Result<(), String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there =

@@ -1,4 +1,4 @@
-//! Servers that are killed and started again over their data, and servers that are stopped.
+//! Kills, restarts and pauses of servers.
 
 use std::time::Duration;
 
@@ -12,31 +12,30 @@ use crate::service::ServiceKind;
 
 const CLUSTERS: &[ServiceKind] = &[ServiceKind::Etcd, ServiceKind::ZooKeeper];
 
-/// How much later a change is seen that only a dead server has told its client of: another leader has to come first.
+/// The time to elect a leader. A change confirmed just before a server died may reach the event log
+/// this much later.
 const ELECTION: Duration = Duration::from_secs(6);
 
-/// Which server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ServerSelection {
     Any,
     Leader,
-    /// One after the other, each when the one before serves again.
+    /// Each server in turn, after the previous server has recovered.
     Rolling,
     All,
 }
 
-/// What happens to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ServerAction {
     Killed,
     Stopped,
-    /// Stopped for longer than the TTL that a coordinator has by default, and then killed.
+    /// Stopped for longer than the default TTL, then killed.
     Frozen,
     /// Killed, and replaced by a new server without data.
     Replaced,
 }
 
-/// One server, or all, killed or stopped.
+/// A kill or pause of one or all servers.
 #[derive(Debug)]
 pub(super) struct ServerFault {
     selection: ServerSelection,
@@ -103,7 +102,7 @@ impl Fault for ServerFault {
             ServerSelection::Rolling | ServerSelection::All => "all servers".to_owned(),
             ServerSelection::Any | ServerSelection::Leader => format!("server {}", self.server),
         };
-        // Past the election time-out, and sometimes past the TTL.
+        // Past the election timeout, and sometimes past the TTL.
         let lasts = match self.action {
             ServerAction::Killed | ServerAction::Replaced => rng.millis(200..=3000),
             ServerAction::Stopped => rng.millis(1500..=6000),
@@ -138,7 +137,8 @@ impl Fault for ServerFault {
     async fn heal(&mut self, context: &FaultContext) {
         match (self.action, self.selection) {
             (ServerAction::Stopped, _) => context.service.servers().resume(self.server),
-            // A leader of etcd that goes on after a TTL revokes leases that another leader has renewed meanwhile (seen with 3.4.23 and 3.6.17).
+            // An etcd leader resumed after a TTL revokes leases that the new leader has renewed
+            // (seen with 3.4.23 and 3.6.17).
             (ServerAction::Frozen, _) => {
                 context.service.servers().kill(self.server).await;
                 context.service.servers().respawn(self.server).await;

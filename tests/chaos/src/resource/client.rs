@@ -19,19 +19,19 @@ impl ResourceClient {
     /// Connects.
     ///
     /// # Errors
-    /// As the connection fails.
+    /// Fails if the socket cannot be reached.
     pub async fn connect(socket: &Path) -> io::Result<Self> {
         let (answers, requests) = UnixStream::connect(socket).await?.into_split();
         Ok(Self { socket: socket.to_owned(), requests, responses: BufReader::new(answers).lines() })
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for the reply.
     ///
     /// # Errors
-    /// As the connection fails, or the resource does not understand.
+    /// Fails if the connection breaks or the resource cannot parse the request.
     ///
     /// # Cancel safety
-    /// Nobody can tell then whether it was done; the connection is of no more use.
+    /// After a cancellation, the outcome is unknown and the connection is unusable.
     pub async fn request(&mut self, request: &Request) -> io::Result<Response> {
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
@@ -39,7 +39,7 @@ impl ResourceClient {
         let Some(answer) = self.responses.next_line().await? else {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                format!("the resource at {} is gone", self.socket.display()),
+                format!("the resource at {} closed the connection", self.socket.display()),
             ));
         };
         match serde_json::from_str(&answer)? {

@@ -1,4 +1,4 @@
-//! What the resource writes down, and whether the history says the same.
+//! The resource's log, and its comparison with the history.
 
 use std::collections::HashMap;
 
@@ -7,23 +7,23 @@ use serde::{Deserialize, Serialize};
 
 use super::Request;
 
-/// An access that the resource decided on.
+/// An accepted or rejected access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogLine {
-    /// When, on the clock of the histories.
+    /// The time on the history's clock.
     pub at: u64,
-    /// What was asked.
+    /// The request.
     pub request: Request,
-    /// Whether it was accepted.
+    /// `true` if the access was accepted.
     pub accepted: bool,
     /// The version of the register afterwards.
     pub version: u64,
 }
 
-/// Compares what the processes were told with what the resource wrote down: what it accepted and rejected is what they heard of, but for
-/// the answers that were lost on the way.
+/// Checks that each reply in the history matches a decision in the resource's log. The log may have
+/// extra decisions with lost replies.
 pub fn cross_check(log: &[LogLine], events: &[Event]) -> Vec<String> {
-    // By what tells one access from the others: accesses that are alike are counted.
+    // Count the decisions by signature, because equal accesses cannot be distinguished.
     let mut decided: HashMap<String, i64> = HashMap::new();
     for line in log {
         *decided.entry(line.signature()).or_default() += 1;
@@ -59,7 +59,7 @@ pub fn cross_check(log: &[LogLine], events: &[Event]) -> Vec<String> {
         let left = decided.entry(heard.clone()).or_default();
         *left -= 1;
         if *left < 0 {
-            problems.push(format!("{} heard of what the resource did not decide: {heard}", event.process));
+            problems.push(format!("{} got a reply missing from the resource's log: {heard}", event.process));
         }
     }
     problems
@@ -71,7 +71,7 @@ fn signature(register: &str, token: &str, shared: Option<bool>, accepted: bool, 
         Some(false) => "read",
         None => "write",
     };
-    // The version of a rejected access says nothing to the one who asked.
+    // A rejection does not reveal the version to the client.
     let fate = if accepted { format!("accepted at {version}") } else { "rejected".to_owned() };
     format!("{what} of {register} with {token} {fate}")
 }

@@ -1,6 +1,6 @@
-//! The resource behind the locks: registers with fences, in a process of their own.
+//! The resource protected by the locks: fenced registers in a separate process.
 //!
-//! Requests and answers are lines of JSON over a Unix socket, one answer a request, in their order.
+//! Requests and replies are JSON lines on a Unix socket. Each request gets a reply, in order.
 
 mod client;
 mod log;
@@ -13,56 +13,56 @@ pub use client::ResourceClient;
 pub use log::{LogLine, cross_check};
 pub use server::serve;
 
-/// What is asked of the resource.
+/// A request to the resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "snake_case")]
 pub enum Request {
     /// Reads a register.
     Read {
-        /// Which.
+        /// The register's name.
         register: String,
         /// The token of the hold, as text.
         token: String,
-        /// Whether the hold is shared with others.
+        /// `true` if the hold is shared.
         shared: bool,
     },
     /// Replaces the value of a register.
     Write {
-        /// Which.
+        /// The register's name.
         register: String,
         /// The token of the hold, as text.
         token: String,
         /// The new value.
         value: u64,
     },
-    /// All registers, without a token: for the judge.
+    /// Reads all registers without a token, for the final check.
     Inspect,
 }
 
-/// What the resource answers.
+/// A reply of the resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "answer", rename_all = "snake_case")]
 pub enum Response {
     /// The access was accepted.
     Accepted {
-        /// How many writes the register has accepted.
+        /// The number of accepted writes.
         version: u64,
-        /// Its value.
+        /// The register's value.
         value: u64,
     },
     /// The access was rejected: the register has seen a higher token.
     Stale {
-        /// Which, as text.
+        /// The highest token, as text.
         highest: String,
     },
     /// All registers: the name, the version and the value.
     Registers {
-        /// In the order of the names.
+        /// Sorted by name.
         all: Vec<(String, u64, u64)>,
     },
-    /// It is no request.
+    /// The request is invalid.
     Unreadable {
-        /// Why.
+        /// The reason.
         why: String,
     },
 }

@@ -1,7 +1,9 @@
+//! The resource's server.
+//!
 //! # Implementation
 //!
-//! One thread decides on all requests, one after the other, so each access is atomic; what it has decided is in the log before it is
-//! answered.
+//! 1. A single thread handles all requests in sequence, so each access is atomic.
+//! 2. Each decision is logged before the reply.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,16 +28,16 @@ struct Register {
 
 struct Resource {
     registers: BTreeMap<String, Register>,
-    /// `false` only where a run is to show that the checker notices what a fence is for.
+    /// `false` only to test that the checker detects a missing fence.
     fenced: bool,
     clock: Clock,
     log: File,
 }
 
-/// Serves at `socket` until the process ends. Without a fence it accepts whatever comes.
+/// Serves at `socket` until the process ends. Unless `fenced`, accepts every access.
 ///
 /// # Errors
-/// If the socket or the log cannot be made.
+/// If the socket or the log cannot be created.
 pub async fn serve(socket: &Path, log: &Path, fenced: bool) -> io::Result<()> {
     let log = File::create(log)?;
     let resource = Resource { registers: BTreeMap::new(), fenced, clock: Clock::system(), log };
@@ -48,7 +50,7 @@ pub async fn serve(socket: &Path, log: &Path, fenced: bool) -> io::Result<()> {
     }
 }
 
-/// Answers one client until it is gone.
+/// Serves a client until it disconnects.
 async fn serve_client(client: UnixStream, resource: Arc<Mutex<Resource>>) -> io::Result<()> {
     let (requests, mut answers) = client.into_split();
     let mut requests = BufReader::new(requests).lines();
@@ -127,7 +129,7 @@ mod tests {
             assert_eq!(resource.decide(read(3)), Ok(Response::Accepted { version, value }));
             let all = vec![("r".into(), version, value)];
             let answer = resource.respond(r#"{"ask":"inspect"}"#);
-            // As it is sent.
+            // The reply must be serializable.
             assert!(serde_json::to_string(&answer).is_ok());
             assert_eq!(answer, Response::Registers { all });
         }

@@ -17,7 +17,7 @@ use crate::event_log::{EventLog, ObservedEntry};
 /// The number of a lease that does not exist.
 const NO_LEASE: i64 = 1;
 
-/// How long an administrator's request may take.
+/// The timeout of an administrative request.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Three etcd servers.
@@ -27,7 +27,7 @@ pub struct EtcdService {
 }
 
 impl EtcdService {
-    /// Starts them.
+    /// Starts the cluster.
     pub async fn start(options: ServerOptions) -> Self {
         Self { cluster: EtcdCluster::start(options).await }
     }
@@ -47,10 +47,11 @@ impl EtcdService {
     }
 }
 
-/// Asks until the cluster agrees: it refuses changes while a member is not connected, or a learner has not caught up.
+/// Retries a membership change. The cluster refuses changes while a member is disconnected or a
+/// learner is behind.
 ///
 /// # Panics
-/// If it does not agree within a minute.
+/// If the change is not accepted within a minute.
 async fn retry_until_accepted<'a, T>(
     what: &str,
     ask: impl Fn() -> BoxFuture<'a, Result<T, etcd_client::Error>>,
@@ -88,7 +89,7 @@ impl Service for EtcdService {
         Self::request("revoking a lease", client.lease_revoke(lease)).await.map(drop)
     }
 
-    /// Unless the key is another entry's by now.
+    /// Does nothing if another entry has reused the key.
     async fn delete_entry(&self, entry: &ObservedEntry) -> Result<(), String> {
         let mut client = self.client().await?;
         let created = i64::try_from(entry.order).map_err(|error| error.to_string())?;
@@ -104,7 +105,7 @@ impl Service for EtcdService {
         Self::request("compacting", client.compact(revision, None)).await.map(drop)
     }
 
-    /// The new server is a learner until it has what the others have.
+    /// The new member is a learner until it has caught up.
     async fn replace(&self, server: usize) {
         let node = self.cluster.node(server);
         let others = self.cluster.nodes().iter().filter(|other| other.endpoint() != node.endpoint());
@@ -114,8 +115,8 @@ impl Service for EtcdService {
         let url = format!("http://{}", node.endpoint());
         let old = retry_until_accepted("listing the members", members).await;
         let old = old.into_iter().find(|member| member.client_urls().contains(&url));
-        let Some(old) = old else { panic!("{url} is no member of its cluster") };
-        // A change may have been made though no answer came: so each attempt looks first.
+        let Some(old) = old else { panic!("{url} is not a member of its cluster") };
+        // Each attempt reads first, because an earlier attempt may have succeeded without a reply.
         let remove = || async {
             if members().await?.iter().any(|member| member.id() == old.id()) {
                 connect(&others).await?.member_remove(old.id()).await?;
@@ -135,7 +136,7 @@ impl Service for EtcdService {
         let learner = retry_until_accepted("adding a learner", || add().boxed()).await;
         node.join().await;
         let promote = || async {
-            // It ends if the member that it asks does not know of it yet.
+            // The learner exits if it contacts a member that has not yet seen the addition.
             if !node.is_running() {
                 node.join().await;
             }
@@ -147,14 +148,15 @@ impl Service for EtcdService {
         retry_until_accepted("promoting the learner", || promote().boxed()).await;
     }
 
-    /// A leader with a slow disk answers reads, and renews no lease for seconds. So a member has to do both.
+    /// Probes both a read and a renewal. A leader with a slow disk serves reads, but renews no
+    /// lease for seconds.
     async fn serves(&self) -> bool {
         let asked = self.cluster.endpoints().into_iter().map(|endpoint| async move {
             let served = async {
                 let mut client = connect(&[endpoint]).await?;
                 client.get("probe", None).await?;
                 match client.lease_keep_alive(NO_LEASE).await {
-                    // The leader says this only when it can renew leases.
+                    // The leader returns this error only when able to renew leases.
                     Err(Error::LeaseKeepAliveError(_)) => Ok(()),
                     renewed => renewed.map(drop),
                 }
@@ -185,7 +187,7 @@ impl Service for EtcdService {
             match watches {
                 Some(0.0) => {}
                 Some(watches) => left.push(format!("{watches} watches at server {server}")),
-                None => left.push(format!("server {server} does not tell its watches")),
+                None => left.push(format!("server {server} does not report its watches")),
             }
         }
         left
@@ -206,7 +208,7 @@ impl Service for EtcdService {
 }
 
 impl EtcdService {
-    /// How many watches each server has; nothing of one that does not answer.
+    /// Returns each member's watch count, or `None` without a reply.
     async fn watchers(&self) -> Vec<Option<f64>> {
         let mut watchers = Vec::new();
         for endpoint in self.cluster.endpoints() {

@@ -1,4 +1,4 @@
-//! The services under test, as the nemesis and the judge need them: servers to be killed, sessions to be ended, and what is left.
+//! Control and inspection of the services under test.
 
 mod etcd;
 mod redis;
@@ -25,7 +25,7 @@ pub use zookeeper::ZooKeeperService;
 /// The tick of the ZooKeeper servers.
 pub const ZOOKEEPER_TICK: Duration = Duration::from_millis(500);
 
-/// Which service.
+/// A service under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceKind {
@@ -38,10 +38,10 @@ pub enum ServiceKind {
 }
 
 impl ServiceKind {
-    /// All of them.
+    /// All services.
     pub const ALL: [ServiceKind; 3] = [ServiceKind::Etcd, ServiceKind::ZooKeeper, ServiceKind::Redis];
 
-    /// As it is called on a command line.
+    /// Returns the name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             ServiceKind::Etcd => "etcd",
@@ -50,11 +50,11 @@ impl ServiceKind {
         }
     }
 
-    /// The TTL of the sessions of a run.
+    /// Returns the session TTL for a run.
     pub fn ttl(self) -> Duration {
         match self {
             ServiceKind::Etcd | ServiceKind::Redis => Duration::from_secs(3),
-            // What renews takes two requests a tick apart.
+            // A renewal takes two requests, a tick apart.
             ServiceKind::ZooKeeper => Duration::from_secs(4),
         }
     }
@@ -65,71 +65,72 @@ impl FromStr for ServiceKind {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = ServiceKind::ALL.into_iter().find(|kind| kind.name() == text);
-        found.ok_or_else(|| format!("{text:?} is no service; there are etcd, zookeeper and redis"))
+        found.ok_or_else(|| format!("unknown service {text:?}; expected etcd, zookeeper or redis"))
     }
 }
 
-/// One service, on running servers.
+/// A running service.
 ///
-/// What an administrator does may fail while the servers are disturbed; then nothing was done, or nobody can tell.
+/// Administrative requests may fail during a server fault. They then have no effect, or an unknown
+/// effect.
 #[async_trait]
 pub trait Service: Send + Sync {
-    /// Which service.
+    /// Returns the kind of service.
     fn kind(&self) -> ServiceKind;
 
-    /// Its servers.
+    /// Returns the servers.
     fn servers(&self) -> &dyn Servers;
 
-    /// Ends a session of somebody else's.
+    /// Ends a worker's session.
     async fn end_session(&self, session: &str) -> Result<(), String>;
 
-    /// Deletes an entry of somebody else's.
+    /// Deletes a worker's entry.
     async fn delete_entry(&self, entry: &ObservedEntry) -> Result<(), String>;
 
-    /// Deletes the directory of a queue, if it is empty, where the service has such.
+    /// Deletes a queue's empty directory, if the service has directories.
     async fn delete_directory(&self, _lock: &str) -> Result<(), String> {
         Ok(())
     }
 
-    /// Has the service forget what it need not know, where it keeps such.
+    /// Compacts the service's history, if any.
     async fn compact(&self) -> Result<(), String> {
         Ok(())
     }
 
-    /// Whether a server cannot be started any more over its data, after its disk has failed: by a bug of its own.
+    /// Returns `true` if a disk failure and a server bug left data that prevents a restart.
     fn is_corrupted(&self, _server: usize) -> bool {
         false
     }
 
-    /// A server that has other data than the others, by what they have noticed since they were asked last.
+    /// Returns a server with diverged data, if the servers detected a mismatch since the last call.
     async fn diverged_server(&self) -> Option<usize> {
         None
     }
 
-    /// Takes the data of a server away, which does not run. It learns everything from the others.
+    /// Deletes the data of a stopped server, which later copies all data from its peers.
     fn wipe(&self, _server: usize) {}
 
-    /// Puts a new server without data in the place of one that does not run.
+    /// Replaces a stopped server with an empty server.
     async fn replace(&self, server: usize) {
-        // The others go on with what they have together, before a server comes back that has nothing.
+        // The remaining servers must elect a leader before the empty server joins.
         while self.servers().leader().await.is_none() {}
         self.wipe(server);
         self.servers().respawn(server).await;
     }
 
-    /// Whether any server answers within some seconds, by the service's own client.
+    /// Returns `true` if any server replies to the service's own client within some seconds.
     async fn serves(&self) -> bool;
 
-    /// Starts to write down what the service does to its queues; until the event log is closed.
+    /// Starts recording the service's queue changes, until the event log is closed.
     fn start_event_log(&self, event_log: EventLog);
 
-    /// What is there of entries, tombstones, sessions and leases.
+    /// Lists the remaining entries, tombstones, sessions and leases.
     async fn leftovers(&self, namespace: &str) -> Result<Vec<String>, String>;
 
-    /// The watches that there are, the event log's among them.
+    /// Lists the watches, including the event log's.
     async fn watches(&self) -> Vec<String>;
 
-    /// What may not grow for ever, counted: keys, watches. A server that is disturbed tells nothing.
+    /// Counts keys and watches for the leak monitor. Counts may be missing during a server fault.
     async fn object_counts(&self, namespace: &str) -> Vec<(String, f64)>;
 }
 
@@ -142,7 +143,7 @@ pub async fn start(kind: ServiceKind, options: ServerOptions) -> Box<dyn Service
     }
 }
 
-/// Whether one of them is so. The others are not waited for then.
+/// Returns `true` as soon as any future returns `true`.
 async fn any(asked: impl Iterator<Item = impl Future<Output = bool>>) -> bool {
     let mut asked: FuturesUnordered<_> = asked.collect();
     while let Some(is_so) = asked.next().await {

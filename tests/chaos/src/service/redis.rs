@@ -4,7 +4,7 @@ use leasehold_testkit::servers::{RedisClient, RedisReply, RedisServer, ServerOpt
 use super::{Servers, Service, ServiceKind};
 use crate::event_log::{EventLog, ObservedEntry};
 
-/// Removes one entry, as an administrator might: without telling anybody.
+/// A script that removes an entry without a notification, as an administrator might.
 const REMOVE: &str = r"
 local header = redis.call('HGET', KEYS[2], ARGV[1])
 local order, owner, queue = string.match(header or '', '^(%d+) %d+ (%x+) %w+ (%S+)$')
@@ -23,7 +23,7 @@ pub struct RedisService {
 }
 
 impl RedisService {
-    /// Starts it. The file is never rewritten: the event log reads it.
+    /// Starts the server. Rewrites are disabled, because the event log reads the file.
     pub async fn start(options: ServerOptions) -> Self {
         let options = options.arg("--auto-aof-rewrite-percentage").arg("0");
         Self { server: RedisServer::start(options).await }
@@ -60,7 +60,7 @@ impl Service for RedisService {
         Ok(())
     }
 
-    /// The key of an entry is that of the hash of all.
+    /// `entry.key` names the hash of all entries.
     async fn delete_entry(&self, entry: &ObservedEntry) -> Result<(), String> {
         let Some(start) = entry.key.strip_suffix(":entries") else { return Err(entry.key.clone()) };
         let index = format!("{start}:index");
@@ -75,7 +75,7 @@ impl Service for RedisService {
         crate::event_log::redis::start(self.server.dir().join("data"), &event_log);
     }
 
-    /// All keys but the counters, which stay.
+    /// Lists all keys except the permanent counters.
     async fn leftovers(&self, namespace: &str) -> Result<Vec<String>, String> {
         let mut keys = self.keys(&format!("{{{namespace}}}:*")).await?;
         keys.retain(|key| !key.ends_with(":seq"));

@@ -1,4 +1,4 @@
-//! The servers themselves, whatever they serve.
+//! Control of server processes, for any service.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,34 +10,34 @@ use tokio::time::timeout;
 /// The servers of a run, by number.
 #[async_trait]
 pub trait Servers: Send + Sync {
-    /// Where each server is, without a proxy.
+    /// Returns each server's direct address, without a proxy.
     fn endpoints(&self) -> Vec<String>;
 
-    /// The directory of a server, with its data and its log.
+    /// Returns the directory with a server's data and log.
     fn dir(&self, server: usize) -> PathBuf;
 
-    /// The process id of a server, unless it was killed.
+    /// Returns a server's process ID, or `None` after a kill.
     fn pid(&self, server: usize) -> Option<u32>;
 
     /// Kills a server with SIGKILL.
     async fn kill(&self, server: usize);
 
-    /// Starts a server again over its data, and waits for nothing.
+    /// Restarts a server with its data, without waiting for readiness.
     async fn respawn(&self, server: usize);
 
-    /// Returns when all servers serve and one of them leads.
+    /// Waits until all servers are ready and have a leader.
     async fn ready(&self);
 
-    /// Returns when a server serves, or has ended; whether it serves.
+    /// Waits until a server is ready (`true`) or has exited (`false`).
     async fn ready_or_exited(&self, server: usize) -> bool;
 
     /// Stops a server with SIGSTOP.
     fn pause(&self, server: usize);
 
-    /// Lets it run again.
+    /// Resumes a paused server.
     fn resume(&self, server: usize);
 
-    /// The server that leads, if that can be told within two seconds.
+    /// Returns the leader, if found within two seconds.
     async fn leader(&self) -> Option<usize>;
 }
 
@@ -84,7 +84,7 @@ impl<S: Service> Servers for Cluster<S> {
     }
 }
 
-/// One that leads nobody but itself.
+/// A single server counts as the leader.
 #[async_trait]
 impl<S: Service> Servers for Server<S> {
     fn endpoints(&self) -> Vec<String> {

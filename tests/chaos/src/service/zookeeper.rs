@@ -13,19 +13,19 @@ use zookeeper_client::Client;
 use super::{Servers, Service, ServiceKind, ZOOKEEPER_TICK, any};
 use crate::event_log::{EventLog, ObservedEntry};
 
-/// How long an administrator's request may take.
+/// The timeout of an administrative request.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Three ZooKeeper servers.
 #[derive(Debug)]
 pub struct ZooKeeperService {
     cluster: ZooKeeperCluster,
-    /// How often each server has found its data to differ, as far as it was asked.
+    /// Each server's digest mismatch count at the last query.
     mismatches: Mutex<Vec<f64>>,
 }
 
 impl ZooKeeperService {
-    /// Starts them.
+    /// Starts the cluster.
     pub async fn start(options: ServerOptions) -> Self {
         let cluster = ZooKeeperCluster::start(options.tick_time(ZOOKEEPER_TICK)).await;
         Self { cluster, mismatches: Mutex::default() }
@@ -42,12 +42,12 @@ impl ZooKeeperService {
             .unwrap_or_else(|_| Err(format!("no answer within {ADMIN_TIMEOUT:?}")))
     }
 
-    /// Where a server keeps its data.
+    /// Returns a server's data directory.
     fn data(&self, server: usize) -> PathBuf {
         self.cluster.node(server).dir().join("data/version-2")
     }
 
-    /// The answer of each server that gives one to a question of four letters.
+    /// Sends a four-letter command to each server.
     async fn query_all_servers(&self, word: &str) -> Vec<Result<String, String>> {
         let mut answers = Vec::new();
         for endpoint in self.cluster.endpoints() {
@@ -69,7 +69,7 @@ async fn four_letter_command(endpoint: &str, word: &str) -> std::io::Result<Stri
     Ok(answer)
 }
 
-/// A number of an answer to `mntr`.
+/// Extracts a number from a reply to `mntr`.
 fn mntr_value(answer: &str, name: &str) -> Option<f64> {
     let mut fields = answer.lines().filter_map(|line| line.split_once('\t'));
     fields.find(|(key, _)| *key == name)?.1.trim().parse().ok()
@@ -87,7 +87,7 @@ impl Service for ZooKeeperService {
 
     async fn serves(&self) -> bool {
         let asked = self.cluster.endpoints().into_iter().map(|endpoint| async move {
-            // To open a session takes a majority of the servers.
+            // Opening a session needs a majority of the servers.
             let opened = Client::connect(&endpoint);
             matches!(timeout(ADMIN_TIMEOUT, opened).await, Ok(Ok(_)))
         });
@@ -100,7 +100,7 @@ impl Service for ZooKeeperService {
             match timeout(ADMIN_TIMEOUT, end_zookeeper_session(&endpoint, session)).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => why = error.to_string(),
-                Err(_) => why = format!("no answer of {endpoint}"),
+                Err(_) => why = format!("no reply from {endpoint}"),
             }
         }
         Err(why)
@@ -110,15 +110,18 @@ impl Service for ZooKeeperService {
         self.delete(&entry.key).await
     }
 
-    /// As a container is reaped; whoever comes next makes another one, in which the sequence begins anew.
+    /// Imitates the cleanup of a container. The next contender recreates the directory, and the
+    /// sequence numbers restart.
     async fn delete_directory(&self, lock: &str) -> Result<(), String> {
         self.delete(&format!("/{lock}")).await
     }
 
-    /// A server whose disk fails while it becomes the leader may go on with an epoch that it could not write down as accepted, write it down as the current one
-    /// later, and refuse to start over that (3.8.0; compare ZOOKEEPER-2307).
+    /// Detects two kinds of corruption:
     ///
-    /// A server whose disk was full may leave a torn record in its transaction log, and then fails to load that log.
+    /// - If the disk fails while a server becomes leader, the server may fail to store
+    ///   `acceptedEpoch` but later store `currentEpoch`. It then refuses to start (3.8.0; compare
+    ///   ZOOKEEPER-2307).
+    /// - A full disk may leave a torn record in the transaction log, which then fails to load.
     fn is_corrupted(&self, server: usize) -> bool {
         let log = self.cluster.node(server).log();
         if log.contains("QuorumPeer.loadDataBase") && log.contains("FileTxnIterator") {
@@ -131,13 +134,13 @@ impl Service for ZooKeeperService {
             .is_some_and(|(accepted, current)| accepted < current)
     }
 
-    /// A follower that differs from its leader; the leader, if all followers do.
+    /// Returns a follower that differs from the leader, or the leader if all followers differ.
     async fn diverged_server(&self) -> Option<usize> {
         let answers = self.query_all_servers("mntr").await;
         let count = |answer: &String| mntr_value(answer, "zk_digest_mismatches_count").unwrap_or_default();
         let counts: Vec<f64> = answers.iter().map(|answer| answer.as_ref().map_or(0.0, count)).collect();
         let before = std::mem::replace(&mut *self.mismatches.lock(), counts.clone());
-        // It counts from when it was started.
+        // The count is cumulative since the server's start.
         let more = |server: &usize| counts[*server] > before.get(*server).copied().unwrap_or_default();
         let differing: Vec<usize> = (0..counts.len()).filter(more).collect();
         match differing[..] {
@@ -187,7 +190,7 @@ impl Service for ZooKeeperService {
             match count {
                 Some("0") => {}
                 Some(count) => left.push(format!("{count} watches at server {server}")),
-                None => left.push(format!("server {server} does not tell its watches: {summary:?}")),
+                None => left.push(format!("server {server} does not report its watches: {summary:?}")),
             }
         }
         left

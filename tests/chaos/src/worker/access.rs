@@ -1,4 +1,4 @@
-//! What is done under a hold.
+//! Accesses to the resource during a hold.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use super::Io;
 use super::holder::{Actor, LockTarget};
 use crate::resource::{Request, Response};
 
-/// What a register holds, as it was seen.
+/// The last observed state of a register.
 #[derive(Debug, Clone, Copy)]
 struct Content {
     version: u64,
 }
 
 impl Actor {
-    /// Reads the resource behind the lock and adds to it, once or twice. Some holders look whether they still hold before each
-    /// access, and some never do: to keep those out is the business of the fence.
+    /// Reads the resource, then accesses it once or twice more. Only some holders check `is_held`
+    /// before these accesses. The fence must reject the remaining stale holders.
     pub(super) async fn work(&mut self, held: &Held, target: &LockTarget) -> Io<()> {
         let careful = self.rng.percent(25);
         if !target.guards {
@@ -61,7 +61,7 @@ impl Actor {
 
     async fn write(&mut self, held: &Held, target: &LockTarget, seen: Content) -> Io<Option<Content>> {
         let (token, based_on) = (held.fencing_token(), seen.version);
-        // Another one each time, so that it tells which write was seen.
+        // A random value identifies the write that a later read sees.
         let value = self.rng.number();
         let resource = target.path.clone();
         let op = self.recorder.invoke(Call::Write { resource, token, based_on, value });
@@ -86,7 +86,7 @@ impl Actor {
                 self.recorder.fail(op, STALE);
                 Ok(None)
             }
-            other => Err(std::io::Error::other(format!("{other:?} answers no access"))),
+            other => Err(std::io::Error::other(format!("unexpected reply to an access: {other:?}"))),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A tenure: from the asking to its end.
+//! A hold, from the request to the release.
 
 use std::future::Future;
 use std::ops::Deref;
@@ -18,7 +18,7 @@ use super::recording::Sessions;
 use crate::resource::ResourceClient;
 use crate::seeded_rng::SeededRng;
 
-/// What acquires: for ever (`None`), at once (no time) or for that time.
+/// A function that acquires a lock with a timeout. `None` waits forever, and zero is a try.
 pub(super) type Acquire<'a, G> = Box<
     dyn Fn(Option<Duration>) -> Pin<Box<dyn Future<Output = Result<Option<G>, Error>> + Send + 'a>>
         + Send
@@ -44,7 +44,6 @@ macro_rules! acquiring {
 }
 pub(super) use acquiring;
 
-/// How to ask.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AcquireStyle {
     Forever,
@@ -54,12 +53,12 @@ pub(super) enum AcquireStyle {
     Dropped(Duration),
 }
 
-/// Where something is held, and how.
+/// A lock and the requested mode.
 #[derive(Debug, Clone)]
 pub(super) struct LockTarget {
     pub(super) path: String,
     pub(super) mode: Mode,
-    /// Whether a resource is behind it.
+    /// `true` if the lock protects a resource.
     pub(super) guards: bool,
 }
 
@@ -76,7 +75,7 @@ pub(super) struct Actor {
 }
 
 impl Actor {
-    /// Asks, and writes down what came of it. After an error it rests.
+    /// Acquires the lock and records the outcome. Sleeps after an error.
     pub(super) async fn acquire<G>(
         &mut self,
         target: &LockTarget,
@@ -143,7 +142,7 @@ impl Actor {
         });
     }
 
-    /// Works under a guard, and lets go.
+    /// Accesses the resource, then releases the lock.
     pub(super) async fn hold<G>(&mut self, (op, guard): (OpId, G), target: &LockTarget) -> Io<()>
     where
         G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
@@ -167,7 +166,7 @@ impl Actor {
         match guard.release().await {
             Ok(()) => self.recorder.ok(release, Outcome::Done),
             Err(ReleaseError::Lost(error)) => self.recorder.fail(release, format!("{:?}", error.kind())),
-            // Unknown, or something newer.
+            // `Unknown`, or a future variant.
             Err(_) => self.recorder.info(release, "Unknown"),
         }
     }

@@ -1,12 +1,11 @@
-//! The worker processes: they lock, work on the resource behind the lock, and let go, until they are told to stop.
+//! The worker process: acquires locks, accesses the resource and releases the locks, until stopped.
 //!
-//! # What a worker says
+//! # Output lines
 //!
-//! | line | when |
-//! |---|---|
-//! | `session <id>` | it has opened a session |
-//! | `alive <rounds>` | once a second, with the rounds that it has ended |
-//! | `done` | it was told `stop`, has let go of everything and is shut down; it ends with its standard input |
+//! - `session <id>`: the worker opened a session.
+//! - `alive <rounds>`: printed every second, with the number of completed rounds.
+//! - `done`: after `stop`, the worker released everything and shut down. The process exits when
+//!   standard input closes.
 
 mod access;
 mod holder;
@@ -39,13 +38,13 @@ use crate::service::ServiceKind;
 use holder::Actor;
 use recording::{SessionRecorder, Sessions};
 
-/// How long it may take to let go of everything once nothing is disturbed any more.
+/// The time allowed to release everything after the last fault.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(20);
 
-/// Works as the plan says, until the standard input says `stop`.
+/// Runs the plan until `stop` arrives on standard input.
 ///
 /// # Errors
-/// What keeps it from beginning, and from shutting down.
+/// Fails if the startup, a task or the shutdown fails.
 pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
     let recorder = Recorder::to_file(&plan.process, Clock::system(), &plan.history)?;
     record_panics(recorder.clone());
@@ -73,14 +72,14 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
     }
     tokio::spawn(print_heartbeats(rounds));
     let mut commands = leasehold_testkit::process::commands();
-    // Without any more commands the process ends.
+    // The process exits when standard input closes.
     let command = commands.recv().await.unwrap_or_default();
     if command != "stop" {
-        return Err(format!("{command:?} is no command").into());
+        return Err(format!("unknown command {command:?}").into());
     }
     stop.send_replace(true);
     while let Some(ended) = tasks.join_next().await {
-        // What panicked is in the history.
+        // Panics are already in the history.
         ended??;
     }
     for coordinator in &coordinators {
@@ -97,7 +96,7 @@ fn connect(
 ) -> Result<(Coordinator, Arc<recording::Sessions>), Box<dyn Error>> {
     let inner: Arc<dyn LockBackend> = match plan.service {
         ServiceKind::Etcd => {
-            // One in two waits to be told of its turn, however short the queue is.
+            // Every second session waits for direct notifications, even in a short queue.
             let config = EtcdConfig::new(&plan.endpoints);
             let config = if session.is_multiple_of(2) { config.copies_up_to(0) } else { config };
             Arc::new(EtcdBackend::new(config)?)
@@ -128,7 +127,7 @@ async fn print_heartbeats(rounds: Arc<AtomicU64>) {
     }
 }
 
-/// A panic of any task or thread is in the history, whoever catches it.
+/// Records every panic in the history, even if the panic is caught.
 fn record_panics(recorder: Recorder) {
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -5,34 +5,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::ServiceKind;
 
-/// What a worker process does.
+/// The configuration of a worker process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerPlan {
-    /// What the process is called in the history. Another life of it has another name.
+    /// The process's name in the history. Each restart gets a new name.
     pub process: String,
     /// The service.
     pub service: ServiceKind,
-    /// Where the service is reached: through the proxies of this process.
+    /// The addresses of this process's proxies to the service.
     pub endpoints: Vec<String>,
     /// The namespace of the locks.
     pub namespace: String,
     /// The TTL of its sessions.
     pub ttl_ms: u64,
-    /// How long a request may take.
+    /// The request timeout.
     pub request_timeout_ms: u64,
     /// The recipes under test.
     pub recipes: Vec<Recipe>,
-    /// How many names each recipe has.
+    /// Lock names per recipe.
     pub names: usize,
-    /// How many sessions it has.
+    /// The number of sessions.
     pub sessions: usize,
-    /// How many tasks each session serves.
+    /// Tasks per session.
     pub tasks: usize,
-    /// The longest time between two accesses of a tenure.
+    /// The longest time between two accesses of a hold.
     pub longest_rest_ms: u64,
     /// The longest time between two rounds of a task.
     pub longest_pause_ms: u64,
-    /// Whether something is left behind of every round.
+    /// `true` if every round leaks on purpose.
     pub leaks: bool,
     /// The socket of the resource.
     pub resource: PathBuf,
@@ -42,7 +42,7 @@ pub struct WorkerPlan {
     pub seed: u64,
 }
 
-/// A recipe that is tested.
+/// A recipe under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Recipe {
@@ -57,10 +57,10 @@ pub enum Recipe {
 }
 
 impl Recipe {
-    /// All of them.
+    /// All recipes.
     pub const ALL: [Recipe; 4] = [Recipe::Mutex, Recipe::RwLock, Recipe::Semaphore, Recipe::Election];
 
-    /// As it is called on a command line.
+    /// Returns the name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Recipe::Mutex => "mutex",
@@ -77,6 +77,6 @@ impl FromStr for Recipe {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = Recipe::ALL.into_iter().find(|recipe| recipe.name() == text);
         found
-            .ok_or_else(|| format!("{text:?} is no recipe; there are mutex, rw-lock, semaphore and election"))
+            .ok_or_else(|| format!("unknown recipe {text:?}; expected mutex, rw-lock, semaphore or election"))
     }
 }

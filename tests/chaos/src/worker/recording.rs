@@ -1,10 +1,11 @@
-//! Writes down what the sessions of a backend believe, and which session an entry is in.
+//! Records the liveness of a backend's sessions, and the session of each entry.
 //!
 //! # Implementation
 //!
-//! A grant shows its token and not its session, whose deadlines are the hold's. So the answers of `enqueue` are looked at: they have the order
-//! that the token has. A grant whose entry no answer told of (it was lost, and the entry found again in the queue) is one of the newest
-//! session: nothing is granted in a session that is over.
+//! 1. A hold has the deadlines of its session, but a grant shows only a token.
+//! 2. The reply to `enqueue` contains the token's order, which links the token to a session.
+//! 3. If this reply was lost and the entry was found in the queue, the grant belongs to the newest
+//!    session. An ended session gets no grant.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,26 +19,26 @@ use leasehold_core::{
 use leasehold_history::{EventKind, Recorder};
 use leasehold_testkit::hooks::BackendHooks;
 
-/// What is said of a session that its owner has closed.
+/// The recorded reason for a session closed by its owner.
 pub(crate) const CLOSED: &str = "Closed";
 
-/// The sessions that one coordinator has had, and what is in them.
+/// A coordinator's sessions and their entries.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions(Mutex<EntrySessions>);
 
 #[derive(Debug, Default)]
 struct EntrySessions {
     newest: Option<String>,
-    /// By queue and order: the newest, and those before.
+    /// The sessions of recent entries, by queue and order. `earlier` is the previous generation.
     entries: HashMap<(String, u64), String>,
     earlier: HashMap<(String, u64), String>,
 }
 
-/// So many entries are remembered at least; a grant comes soon after its entry.
+/// The minimum number of remembered entries. A grant follows soon after its entry.
 const REMEMBERED: usize = 5000;
 
 impl Sessions {
-    /// The session that holds the entry of this order.
+    /// Returns the session of the entry with this order.
     pub(crate) fn session_of(&self, lock: &str, order: u64) -> Option<String> {
         let known = self.0.lock();
         let entry = (lock.to_owned(), order);
@@ -45,7 +46,7 @@ impl Sessions {
     }
 }
 
-/// Writes down what the sessions of a backend believe.
+/// Backend hooks that record the liveness of sessions.
 #[derive(Clone)]
 pub(crate) struct SessionRecorder {
     pub(crate) recorder: Recorder,
@@ -72,7 +73,7 @@ impl BackendHooks for SessionRecorder {
     }
 
     fn on_session_close(&self, session: &Arc<dyn Session>) {
-        // From now on the owner does not rely on the session. Entries that the service removes after this were closed, not expired.
+        // The owner no longer relies on the session, so later removals do not count as expiries.
         self.recorder.record(EventKind::SessionLost { session: session.id(), reason: CLOSED.into() });
     }
 }

@@ -14,7 +14,7 @@ use super::plan::Recipe;
 const LIMIT: u32 = 3;
 
 impl Actor {
-    /// Goes round until it is told to stop.
+    /// Runs rounds until stopped.
     pub(super) async fn run(mut self) -> Io<()> {
         while !*self.stopping.borrow() {
             self.round().await?;
@@ -28,7 +28,7 @@ impl Actor {
         Ok(())
     }
 
-    /// As a library that leaks would: a key that no session's end removes, and memory.
+    /// Leaks memory, and a key that outlives the session.
     async fn leak_on_purpose(&mut self) {
         const MEMORY: usize = 64 << 10;
         let register = self.coordinator.register(format!("left-{}", self.rng.number()));
@@ -87,7 +87,7 @@ impl Actor {
         Ok(())
     }
 
-    /// A writer, which may go on as a reader.
+    /// Runs a writer's round, sometimes with a downgrade.
     async fn write_round(&mut self, name: &str, style: AcquireStyle) -> Io<()> {
         let (lock, mut target) =
             (self.coordinator.rw_lock(name), self.lock_target(Kind::RwLock, name, Mode::Exclusive));
@@ -101,7 +101,7 @@ impl Actor {
         let held = guard.held();
         self.work(&held, &target).await?;
         let change = self.recorder.invoke(Call::Downgrade { hold: op });
-        // From when it is asked for, others may read.
+        // Readers may be granted as soon as the request is sent.
         target.mode = Mode::Shared;
         match guard.downgrade().await {
             Ok(guard) => {
@@ -109,7 +109,7 @@ impl Actor {
                 self.hold((op, guard), &target).await
             }
             Err(error) => {
-                // Readers may have been let in before it was lost.
+                // Readers may have been granted before the loss.
                 self.recorder.info(change, format!("{:?}", error.kind()));
                 Ok(())
             }
@@ -130,7 +130,7 @@ impl Actor {
     }
 }
 
-/// Where a lock is, as the history has it.
+/// Returns a lock's name in the history.
 fn path(namespace: &str, kind: Kind, name: &str) -> String {
     let namespace = Namespace::parse(namespace).expect("the namespace of a plan can be used");
     KeyPath::new(&namespace, kind, name).expect("the names of the rounds can be used").to_string()

@@ -1,8 +1,10 @@
 //! The files of a transaction log (`FileTxnLog`, `SerializeUtils` and `zookeeper.jute`).
 //!
-//! A file is a header of 16 bytes and then transactions: an Adler-32 checksum in 8 bytes, the length in 4, the bytes, and a `B`. Room is made ahead of
-//! time, and is zero. What is not whole is being written, and is read the next time; unless something whole comes after it: a server whose disk was full
-//! goes on in the same file, behind what it could write of a buffer, and writes that buffer again.
+//! A file has a 16-byte header, followed by records. A record is an Adler-32 checksum (8 bytes), a
+//! length (4 bytes), the transaction, and a `B`. Files are preallocated with zeros.
+//!
+//! An incomplete record is still being written and is read later, unless a complete record follows.
+//! This happens after a full disk: the server writes its buffer again, behind the partial write.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -11,7 +13,7 @@ use std::path::PathBuf;
 
 const HEADER: u64 = 16;
 
-/// How much further on something whole is looked for: more than a server's buffer.
+/// The search distance for the next complete record; larger than a server's buffer.
 const BUFFER: usize = 64 << 10;
 
 const CREATE: i32 = 1;
@@ -22,18 +24,18 @@ const CREATE_CONTAINER: i32 = 19;
 const DELETE_CONTAINER: i32 = 20;
 const CLOSE_SESSION: i32 = -11;
 
-/// One transaction, as far as it matters to entries and sessions.
+/// The parts of a transaction that concern entries and sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Transaction {
     pub(super) zxid: i64,
-    /// Who asked for it.
+    /// The requesting session.
     pub(super) session: i64,
-    /// Whether it was a client that asked; a session that expires is closed by a server.
+    /// `true` if a client sent the request. An expired session is closed by a server.
     pub(super) by_client: bool,
     pub(super) changes: Vec<Change>,
 }
 
-/// What it did.
+/// An effect of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Change {
     Created { path: String, ephemeral: bool },
@@ -41,22 +43,21 @@ pub(super) enum Change {
     SessionClosed,
 }
 
-/// Reads the log of one server while it is written.
+/// A reader that follows a server's log.
 #[derive(Debug)]
 pub(super) struct LogReader {
     directory: PathBuf,
-    /// The file that is read, by the number in its name, and how far.
+    /// The number in the current file's name, and the read offset.
     at: Option<(i64, u64)>,
-    /// The transactions of that file.
+    /// The zxids read from the current file.
     seen: Vec<i64>,
 }
 
-/// What a look at a log has found.
+/// The changes to a log since the last read.
 #[derive(Debug, Default)]
 pub(super) struct NewTransactions {
-    /// What is new.
     pub(super) transactions: Vec<Transaction>,
-    /// What was there and is not any more.
+    /// The zxids of truncated transactions.
     pub(super) cut_off: Vec<i64>,
 }
 
@@ -65,11 +66,10 @@ impl LogReader {
         Self { directory, at: None, seen: Vec::new() }
     }
 
-    /// What has come since the last look.
     pub(super) fn read_new(&mut self) -> NewTransactions {
         let mut looked = NewTransactions::default();
         loop {
-            // Whoever begins another file has ended this one.
+            // List first: if a newer file exists, the current file is complete.
             let files = self.files();
             self.read_more(&mut looked);
             let next = files.into_iter().find(|number| self.at.is_none_or(|(at, _)| *number > at));
@@ -78,7 +78,7 @@ impl LogReader {
                 let mut again =
                     Self { directory: self.directory.clone(), at: Some((at, HEADER)), seen: Vec::new() };
                 again.read_more(&mut NewTransactions::default());
-                // There are tens of thousands: they are not looked through for each.
+                // A set, because a file has tens of thousands of transactions.
                 let kept: HashSet<i64> = again.seen.into_iter().collect();
                 looked.cut_off.extend(self.seen.iter().filter(|zxid| !kept.contains(zxid)));
             }
@@ -86,7 +86,7 @@ impl LogReader {
         }
     }
 
-    /// The numbers of the files, in order.
+    /// Returns the sorted file numbers.
     fn files(&self) -> Vec<i64> {
         let names = fs::read_dir(&self.directory).into_iter().flatten().flatten();
         let mut numbers: Vec<i64> = names
@@ -111,16 +111,16 @@ impl LogReader {
     }
 }
 
-/// The next transaction behind one that never became whole.
+/// Returns the first complete record after a torn record.
 fn next_complete_record(file: &File, offset: u64) -> Option<(Vec<u8>, u64)> {
     let mut bytes = vec![0; BUFFER];
     let length = file.read_at(&mut bytes, offset).ok()?;
-    // Of what was never written there is nothing but zeros.
+    // Unwritten space contains only zeros.
     let written = bytes[..length].iter().rposition(|byte| *byte != 0)?;
     (1..written as u64).find_map(|skipped| complete_record_at(file, offset + skipped))
 }
 
-/// The bytes of the transaction at this place, if it is whole, and where it ends.
+/// Returns the transaction at `offset` and its end offset, if the record is complete.
 fn complete_record_at(file: &File, offset: u64) -> Option<(Vec<u8>, u64)> {
     let mut head = [0; 12];
     file.read_exact_at(&mut head, offset).ok()?;
@@ -130,7 +130,7 @@ fn complete_record_at(file: &File, offset: u64) -> Option<(Vec<u8>, u64)> {
     let end = offset + 12 + u64::from(length);
     let mut last = [0];
     file.read_exact_at(&mut last, end).ok()?;
-    // Few places that are no beginning get further, whose length can be anything.
+    // At a wrong offset, the length is arbitrary. Reject most such offsets before allocating.
     if length == 0 || length > 64 << 20 || last != *b"B" {
         return None;
     }
@@ -157,7 +157,7 @@ fn transaction(bytes: &[u8]) -> Option<Transaction> {
     Some(Transaction { zxid, session, by_client: cxid != 0, changes })
 }
 
-/// Adds what a record of this kind did. One that cannot be read, or does not matter, did nothing.
+/// Appends a record's effects to `changes`. Skips unreadable and irrelevant records.
 fn change(kind: i32, record: &mut Fields<'_>, changes: &mut Vec<Change>) -> Option<()> {
     match kind {
         CREATE | CREATE2 => {
@@ -185,7 +185,7 @@ fn change(kind: i32, record: &mut Fields<'_>, changes: &mut Vec<Change>) -> Opti
     Some(())
 }
 
-/// What is left of a record.
+/// The unread part of a record.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -207,7 +207,7 @@ impl<'a> Fields<'a> {
         Some(i64::from_be_bytes(self.take(8)?.try_into().ok()?))
     }
 
-    /// None at all has the length -1.
+    /// A null buffer has the length -1.
     fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.int()?.max(0);
         self.take(usize::try_from(length).ok()?)
@@ -236,7 +236,7 @@ mod tests {
         let mut written = [vec![0; 16], record(1), record(2)[..20].to_vec()].concat();
         let mut look = |more: &[u8]| {
             written.extend_from_slice(more);
-            // Room is made ahead of time.
+            // Imitate the server's preallocation.
             fs::write(directory.path().join("log.1"), [written.clone(), vec![0; 4096]].concat()).unwrap();
             let transactions = reader.read_new().transactions;
             transactions.iter().map(|transaction| transaction.zxid).collect::<Vec<_>>()
