@@ -8,37 +8,37 @@ use leasehold_memory::{Fault, Operation};
 use crate::plan::{CallFaults, Settings};
 use crate::seeded_rng::SeededRng;
 
-/// What happens to a call; each keeps what the contract promises.
+/// A fault of a backend call. The contract allows each of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CallFault {
-    /// Certainly not applied.
+    /// The call fails without effect.
     Error,
-    /// Late, within the request time-out or beyond it.
+    /// The request is delayed, possibly beyond the request timeout.
     Delay,
-    /// Never arrives.
+    /// The request never arrives.
     RequestLost,
-    /// Applied, and nobody hears of it.
+    /// The request is applied, but its reply is lost.
     ReplyLost,
-    /// Applied at once, and answered late.
+    /// The request is applied at once, but its reply is delayed.
     ReplyLate,
-    /// Unanswered, and applied long after.
+    /// The request gets no reply and is applied much later.
     Ghost,
     /// A change is reported late.
     EventLate,
     /// A change is not reported; later the connection breaks.
     EventLost,
-    /// A change is reported that there was not, as one that is reported twice.
+    /// A notification without a change, like a duplicate event.
     EventDuplicated,
     /// A watch ends without a change.
     WatchCancelled,
-    /// The same, and the look that follows is refused once: what was missed is gone, and must be listed anew.
+    /// A watch ends and the next read is refused once. The missed events are lost, so the queue
+    /// must be listed again.
     Compacted,
-    /// A look at a queue shows what was long ago.
+    /// A read of a queue returns an old state.
     StaleRead,
 }
 
 impl CallFault {
-    /// All of them.
     pub(crate) const ALL: [Self; 12] = [
         Self::Error,
         Self::Delay,
@@ -63,7 +63,7 @@ impl CallFault {
             | Self::WatchCancelled
             | Self::Compacted => is_wait,
             Self::StaleRead => operation == Operation::Contenders,
-            // A ghost of a call that changes nothing is a lost request.
+            // For a read, a ghost is the same as a lost request.
             Self::Ghost => matches!(
                 operation,
                 Operation::Enqueue | Operation::Withdraw | Operation::UpdateEntry | Operation::Write
@@ -98,7 +98,6 @@ impl fmt::Display for CallFault {
 }
 
 impl CallFault {
-    /// A word for it.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Error => "error",
@@ -117,8 +116,8 @@ impl CallFault {
     }
 }
 
-/// What happens to the `nth` call of a seed, which asks for `operation`: a matter of these alone, so that a run with fewer faults has the same ones
-/// where it has any.
+/// Returns the fault of the `nth` call, if any. The result depends only on the arguments, so
+/// removing faults from a run keeps the remaining faults unchanged.
 pub(crate) fn draw(
     faults: &CallFaults,
     settings: &Settings,

@@ -1,54 +1,53 @@
-//! What happens to processes and to the service.
+//! Faults of processes and of the service.
 
 use crate::plan::{Millis, Settings};
 use crate::seeded_rng::SeededRng;
 
-/// Something that happens at some time.
+/// A disturbance with its start time.
 #[derive(Debug, Clone)]
 pub(crate) struct ScheduledFault {
-    /// When it begins.
     pub(crate) at: Millis,
-    /// What.
     pub(crate) disturbance: Disturbance,
 }
 
-/// What happens. Processes are known by their numbers.
+/// A fault of the service, or of the process with the given number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Disturbance {
-    /// Nothing of a process runs for a while.
+    /// A process is paused.
     Pause { process: usize, time: Millis },
-    /// Nothing of a process runs ever again, or not for a long time. A new one takes its place. The old one may wake after that, and shuts down.
+    /// A process stops and is replaced. The old process may resume later, and then shuts down.
     Crash { process: usize, back_after: Millis, wakes_after: Option<Millis> },
-    /// A process shuts its coordinator down and opens another one.
+    /// A process shuts its coordinator down and creates a new coordinator.
     ShutDown { process: usize, grace: Millis, back_after: Millis },
     /// A process is cut off.
     Cut { process: usize, time: Millis },
     /// A process gets no replies.
     CutReplies { process: usize, time: Millis },
-    /// The service answers nobody.
+    /// The service stops replying.
     ServicePause { time: Millis },
     /// The service breaks all connections.
     Restart,
-    /// The same, and sessions live that much longer than their owners know.
+    /// Connections break, and the service extends all sessions by `more` without notice.
     LeaderChange { more: Millis },
     /// An administrator ends a process's session.
     Expire { process: usize },
-    /// An administrator removes the entry of this place (from the front) of a queue.
+    /// An administrator removes the entry at index `place` of a queue.
     RemoveEntry { queue: u64, place: u64 },
-    /// An administrator removes the entries of a queue. (With what keeps withdrawn attempts out he would let in what is still on its way, to stay for as long as its
-    /// session lives: no client can make that good.)
+    /// An administrator removes a queue's entries, but not the tombstones of withdrawn attempts.
+    /// Without them, a late request could create an entry that lasts as long as its session, and no
+    /// client could repair this.
     RemoveQueue { queue: u64 },
     /// The service restarts without its data.
     LoseData,
-    /// Renewals are acknowledged and not carried out: the service breaks its contract.
+    /// Renewals are acknowledged but not applied: the service breaks its contract.
     Unrelayed { time: Millis },
 }
 
 impl Disturbance {
-    /// How many kinds there are.
+    /// The number of variants.
     pub(crate) const KINDS: u64 = 13;
 
-    /// One of the kind of that number.
+    /// Draws a disturbance of the variant numbered `kind`.
     pub(crate) fn draw(rng: &SeededRng, kind: u64, settings: &Settings) -> Self {
         let process = usize::try_from(rng.below(settings.processes as u64)).expect("small");
         let ttl = settings.ttl;
@@ -74,7 +73,6 @@ impl Disturbance {
         }
     }
 
-    /// A word for it.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Pause { .. } => "pause",

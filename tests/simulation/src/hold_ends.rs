@@ -1,10 +1,13 @@
-//! The ends of holds, written down when they could be known.
+//! Records the end of each hold as soon as the holder could know of it.
 //!
 //! # Implementation
 //!
-//! A holder is told of the end before its entry is withdrawn. A task that waits for the end is woken then, and polled some time later in the same
-//! instant: perhaps after one whom the withdrawal has let in, if that one was awake for another reason (seed 5709). So at each change of a queue
-//! the holds are looked at first. A look does not disturb the hold, and what a task of its own sees besides is an end without a change.
+//! 1. A holder is notified of the end before its entry is withdrawn.
+//! 2. A task waiting for the end is woken then, but polled later in the same instant. The successor
+//!    may run first if already awake for another reason (seed 5709).
+//! 3. So all holds are checked before each queue change is recorded. A check does not affect the
+//!    hold.
+//! 4. A task per hold also detects ends without a queue change.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +19,7 @@ use leasehold_history::{EventKind, OpId, Recorder};
 
 use crate::log::Log;
 
-/// Of the holds of all processes.
+/// The open holds of all processes.
 pub(crate) struct HoldEnds {
     log: Arc<Log>,
     open_holds: Mutex<Vec<OpenHold>>,
@@ -33,11 +36,11 @@ impl HoldEnds {
         Arc::new(Self { log, open_holds: Mutex::default() })
     }
 
-    /// A hold has begun.
+    /// Starts tracking a new hold.
     pub(crate) fn track_hold(self: &Arc<Self>, op: OpId, recorder: &Recorder, held: &Held) {
         let awaited = OpenHold { op, recorder: recorder.clone(), lost: Box::pin(held.lost()) };
         self.open_holds.lock().push(awaited);
-        // Not behind the poll hook of its process, which would put it off.
+        // Bypass the process's poll hook, which would delay this task.
         let (hold_ends, lost) = (Arc::clone(self), held.lost());
         tokio::spawn(async move {
             lost.await;
@@ -45,7 +48,7 @@ impl HoldEnds {
         });
     }
 
-    /// Writes down all that have come.
+    /// Records the losses since the last call, and forgets ended holds.
     pub(crate) fn record_ended(&self) {
         let mut context = Context::from_waker(Waker::noop());
         let mut awaited = self.open_holds.lock();
@@ -60,7 +63,7 @@ impl HoldEnds {
     }
 }
 
-/// What a loss is counted as.
+/// Returns the counter name for a loss.
 fn loss_label(reason: LossReason) -> &'static str {
     match reason {
         LossReason::DeadlinePassed => "lost_deadline",

@@ -1,4 +1,4 @@
-//! A hold: from the asking to its end, with what is done in it.
+//! A hold, from the request through the work to the release.
 
 use std::future::Future;
 use std::ops::Deref;
@@ -15,7 +15,7 @@ use crate::resource::Content;
 use crate::step::{AcquireStyle, HoldEnd, HoldPlan, Work};
 use crate::worker::Actor;
 
-/// What acquires: for ever (`None`), at once (no time) or for that time.
+/// A function that acquires a lock with a timeout. `None` waits forever, and zero is a try.
 pub(crate) type Acquire<'a, G> = Box<
     dyn Fn(Option<Duration>) -> Pin<Box<dyn Future<Output = Result<Option<G>, Error>> + Send + 'a>>
         + Send
@@ -23,20 +23,20 @@ pub(crate) type Acquire<'a, G> = Box<
         + 'a,
 >;
 
-/// How late a loss may be signalled to a process that runs: a timer of the library is no longer than a second.
+/// The time allowed to signal a loss to a running process. The library's longest timer is a second.
 const SIGNALLED_WITHIN: Duration = Duration::from_millis(1100);
 
-/// Where something is held, and how.
+/// A lock and the requested mode.
 #[derive(Clone)]
 pub(crate) struct LockTarget {
     pub(crate) path: String,
     pub(crate) mode: Mode,
-    /// Whether a resource is behind it.
+    /// `true` if the lock protects a resource.
     pub(crate) guards: bool,
 }
 
 impl Actor {
-    /// Asks, and writes down what came of it.
+    /// Acquires the lock and records the outcome.
     pub(crate) async fn acquire<G>(
         &self,
         target: &LockTarget,
@@ -78,7 +78,7 @@ impl Actor {
         }
     }
 
-    /// Asks; `None` if it was given up.
+    /// Requests the lock. Returns `None` if the future was dropped.
     pub(crate) async fn request_lock<G>(
         &self,
         ask: AcquireStyle,
@@ -123,7 +123,7 @@ impl Actor {
         }
     }
 
-    /// Works under a guard, and gives it up.
+    /// Does the planned work, then ends the hold.
     pub(crate) async fn hold<G>(&self, (op, guard): (OpId, G), target: &LockTarget, hold: &HoldPlan)
     where
         G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
@@ -149,7 +149,7 @@ impl Actor {
                     self.recorder().fail(release, format!("{:?}", error.kind()));
                     self.simulation.log.count("released_lost");
                 }
-                // Unknown, or something newer.
+                // `Unknown`, or a future variant.
                 Err(_) => {
                     self.recorder().info(release, "Unknown");
                     self.simulation.log.count("released_unknown");
@@ -175,7 +175,7 @@ impl Actor {
         }
     }
 
-    /// Waits for the loss of a hold, for at most that time.
+    /// Waits up to `time` for the loss of a hold.
     async fn until_lost(&self, held: &Held, target: &LockTarget, time: Millis) {
         let over = sleep(Duration::from_millis(time));
         tokio::pin!(over);
@@ -193,7 +193,7 @@ impl Actor {
                 let name = &self.incarnation.name;
                 self.simulation.log.record_violation(
                     "S4",
-                    format_args!("{name}: {} was lost {late:?} ago, and nobody has said so", target.path),
+                    format_args!("{name}: {} was lost {late:?} ago, without a signal", target.path),
                 );
                 return;
             }
@@ -203,7 +203,8 @@ impl Actor {
         }
     }
 
-    /// Reads and writes the resource behind a hold, as long as it is believed in; a write goes out some time after the look at the belief.
+    /// Reads and writes the resource while the lock is considered held. A write is sent some time
+    /// after the `is_held` check.
     pub(crate) async fn work(&self, held: &Held, target: &LockTarget, work: &[Work]) {
         let mut read: Option<Content> = None;
         for work in work {
@@ -214,7 +215,7 @@ impl Actor {
                 Work::Rest(time) => sleep(Duration::from_millis(time)).await,
                 Work::Read(_) | Work::Write(_) if !target.guards => {}
                 Work::Read(time) => {
-                    // Between the look and the access the process may be stopped.
+                    // The process may be paused between the check and the access.
                     tokio::task::yield_now().await;
                     match self.read(held, target, time).await {
                         Some(content) => read = Some(content),
@@ -277,7 +278,7 @@ impl Actor {
         self.recorder().fail(op, STALE);
     }
 
-    /// Writes down an error, and whether it is one that may be.
+    /// Logs an error, and records a violation unless the error is allowed.
     pub(crate) fn check_error(&self, error: &Error, allowed: &[ErrorKind]) {
         self.log(format_args!("{error}"));
         let kind = error.kind();

@@ -1,11 +1,15 @@
 //! Deterministic simulation of the engine and the recipes.
 //!
-//! One seed is one simulation: some processes, each a coordinator over one memory service, that lock, lead, count and wait while
-//! calls fail, connections break, processes stop and die, and the service forgets. The code is that which applications run; time, order and
-//! chance are the simulation's, so that a seed goes the same way each time. What must hold is looked at while it runs, and in its history afterwards.
+//! Each seed defines a simulation of several processes, each with a coordinator on a shared memory
+//! service. The processes lock, lead, count and wait. Meanwhile calls fail, connections break,
+//! processes pause and crash, and the service loses data.
 //!
-//! All faults but one keep what the contract of a backend promises. The one is a service that acknowledges renewals and does not carry them out:
-//! then two may believe, and only the fence at the resource keeps them apart; so the run expects no more than that.
+//! The library code is the same as in applications. The simulation controls time, scheduling and
+//! randomness, so a seed always gives the same run. Invariants are checked during the run, and in
+//! its history afterwards.
+//!
+//! Only one fault breaks the backend contract: the service acknowledges renewals without applying
+//! them. Holds may then overlap, so the run expects only the resource's fence to separate them.
 
 mod calls;
 mod cancellation;

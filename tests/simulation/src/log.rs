@@ -1,4 +1,4 @@
-//! The log of a run: all that happened, with the time, as lines and as a hash.
+//! The timestamped log of a run, as lines and as a hash.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hasher};
 use leasehold_core::Clock;
 use leasehold_core::sync::Mutex;
 
-/// Every call, every disturbance and what came of the steps.
+/// A log of every call, disturbance and step result.
 pub(crate) struct Log {
     clock: Clock,
     state: Mutex<LogState>,
@@ -17,22 +17,22 @@ pub(crate) struct Log {
 struct LogState {
     hash: DefaultHasher,
     line: String,
-    /// All of them, where somebody wants to read them.
+    /// All lines, if requested.
     lines: Option<Vec<String>>,
     counts: Counts,
     faults: Counts,
     violations: Vec<Violation>,
 }
 
-/// How often what happened.
+/// Counters by name.
 pub type Counts = BTreeMap<&'static str, u64>;
 
-/// A promise that was not kept.
+/// A broken promise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which, by its name in the guarantees.
+    /// The promise's name in the guarantees.
     pub promise: String,
-    /// What happened instead.
+    /// The observed behaviour.
     pub description: String,
 }
 
@@ -42,7 +42,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What is left of a log.
+/// The final content of a log.
 pub(crate) struct LogSummary {
     pub(crate) hash: u64,
     pub(crate) lines: Vec<String>,
@@ -57,29 +57,26 @@ impl Log {
         Self { clock, state: Mutex::new(state) }
     }
 
-    /// Writes something down.
     pub(crate) fn record(&self, what: fmt::Arguments<'_>) {
         self.state.lock().record(&self.clock, what);
     }
 
-    /// Counts something.
     pub(crate) fn count(&self, what: &'static str) {
         *self.state.lock().counts.entry(what).or_default() += 1;
     }
 
-    /// Counts something that went wrong.
+    /// Counts an injected fault.
     pub(crate) fn fault(&self, kind: &'static str) {
         *self.state.lock().faults.entry(kind).or_default() += 1;
     }
 
-    /// Writes down that a promise was not kept.
     pub(crate) fn record_violation(&self, promise: &'static str, what: fmt::Arguments<'_>) {
         let mut state = self.state.lock();
         state.record(&self.clock, format_args!("VIOLATED {promise}: {what}"));
         state.violations.push(Violation { promise: promise.to_owned(), description: what.to_string() });
     }
 
-    /// Ends it.
+    /// Returns the content and clears the log.
     pub(crate) fn take(&self) -> LogSummary {
         let state = std::mem::take(&mut *self.state.lock());
         LogSummary {

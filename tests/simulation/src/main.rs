@@ -1,5 +1,5 @@
-//! `leasehold-simulation [--seeds N] [--from N] [--seed N] [--threads N] [--verbose]`: runs seeds, and shows the smallest form of the first one that
-//! breaks a promise.
+//! `leasehold-simulation [--seeds N] [--from N] [--seed N] [--threads N] [--verbose]`: runs seeds,
+//! and prints the minimised plan of the first failing seed.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,10 +9,10 @@ use leasehold_core::sync::Mutex;
 use leasehold_simulation::{Counts, Plan, Violation, minimise, run};
 use lexopt::{Arg, Parser, ValueExt};
 
-/// Of how many seeds one is run twice, to see that it goes the same way.
+/// Every n-th seed runs twice, to check determinism.
 const RERUN_EVERY: u64 = 32;
 
-/// How many runs may be spent on making a plan smaller.
+/// The maximum number of runs to minimise a plan.
 const MINIMISING_RUNS: usize = 3000;
 
 struct Options {
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     println!("what happened: {}", listed(&total.counts));
     println!("faults: {}", listed(&total.faults));
     println!(
-        "history checker: {} events, {} operations, {} of them unanswered; excused: {} by a service that lies, {} by lost data, \
+        "history checker: {} events, {} operations, {} of them unanswered; excused: {} by unapplied renewals, {} by lost data, \
          {} undecided",
         count("checked_events"),
         count("checked_operations"),
@@ -98,7 +98,7 @@ fn options() -> Result<Options, lexopt::Error> {
     Ok(options)
 }
 
-/// What is said of a seed that goes another way each time.
+/// The promise that a nondeterministic seed breaks.
 const REPEATABLE: &str = "repeatable";
 
 fn run_all(options: &Options) -> Total {
@@ -114,7 +114,7 @@ fn run_all(options: &Options) -> Total {
                         break;
                     }
                     mine.run(seed, options.verbose);
-                    // Enough is known.
+                    // More failures add no information.
                     if mine.failed.len() >= 5 {
                         stop.store(true, Ordering::Relaxed);
                     }
@@ -136,7 +136,7 @@ impl Total {
             println!("{plan}{}", outcome.lines.join("\n"));
         }
         if seed.is_multiple_of(RERUN_EVERY) && run(&plan, false).hash != outcome.hash {
-            let what = "a second run went another way".to_owned();
+            let what = "a second run of the seed differed".to_owned();
             outcome.violations.push(Violation { promise: REPEATABLE.to_owned(), description: what });
         }
         add(&mut self.counts, outcome.counts);
@@ -162,9 +162,9 @@ fn add(to: &mut Counts, more: Counts) {
 /// Shows the smallest form of a failing seed.
 fn explain(seed: u64) {
     let minimised = minimise(&Plan::from_seed(seed), MINIMISING_RUNS);
-    eprintln!("\nseed {seed}, made smaller by {} runs:\n{}", minimised.runs, minimised.plan);
+    eprintln!("\nseed {seed}, minimised in {} runs:\n{}", minimised.runs, minimised.plan);
     minimised.outcome.violations.iter().for_each(|violation| eprintln!("{violation}"));
     eprintln!("\nits log:\n{}\n\nits history:", minimised.outcome.lines.join("\n"));
     minimised.outcome.history.iter().for_each(|event| eprint!("{}", event.to_line()));
-    eprintln!("\nThe whole of it again: ci/simulation.sh --seed {seed} --verbose\n");
+    eprintln!("\nTo repeat the full run: ci/simulation.sh --seed {seed} --verbose\n");
 }

@@ -2,9 +2,13 @@
 //!
 //! # Implementation
 //!
-//! Delta debugging: leaves out halves, quarters, … down to single things, and keeps what still breaks the same promise. First disturbances, workers, steps
-//! and kinds of faults, with the seeded generator deciding which calls are hit: every step that is left out shifts the numbers of the calls. Then the calls that were
-//! hit in the run that is left, one by one; and at last the rest once more.
+//! Delta debugging removes halves, quarters and finally single items of a list, and keeps each plan
+//! that still breaks the same promise.
+//!
+//! 1. Remove disturbances, workers, steps and kinds of faults. The seeded generator still picks the
+//!    faulty calls, because removing a step renumbers the calls.
+//! 2. List the faulty calls of the remaining run, and remove single faults.
+//! 3. Repeat step 1.
 
 use crate::plan::Plan;
 use crate::run::{Outcome, run};
@@ -14,16 +18,16 @@ use crate::run::{Outcome, run};
 pub struct Minimised {
     /// The plan.
     pub plan: Plan,
-    /// What comes of it, with its log.
+    /// The plan's outcome, with its log.
     pub outcome: Outcome,
-    /// How many runs that took.
+    /// The number of runs used.
     pub runs: usize,
 }
 
-/// Makes a plan smaller that breaks a promise, by at most `budget` runs.
+/// Minimises a failing plan within `budget` runs.
 ///
 /// # Panics
-/// If the plan breaks none.
+/// If the plan breaks no promise.
 pub fn minimise(plan: &Plan, budget: usize) -> Minimised {
     let outcome = run(plan, false);
     let promise = outcome.violations.first().expect("a promise is broken").promise.clone();
@@ -44,7 +48,7 @@ struct Search {
 }
 
 impl Search {
-    /// Takes another plan if it breaks the promise too.
+    /// Adopts `plan` if it breaks the same promise.
     fn accept_if_failing(&mut self, plan: Plan) -> bool {
         if self.runs >= self.budget {
             return false;
@@ -85,7 +89,7 @@ impl Search {
         self.shrink(&mut list, |plan, list| *of(plan) = list.to_vec());
     }
 
-    /// Leaves out of a list what is not needed.
+    /// Removes the items that the failure does not need.
     fn shrink<T: Clone>(&mut self, list: &mut Vec<T>, put: impl Fn(&mut Plan, &[T])) {
         let mut chunk = list.len();
         while chunk > 0 {

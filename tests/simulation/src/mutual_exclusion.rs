@@ -1,10 +1,11 @@
-//! Who believes to hold what, and whether anybody else may.
+//! Checks mutual exclusion during the run.
 //!
 //! # Implementation
 //!
-//! Nothing here disturbs what it looks at. [`Held::is_held`] does: it ends a hold whose deadline has passed, which would tell the holder what its
-//! own driver has to tell it. So a belief is looked at from outside: nobody has told the holder that it is over, and the deadline that its
-//! session's cell shows has not passed.
+//! 1. The check must not affect a hold, so it cannot call [`Held::is_held`]. That method ends a
+//!    hold past its deadline, and would hide a driver that fails to signal the loss.
+//! 2. Instead, a lock is *considered held* until the hold's end is signalled or the deadline in the
+//!    session's cell passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -18,10 +19,10 @@ use leasehold_memory::{EntryEvent, EntryEventKind, RemovalReason};
 
 use crate::log::Log;
 
-/// The beliefs of all processes.
+/// A checker of the holds of all processes.
 pub(crate) struct ExclusionChecker {
     clock: Clock,
-    /// Whether processes break each other's locks, also those of their own other workers.
+    /// `true` if workers release locks by force, including locks of their own process.
     breaks: bool,
     ttl: Duration,
     state: Mutex<CheckerState>,
@@ -31,21 +32,21 @@ pub(crate) struct ExclusionChecker {
 struct CheckerState {
     locks: BTreeMap<String, LockState>,
     cells: BTreeMap<String, Arc<LivenessCell>>,
-    /// When each session tried to renew itself last.
+    /// The time of each session's last renewal attempt.
     renewals: BTreeMap<String, Timestamp>,
-    /// When the service had a new leader.
+    /// The time of the last leader change.
     leader_since: Option<Timestamp>,
-    /// Whether the service has ever said that it renewed a session and did not.
+    /// `true` once the service may have acknowledged a renewal without applying it.
     early_expiry_allowed: bool,
 }
 
 #[derive(Default)]
 struct LockState {
-    /// The orders of the entries that there are, and the sessions of all that there ever were.
+    /// The order of each existing entry. `orders` has the session of every entry ever created.
     entries: BTreeMap<String, u64>,
     orders: BTreeMap<u64, String>,
     holds: Vec<TrackedHold>,
-    /// The orders of entries that were taken from their owners, who cannot know it before they are told.
+    /// The orders of entries removed without their owner's knowledge.
     forced: BTreeSet<u64>,
     highest: Option<FencingToken>,
     highest_exclusive: Option<FencingToken>,
@@ -64,23 +65,23 @@ impl ExclusionChecker {
         Self { clock, breaks, ttl, state: Mutex::default() }
     }
 
-    /// A session was opened.
+    /// Registers a new session.
     pub(crate) fn session(&self, id: &str, cell: &Arc<LivenessCell>) {
         self.state.lock().cells.insert(id.to_owned(), Arc::clone(cell));
     }
 
-    /// From now on sessions may end while their owners rightly believe that they live.
+    /// Allows sessions to expire before their local deadline from now on.
     pub(crate) fn allow_early_expiry(&self) {
         self.state.lock().early_expiry_allowed = true;
     }
 
-    /// The service's queues have changed.
+    /// Checks a change of a queue.
     pub(crate) fn changed(&self, change: &EntryEvent, log: &Log) {
         let mut state = self.state.lock();
         let lies = state.early_expiry_allowed;
         let CheckerState { locks, renewals, leader_since, .. } = &mut *state;
         let now = self.clock.now();
-        // Nothing but the new leader can have kept it so long.
+        // Only a leader change can keep a session beyond its TTL.
         let outlived = |session: Option<&String>| {
             let renewed = session.and_then(|session| renewals.get(session));
             std::iter::zip(renewed, *leader_since)
@@ -103,11 +104,12 @@ impl ExclusionChecker {
                         log.count("entry_outlived_ttl");
                     }
                 }
-                // Whoever withdraws has told its holder before. To the service, one who breaks a lock of its own process is its owner.
+                // A withdrawal always follows the holder's notification. But the service also sees
+                // a forced release within a process as a withdrawal.
                 let by_force = !has_ended && (why != RemovalReason::Withdrawn || self.breaks);
                 let excused = by_force || has_ended && lies;
                 if excused {
-                    // Nobody may believe in it yet: the look that grants it can be under way.
+                    // The entry may have no holder yet: the granting read can be in flight.
                     lock.forced.insert(order);
                 }
                 let Some(hold) = believer else { return };
@@ -120,7 +122,7 @@ impl ExclusionChecker {
                     let process = hold.process;
                     log.record_violation(
                         "S4",
-                        format_args!("{} of {process} went while it was believed in", change.path),
+                        format_args!("{} of {process} was removed while considered held", change.path),
                     );
                 }
             }
@@ -128,19 +130,19 @@ impl ExclusionChecker {
         }
     }
 
-    /// A session tries to renew itself.
+    /// Records a renewal attempt.
     pub(crate) fn renews(&self, session: &str) {
         let now = self.clock.now();
         self.state.lock().renewals.insert(session.to_owned(), now);
     }
 
-    /// The service has a new leader, which gives all sessions more time.
+    /// Records a leader change, which extends all sessions.
     pub(crate) fn leader_changed(&self) {
         let now = self.clock.now();
         self.state.lock().leader_since = Some(now);
     }
 
-    /// A process was given a hold that it believes in.
+    /// Checks a grant that the process considers held.
     pub(crate) fn granted(&self, path: &str, held: &Held, mode: Mode, process: &Arc<str>, log: &Log) {
         let mut state = self.state.lock();
         let now = self.clock.now();
@@ -151,7 +153,7 @@ impl ExclusionChecker {
         let lock = state.locks.entry(path.to_owned()).or_default();
         let token = held.fencing_token();
         if lock.forced.contains(&order) {
-            // It was removed when the grant was under way, of which its owner will hear.
+            // The entry was removed during the grant. The owner will be notified.
             return log.count("granted_and_removed");
         }
         let before = if mode == Mode::Shared { lock.highest_exclusive } else { lock.highest };
@@ -177,7 +179,7 @@ impl ExclusionChecker {
             log.record_violation(
                 "S2",
                 format_args!(
-                    "{path}: {process} holds {token} and {} believes in {}",
+                    "{path}: {process} holds {token} and {} still holds {}",
                     other.process,
                     other.held.fencing_token()
                 ),
@@ -193,14 +195,14 @@ impl ExclusionChecker {
         lock.holds.push(TrackedHold { held: held.clone(), mode, process: Arc::clone(process), cell });
     }
 
-    /// The session that an entry is in.
+    /// Returns the session of an entry.
     pub(crate) fn session_of(&self, path: &str, order: u64) -> Option<String> {
         let state = self.state.lock();
         let entries = &state.locks.get(path)?.orders;
         entries.get(&order).cloned()
     }
 
-    /// A hold goes on as a shared one.
+    /// Marks a hold as shared.
     pub(crate) fn downgraded(&self, path: &str, held: &Held) {
         let mut state = self.state.lock();
         let exclusion = state.locks.get_mut(path).map(|lock| lock.holds.iter_mut());
@@ -211,7 +213,7 @@ impl ExclusionChecker {
         }
     }
 
-    /// By how much the deadline of a hold has passed that nobody has told its holder of.
+    /// Returns the time since a hold's deadline, unless its end was signalled.
     pub(crate) fn overdue(&self, path: &str, held: &Held) -> Option<Duration> {
         let state = self.state.lock();
         let token = held.fencing_token();
@@ -236,12 +238,11 @@ impl TrackedHold {
     }
 }
 
-/// Whether somebody has told the holder that it is over.
 fn is_end_signalled(held: &Held) -> bool {
     matches!(pin!(held.lost()).poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(_))
 }
 
-/// The deadline of a session that nobody knows to be lost.
+/// Returns the session's deadline, or `None` after a known loss.
 fn deadline(cell: &LivenessCell) -> Option<Timestamp> {
     match *cell.subscribe().borrow() {
         Liveness::Live { until } | Liveness::Suspect { until } => Some(until),

@@ -2,9 +2,10 @@
 //!
 //! # Implementation
 //!
-//! Every task of a process passes one poll hook at each of its polls: its workers, its coordinator's and its sessions'. While paused, it keeps the wakers
-//! of those who came, and wakes them on resume. While running, it sends some away all the same, to be polled after the others that are ready: so
-//! the order in which tasks run is a matter of the seed, and not of who was woken first.
+//! 1. Every poll of a process's tasks (workers, coordinator and sessions) passes the same hook.
+//! 2. During a pause, the hook stores the tasks' wakers. `resume` wakes them.
+//! 3. Otherwise, the hook randomly moves some tasks behind the remaining ready tasks. So the task
+//!    order depends on the seed, not only on the order of wake-ups.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -26,29 +27,29 @@ struct Shared {
 
 #[derive(Default)]
 struct PauseState {
-    /// How many shut it at the moment.
+    /// The number of overlapping pauses.
     pause_count: usize,
     waiting: Vec<Waker>,
 }
 
 impl PauseControl {
-    /// An open one.
+    /// Creates the control of a running process.
     pub(crate) fn new(rng: SeededRng, shuffle: u64) -> Self {
         Self(Arc::new(Shared { rng, shuffle, state: Mutex::default() }))
     }
 
-    /// What tasks pass.
+    /// Returns the hook for the process's tasks.
     pub(crate) fn poll_hook(&self) -> PollHook {
         let shared = Arc::clone(&self.0);
         PollHook::new(move |context| shared.poll_running(context))
     }
 
-    /// Lets nobody pass until it was opened as often.
+    /// Blocks all tasks until every pause is resumed.
     pub(crate) fn pause(&self) {
         self.0.state.lock().pause_count += 1;
     }
 
-    /// Takes one [`PauseControl::pause`] back.
+    /// Ends one [`PauseControl::pause`].
     pub(crate) fn resume(&self) {
         let waiting = {
             let mut state = self.0.state.lock();

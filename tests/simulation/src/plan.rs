@@ -1,4 +1,4 @@
-//! What one seed's simulation does: drawn from the seed, and made smaller when it fails.
+//! The plan of a run: drawn from a seed, and minimised after a failure.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,34 +14,31 @@ pub(crate) type Millis = u64;
 /// The whole script of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Where everything else comes from that is left to chance.
+    /// The seed of all remaining random choices.
     pub(crate) seed: u64,
-    /// What is the same for all.
     pub(crate) settings: Settings,
-    /// What is done, by whom.
     pub(crate) workers: Vec<WorkerPlan>,
-    /// What happens to processes and to the service.
+    /// Faults of processes and of the service.
     pub(crate) scheduled_faults: Vec<ScheduledFault>,
-    /// What happens to calls.
     pub(crate) calls: CallFaults,
 }
 
-/// What is the same for all processes of a run.
+/// The settings shared by all processes of a run.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    /// How many processes there are at a time.
+    /// The number of concurrent processes.
     pub(crate) processes: usize,
     /// The TTL of their sessions.
     pub(crate) ttl: Millis,
-    /// Their request time-out.
     pub(crate) request_timeout: Millis,
-    /// How long things go wrong.
+    /// The duration of the fault phase.
     pub(crate) horizon: Millis,
-    /// How many turns a cohort has, within what time, and how long a lock lingers with it.
+    /// A cohort's `max_turns`, `max_time` and `linger`.
     pub(crate) cohort: (u32, Millis, Millis),
-    /// In how many of a thousand polls a task is put behind the others.
+    /// The number of polls per 1,000 that are deferred.
     pub(crate) shuffle: u64,
-    /// Whether resources check tokens. Without that the library's promise is void, which the tests of the simulation use.
+    /// `true` if resources check tokens. The simulation's own tests disable this to cause
+    /// violations.
     pub(crate) fenced: bool,
 }
 
@@ -50,21 +47,20 @@ pub(crate) struct Settings {
 pub(crate) struct WorkerPlan {
     /// The number of the process.
     pub(crate) process: usize,
-    /// What it does, in this order.
     pub(crate) steps: Vec<Step>,
 }
 
-/// Which calls go wrong, and how.
+/// The faults of backend calls.
 #[derive(Debug, Clone)]
 pub(crate) struct CallFaults {
-    /// The faults that are drawn, each with its frequency in ten thousand calls.
+    /// The enabled faults, each with its frequency per 10,000 calls.
     pub(crate) kinds: Vec<(CallFault, u64)>,
-    /// Only these calls, by their numbers; all that the generator picks if there is no such list.
+    /// If set, only the calls with these numbers get their faults.
     pub(crate) only: Option<BTreeSet<u64>>,
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Draws the plan of a seed.
     pub fn from_seed(seed: u64) -> Self {
         let rng = SeededRng::new(seed, 1);
         let processes = usize::try_from(rng.between(2, 5)).expect("small");
@@ -84,28 +80,28 @@ impl Plan {
         Self { seed, settings, workers, scheduled_faults: scheduled, calls }
     }
 
-    /// The same over resources that check no token: then nothing keeps a holder that was stopped from doing harm, and the simulation has to find
-    /// that.
+    /// Disables the resources' token checks. A paused holder can then corrupt a resource, which the
+    /// simulation must detect.
     #[must_use]
     pub fn without_fences(mut self) -> Self {
         self.settings.fenced = false;
         self
     }
 
-    /// The same over resources that do.
+    /// Enables the resources' token checks.
     #[must_use]
     pub fn with_fences(mut self) -> Self {
         self.settings.fenced = true;
         self
     }
 
-    /// Whether processes break each other's locks, also those of their own other workers.
+    /// Returns `true` if a worker releases locks by force, possibly within its own process.
     pub(crate) fn breaks_locks(&self) -> bool {
         let breaks = |step: &Step| matches!(step, Step::Admin { force: true, .. });
         self.workers.iter().flat_map(|worker| &worker.steps).any(breaks)
     }
 
-    /// How many steps, disturbances and faults of calls it has at most.
+    /// Returns the maximum numbers of steps, disturbances and faulty calls.
     pub fn size(&self) -> [usize; 3] {
         let steps = self.workers.iter().map(|worker| worker.steps.len()).sum();
         let calls = self.calls.only.as_ref().map_or(usize::MAX, BTreeSet::len);
@@ -113,7 +109,6 @@ impl Plan {
     }
 }
 
-/// As a person reads it.
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "seed {}, {:?}", self.seed, self.settings)?;
@@ -133,7 +128,7 @@ impl fmt::Display for Plan {
     }
 }
 
-/// A seed uses few of the recipes, so that those meet each other often.
+/// Draws workers that share a few recipes, so they often contend.
 fn draw_workers(rng: &SeededRng, settings: &Settings) -> Vec<WorkerPlan> {
     let kinds: Vec<u64> = (0..rng.between(1, 3)).map(|_| rng.below(Step::KINDS)).collect();
     let mut workers = Vec::new();

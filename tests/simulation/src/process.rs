@@ -2,10 +2,12 @@
 //!
 //! # Implementation
 //!
-//! A process is a coordinator, a connection and workers, all behind one poll hook. It is *paused* by that hook, and *dead* if nobody will
-//! ever resume it: its tasks stay where they were, renew nothing and hear nothing, until the runtime is dropped with the simulation. Another
-//! *incarnation* takes its place, with a poll hook, a connection and a coordinator of its own, and goes on with the steps that follow the one in which the last
-//! incarnation ended. A shutdown changes the coordinator and nothing else.
+//! 1. A process is a coordinator, a connection and workers, all behind the same poll hook.
+//! 2. The hook *pauses* the process. A *dead* process is never resumed: its tasks stay suspended
+//!    until the runtime is dropped.
+//! 3. A new *incarnation* replaces a dead process, with its own hook, connection and coordinator.
+//!    Each worker continues after its interrupted step.
+//! 4. A shutdown replaces only the coordinator.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -30,16 +32,15 @@ pub(crate) struct Process {
     pub(crate) number: usize,
     incarnations: AtomicU64,
     incarnation: Mutex<Arc<Incarnation>>,
-    /// What each worker is at.
     pub(crate) workers: Vec<Mutex<WorkerPosition>>,
 }
 
-/// Where a worker is.
+/// A worker's progress through its steps.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct WorkerPosition {
-    /// How many steps it has begun.
+    /// The number of started steps.
     pub(crate) begun: usize,
-    /// Whether it has none left.
+    /// `true` if no step remains.
     pub(crate) is_done: bool,
 }
 
@@ -51,19 +52,19 @@ pub(crate) struct Incarnation {
     pub(crate) recorder: Recorder,
     rng: SeededRng,
     dead: AtomicBool,
-    /// Since when it was not paused.
+    /// The end of the last pause, or the start time.
     pub(crate) running_since: Mutex<Timestamp>,
     /// `None` between a shutdown and the next coordinator.
     connected: watch::Sender<Option<Connected>>,
-    /// How often a coordinator was shut down.
+    /// The number of coordinator shutdowns.
     pub(crate) shutdowns: AtomicUsize,
 }
 
-/// What the workers of a process share.
+/// The handles shared by a process's workers.
 #[derive(Clone)]
 pub(crate) struct Connected {
     pub(crate) coordinator: Coordinator,
-    /// Of each mutex.
+    /// A cohort per mutex.
     pub(crate) cohorts: [CohortMutex; 2],
 }
 
@@ -74,12 +75,11 @@ impl Process {
         Self { number, incarnations: AtomicU64::new(0), incarnation, workers }
     }
 
-    /// Where a worker is, to be looked at and changed.
     pub(crate) fn position(&self, worker: usize) -> std::sync::MutexGuard<'_, WorkerPosition> {
         self.workers[worker].lock()
     }
 
-    /// The workers that have not come to their ends, with the numbers of their steps.
+    /// Lists the unfinished workers with their step numbers.
     pub(crate) fn busy(&self) -> Vec<String> {
         let at = |worker| (worker, *self.position(worker));
         let busy = (0..self.workers.len()).map(at).filter(|(_, at)| !at.is_done);
@@ -89,12 +89,12 @@ impl Process {
         .collect()
     }
 
-    /// The one that goes on now, or was the last.
+    /// Returns the newest incarnation.
     pub(crate) fn incarnation(&self) -> Arc<Incarnation> {
         Arc::clone(&self.incarnation.lock())
     }
 
-    /// Begins another life in place of the last one.
+    /// Starts a new incarnation.
     pub(crate) fn restart(&self, simulation: &Arc<Simulation>) {
         let number = self.incarnations.fetch_add(1, Ordering::Relaxed) + 1;
         let incarnation = Incarnation::begin(simulation, self.number, number);
@@ -125,7 +125,7 @@ impl Incarnation {
         incarnation
     }
 
-    /// Gives it a coordinator.
+    /// Creates a new coordinator.
     pub(crate) fn connect(&self, simulation: &Arc<Simulation>) {
         let settings = &simulation.plan.settings;
         let watched = SessionRecorder {
@@ -144,7 +144,7 @@ impl Incarnation {
             .poll_hook(self.pause_control.poll_hook())
             .random_source(self.rng.random_source())
             .connect_lazy()
-            .expect("the options can work");
+            .expect("the options are valid");
         let (turns, time, linger) = settings.cohort;
         let cohort = Cohort::new()
             .max_turns(turns)
@@ -154,24 +154,24 @@ impl Incarnation {
         self.connected.send_replace(Some(Connected { coordinator, cohorts }));
     }
 
-    /// Takes the coordinator away.
+    /// Removes and returns the coordinator.
     pub(crate) fn disconnect(&self) -> Option<Coordinator> {
         self.connected.send_replace(None).map(|connected| connected.coordinator)
     }
 
-    /// The coordinator, if there is one.
+    /// Returns the current coordinator, if any.
     pub(crate) fn peek(&self) -> Option<Coordinator> {
         self.connected.borrow().as_ref().map(|connected| connected.coordinator.clone())
     }
 
-    /// The coordinator, once there is one, and what comes with it.
+    /// Waits for a coordinator and its cohorts.
     pub(crate) async fn connected(&self) -> Connected {
         let mut connections = self.connected.subscribe();
         let connected = connections.wait_for(Option::is_some).await.expect("the sender is here");
-        connected.clone().expect("there is one")
+        connected.clone().expect("waited for Some")
     }
 
-    /// Ends it: for good, or until it is resumed, when another one has its place.
+    /// Marks the incarnation as dead and pauses it. It may be resumed after its replacement.
     pub(crate) fn die(&self) {
         self.dead.store(true, Ordering::Relaxed);
         self.pause_control.pause();
@@ -181,7 +181,7 @@ impl Incarnation {
         self.dead.load(Ordering::Relaxed)
     }
 
-    /// For how long it has been running without a pause.
+    /// Returns the running time since the last pause.
     pub(crate) fn running_for(&self, now: Timestamp) -> Duration {
         if !self.pause_control.is_running() {
             return Duration::ZERO;
@@ -189,13 +189,13 @@ impl Incarnation {
         now.saturating_since(*self.running_since.lock())
     }
 
-    /// Notes that a pause has ended.
+    /// Records the end of a pause.
     pub(crate) fn resumed(&self, now: Timestamp) {
         *self.running_since.lock() = now;
     }
 }
 
-/// Writes down what the sessions of a process believe.
+/// Backend hooks that record the liveness of a process's sessions.
 #[derive(Clone)]
 struct SessionRecorder {
     process: Arc<str>,

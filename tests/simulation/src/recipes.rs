@@ -13,10 +13,10 @@ use crate::simulation::{Simulation, path};
 use crate::step::{BarrierStep, HoldEnd, RegisterStep};
 use crate::worker::Actor;
 
-/// What single requests may fail with.
+/// The allowed errors of single requests.
 const REQUEST_ERRORS: [ErrorKind; 2] = [ErrorKind::Unavailable, ErrorKind::Indeterminate];
 
-/// Polls so often, or to the end.
+/// Polls `future` up to `polls` times, or to completion with `None`.
 async fn poll_at_most<T>(polls: Option<usize>, future: impl Future<Output = T>) -> Option<T> {
     match polls {
         Some(polls) => poll_times(future, polls, Duration::from_millis(20)).await,
@@ -79,7 +79,7 @@ impl Actor {
             }
             return;
         }
-        // Taken back if it certainly was not.
+        // Undone below once the outcome is known.
         self.simulation.tallies().perhaps_added += amount;
         match poll_at_most(polls, counter.add(amount)).await {
             None => self.simulation.log.count("dropped"),
@@ -257,7 +257,7 @@ impl Actor {
         }
     }
 
-    /// Whether the counter has what was added to it.
+    /// Checks the counter's value against the additions.
     pub(crate) async fn check_counter(simulation: &Simulation, coordinator: &Coordinator) {
         let value = match coordinator.counter("c").get().await {
             Ok(value) => value,
@@ -272,7 +272,7 @@ impl Actor {
         if !(least..=most).contains(&value) && !simulation.data_lost.load(Ordering::Relaxed) {
             simulation.log.record_violation(
                 "Counter",
-                format_args!("{value}, and between {least} and {most} was added"),
+                format_args!("the value is {value}, but between {least} and {most} was added"),
             );
         }
     }

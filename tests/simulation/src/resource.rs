@@ -4,16 +4,15 @@ use leasehold_core::FencingToken;
 use leasehold_core::fencing::{Fence, StaleToken};
 use leasehold_core::sync::Mutex;
 
-/// A value that was written so many times, behind a fence.
+/// A versioned value behind a fence.
 pub(crate) struct Resource(Mutex<ResourceState>);
 
 struct ResourceState {
-    /// None: it takes whatever comes.
+    /// With `None`, every access is accepted.
     fence: Option<Fence>,
     content: Content,
 }
 
-/// What is in it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Content {
     pub(crate) version: u64,
@@ -34,7 +33,7 @@ impl Resource {
         Ok(state.content)
     }
 
-    /// Writes, and answers the version that was overwritten.
+    /// Writes `value` and returns the overwritten version.
     pub(crate) fn write(&self, token: FencingToken, value: u64) -> Result<u64, StaleToken> {
         let mut state = self.0.lock();
         if let Some(fence) = &mut state.fence {
@@ -45,7 +44,7 @@ impl Resource {
         Ok(version)
     }
 
-    /// Without a token.
+    /// Reads the content without a token.
     pub(crate) fn content(&self) -> Content {
         self.0.lock().content
     }

@@ -2,11 +2,16 @@
 //!
 //! # Implementation
 //!
-//! One runtime of one thread, on paused time, with a seeded generator: which task is polled next, which branch of a `select!` and which waiter of a channel
-//! come first follow from the seed. So does all that the simulation decides. Nothing else is asked: no clock, no operating system.
+//! The runtime has a single thread, paused time and a seeded generator. The seed determines the
+//! order of tasks, `select!` branches and channel waiters, and all choices of the simulation.
+//! Nothing depends on a real clock or the operating system.
 //!
-//! A run has three parts. Until the horizon things go wrong. Then everything is healed, and the workers come to their ends: each within a bound of
-//! the last one that got on (L2). At last the coordinators are shut down, and nothing may be left (L1).
+//! A run has three phases:
+//!
+//! 1. Faults are injected until the horizon.
+//! 2. All faults are healed and the workers finish. The time between steps of progress is bounded
+//!    (L2).
+//! 3. The coordinators shut down, and nothing may remain (L1).
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -28,29 +33,29 @@ use crate::step::Step;
 use crate::verdict;
 use crate::worker::Actor;
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
     /// The hash of the log.
     pub hash: u64,
-    /// The log, if it was asked for.
+    /// The log, if requested.
     pub lines: Vec<String>,
-    /// How often what happened.
+    /// Event counters.
     pub counts: Counts,
-    /// How often what went wrong.
+    /// Counters of injected faults.
     pub faults: Counts,
-    /// The promises that were not kept.
+    /// The broken promises.
     pub violations: Vec<Violation>,
-    /// What the processes did and the service said.
+    /// The events of the processes and the service.
     pub history: Vec<Event>,
-    /// The numbers of the calls that something happened to.
+    /// The numbers of the calls with a fault.
     pub faulty_calls: BTreeSet<u64>,
 }
 
 /// Runs a plan to its end.
 ///
 /// # Panics
-/// If this was built without `--cfg tokio_unstable`: then a seed does not decide what happens.
+/// If built without `--cfg tokio_unstable`, because runs would not be deterministic.
 pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
     record_panics();
     let runtime = runtime(plan.seed);
@@ -62,7 +67,7 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
         finish(&simulation, &processes).await;
         simulation
     });
-    // Whoever died is still where it was.
+    // Drops the suspended tasks of dead processes.
     drop(runtime);
     for panic in PANICS.take() {
         simulation.log.record_violation("E1", format_args!("panicked: {panic}"));
@@ -85,14 +90,12 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
     }
 }
 
-/// Whether a seed decides what happens.
+/// `true` if a seed fully determines a run in this build.
 pub const DETERMINISTIC: bool = cfg!(tokio_unstable);
 
 pub(crate) fn runtime(seed: u64) -> Runtime {
     if !DETERMINISTIC {
-        panic!(
-            "built without --cfg tokio_unstable, which ci/simulation.sh sets: the dice of tokio have no seed"
-        );
+        panic!("built without --cfg tokio_unstable, which ci/simulation.sh sets: tokio cannot be seeded");
     }
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);
@@ -106,7 +109,7 @@ thread_local! {
     static PANICS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Has panics of simulated tasks, which their runtime catches, written down.
+/// Records panics of simulated tasks, which the runtime would catch.
 fn record_panics() {
     static HEARING: Once = Once::new();
     HEARING.call_once(|| {
@@ -124,7 +127,7 @@ fn start(simulation: &Arc<Simulation>) -> Vec<Arc<Process>> {
         .map(|number| Arc::new(Process::new(simulation, number, of(number))))
         .collect();
     processes.iter().for_each(|process| start_workers(simulation, process));
-    // Somebody has to look at the clock of the service where all others are stopped.
+    // Make the service check its clock even while all processes are paused.
     let service = simulation.service.clone();
     tokio::spawn(async move {
         loop {
@@ -135,7 +138,7 @@ fn start(simulation: &Arc<Simulation>) -> Vec<Arc<Process>> {
     processes
 }
 
-/// Starts the workers of a process's present life.
+/// Starts the workers of the current incarnation.
 fn start_workers(simulation: &Arc<Simulation>, process: &Arc<Process>) {
     let incarnation = process.incarnation();
     let of_process = |(_, worker): &(usize, &crate::plan::WorkerPlan)| worker.process == process.number;
@@ -260,12 +263,12 @@ fn pause(simulation: &Arc<Simulation>, incarnation: &Arc<Incarnation>, time: Mil
     });
 }
 
-/// Takes one reason away why a process does not run.
+/// Ends one of the process's pauses.
 fn resume(simulation: &Simulation, incarnation: &Incarnation) {
     incarnation.resumed(simulation.clock.now());
     incarnation.pause_control.resume();
     if incarnation.pause_control.is_running() {
-        simulation.log.record(format_args!("{} goes on", incarnation.name));
+        simulation.log.record(format_args!("{} resumes", incarnation.name));
         simulation.recorder.record(EventKind::Resumed { whom: incarnation.name.to_string() });
     }
 }
@@ -294,18 +297,18 @@ fn crash(
         sleep(Duration::from_millis(back_after)).await;
         process.restart(&simulation);
         let successor = process.incarnation();
-        simulation.log.record(format_args!("{} is in the place of {}", successor.name, incarnation.name));
+        simulation.log.record(format_args!("{} replaces {}", successor.name, incarnation.name));
         start_workers(&simulation, &process);
         let Some(wakes_after) = wakes_after else { return };
         sleep(Duration::from_millis(wakes_after)).await;
         resume(&simulation, &incarnation);
-        // It finds that it is not needed any more.
+        // The old incarnation was replaced, so it shuts down.
         let grace = simulation.plan.settings.ttl;
         shut_down(&simulation, &incarnation, grace, None);
     });
 }
 
-/// Shuts a coordinator down, and opens another one some time later, if there is to be one.
+/// Shuts the coordinator down, and reconnects after `back_after` if set.
 fn shut_down(
     simulation: &Arc<Simulation>,
     incarnation: &Arc<Incarnation>,
@@ -328,8 +331,8 @@ fn shut_down(
     }));
 }
 
-/// The longest that anything takes that is not waited for by somebody else: a TTL of a dead process, prolonged by a leader, a hold, the answer of
-/// a request.
+/// Returns the longest allowed time without progress. The bound covers a dead process's TTL with
+/// leader extensions, a hold, and request timeouts.
 fn bound(simulation: &Simulation) -> Duration {
     let settings = &simulation.plan.settings;
     let longest_step =
@@ -347,7 +350,7 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
         if timeout(bound(simulation), progress.changed()).await.is_err() && !busy().is_empty() {
             simulation.log.record_violation(
                 "L2",
-                format_args!("nobody has got on for {:?}: {:?}", bound(simulation), busy()),
+                format_args!("no worker made progress for {:?}: {:?}", bound(simulation), busy()),
             );
             return;
         }
@@ -355,13 +358,13 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
     // The last pauses and cuts end by themselves.
     sleep(bound(simulation)).await;
     simulation.recorder.record(EventKind::Healed { id: 0 });
-    // What is left now would be there for as long as its session lives.
+    // An entry left now would last as long as its session.
     for path in &queues() {
         let left: Vec<_> = simulation.service.entries(path).iter().map(|entry| entry.attempt).collect();
         if !left.is_empty() {
             simulation
                 .log
-                .record_violation("L1", format_args!("{path}: {left:?} are left, and nobody holds or waits"));
+                .record_violation("L1", format_args!("{path}: {left:?} are left without a contender"));
         }
     }
     if let Some(coordinator) = processes.first().and_then(|process| process.incarnation().peek()) {
@@ -385,13 +388,13 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
 }
 
 fn check_quiescence(simulation: &Simulation) {
-    // Whoever died waits for ever.
-    let nobody_died = !simulation
+    // The watches of a dead process never end.
+    let no_crash = !simulation
         .plan
         .scheduled_faults
         .iter()
         .any(|scheduled| matches!(scheduled.disturbance, Disturbance::Crash { .. }));
-    if nobody_died && !simulation.service.is_empty() {
+    if no_crash && !simulation.service.is_empty() {
         simulation.log.record_violation("L1", format_args!("a session, an entry or a watch is left"));
     }
     let mut left = simulation.service.keys("");

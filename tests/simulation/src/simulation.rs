@@ -1,4 +1,4 @@
-//! What the processes of a run share, and what they meet in it.
+//! The shared state of a run, and the injection of call faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::resource::Resource;
 /// The names of the mutexes.
 pub(crate) const MUTEXES: [&str; 2] = ["m0", "m1"];
 
-/// What the workers of all processes meet at.
+/// The state shared by the workers of all processes.
 pub(crate) struct Simulation {
     pub(crate) plan: Arc<Plan>,
     pub(crate) service: MemoryService,
@@ -32,25 +32,24 @@ pub(crate) struct Simulation {
     pub(crate) hold_ends: Arc<HoldEnds>,
     resources: BTreeMap<String, Arc<Resource>>,
     pub(crate) calls: Arc<CallFaultInjector>,
-    /// Counts up whenever a worker gets on.
+    /// Incremented whenever a worker makes progress.
     pub(crate) progress: watch::Sender<u64>,
     values: AtomicU64,
     pub(crate) data_lost: AtomicBool,
-    /// What counters, latches and onces of the run add up to.
     pub(crate) tallies: Mutex<Tallies>,
 }
 
-/// What has been done, and what may have been done, to the things that are counted.
+/// The confirmed and the possible effects on counters, latches and onces.
 #[derive(Debug, Default)]
 pub(crate) struct Tallies {
     pub(crate) added: i64,
     pub(crate) perhaps_added: i64,
     pub(crate) counted_down: u64,
     pub(crate) perhaps_counted_down: u64,
-    /// The occurrences that ran to their recorded end, with what was recorded.
+    /// The recorded result of each completed occurrence.
     pub(crate) completed: BTreeMap<u64, Vec<u8>>,
     pub(crate) completed_here: BTreeMap<u64, usize>,
-    /// How many are at the double barrier, and how often anybody began to enter.
+    /// The number of attempts to enter the double barrier.
     pub(crate) entering: u64,
 }
 
@@ -105,7 +104,7 @@ impl Simulation {
         })
     }
 
-    /// A value that nobody has written before.
+    /// Returns a value not written before.
     pub(crate) fn value(&self) -> u64 {
         self.values.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -122,7 +121,8 @@ impl Simulation {
         self.tallies.lock()
     }
 
-    /// Writes a resource over a network of its own, in which requests can take long and are not recalled; the version that was overwritten.
+    /// Writes a resource and returns the new version. As on a network, the request is delayed and
+    /// cannot be cancelled.
     pub(crate) async fn write(
         self: &Arc<Self>,
         path: &str,
@@ -146,12 +146,12 @@ impl Simulation {
     }
 }
 
-/// The queue of a name of a kind.
+/// Returns the path of a recipe's queue.
 pub(crate) fn path(kind: Kind, name: &str) -> KeyPath {
     KeyPath::new(&Namespace::default(), kind, name).expect("a sound name")
 }
 
-/// The queues that locks, and disturbances, are about.
+/// Returns the queues used by locks and disturbances.
 pub(crate) fn queues() -> [KeyPath; 8] {
     [
         path(Kind::Lock, MUTEXES[0]),
@@ -185,7 +185,7 @@ fn as_event(change: &EntryEvent) -> EventKind {
     }
 }
 
-/// Decides what becomes of each call.
+/// The source of each call's fault.
 pub(crate) struct CallFaultInjector {
     plan: Arc<Plan>,
     log: Arc<Log>,
@@ -195,11 +195,11 @@ pub(crate) struct CallFaultInjector {
 
 #[derive(Default)]
 struct InjectorState {
-    /// The sessions whose next look is refused.
+    /// Sessions that get a refusal at their next read.
     compacted: BTreeSet<String>,
-    /// The attempts of enqueues whose reply is lost.
+    /// Attempts with a lost `enqueue` reply.
     unanswered: BTreeSet<String>,
-    /// The calls that something happened to.
+    /// The numbers of the calls with a fault.
     faulty: BTreeSet<u64>,
 }
 
@@ -209,17 +209,16 @@ impl CallFaultInjector {
         Self { plan, log, healed: AtomicBool::new(false), state: Mutex::default() }
     }
 
-    /// From now on nothing goes wrong.
+    /// Stops injecting faults.
     pub(crate) fn heal(&self) {
         self.healed.store(true, Ordering::Relaxed);
     }
 
-    /// The calls that something happened to.
     pub(crate) fn faulty(&self) -> BTreeSet<u64> {
         self.state.lock().faulty.clone()
     }
 
-    /// The service has done something.
+    /// Counts entries that were created despite a lost reply.
     fn applied(&self, change: &EntryEvent) {
         let mut state = self.state.lock();
         if matches!(change.kind, EntryEventKind::Created { .. })

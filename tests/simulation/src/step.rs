@@ -1,120 +1,111 @@
-//! What a worker does, one after the other.
+//! The steps of a worker.
 
 use crate::plan::{Millis, Settings};
 use crate::seeded_rng::SeededRng;
 
-/// One operation, or one hold with all that is done in it.
+/// A single operation, or a hold with its work.
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
-    /// One of two mutexes.
+    /// Holds one of the two mutexes.
     Mutex { name: usize, limits: Option<(Millis, Millis)>, ask: AcquireStyle, hold: HoldPlan },
-    /// One of the same, through the cohort of the process.
+    /// Holds a mutex through the process's cohort.
     Cohort { name: usize, ask: AcquireStyle, hold: HoldPlan },
-    /// The read/write lock, shared.
+    /// Holds the read/write lock as a reader.
     Read { ask: AcquireStyle, hold: HoldPlan },
-    /// The read/write lock, exclusively; then perhaps shared.
+    /// Holds the read/write lock as a writer, with an optional downgrade.
     Write { ask: AcquireStyle, hold: HoldPlan, downgrade: bool },
-    /// Some permits of the semaphore.
+    /// Holds permits of the semaphore.
     Permits { count: u32, ask: AcquireStyle, hold: HoldPlan },
-    /// To lead.
+    /// Campaigns in the election.
     Campaign { ask: AcquireStyle, hold: HoldPlan, proclaim: bool },
-    /// Both mutexes.
+    /// Holds both mutexes.
     Multi { ask: AcquireStyle, hold: HoldPlan },
-    /// The register.
+    /// Uses the register.
     Register(RegisterStep),
-    /// The counter.
+    /// Adds to the counter, or reads it if `amount` is 0.
     Count { amount: i64, polls: Option<usize> },
-    /// The barrier.
+    /// Uses the barrier.
     Barrier(BarrierStep),
-    /// The latch: counts down, or waits that long.
+    /// Waits for the latch if `wait` is set, or else counts down.
     Latch { wait: Option<Millis>, polls: Option<usize> },
-    /// Something that is done once.
+    /// Runs an occurrence of the once.
     Once { occurrence: u64, work: Millis, polls: Option<usize> },
-    /// To be in the group.
+    /// Joins the group.
     Join { stay: Millis, end: HoldEnd, polls: Option<usize> },
-    /// To be in the group, whatever happens to the session.
+    /// Joins the group with a membership that survives session losses.
     Stay { time: Millis, polls: Option<usize> },
-    /// To pass the double barrier of two.
+    /// Passes the double barrier of two parties.
     Pass { max_wait: Millis, polls: Option<usize> },
-    /// To break a mutex, or to ask its holder.
+    /// Releases a mutex by force, or asks its holder to release.
     Admin { name: usize, force: bool },
-    /// To follow the election for a while.
+    /// Observes the election.
     Observe { time: Millis },
 }
 
-/// How something is asked for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum AcquireStyle {
-    /// As long as it takes.
+    /// Waits without a timeout.
     Forever,
-    /// At once or not at all.
+    /// Does not wait.
     Try,
-    /// For that long.
+    /// Waits with a timeout.
     For(Millis),
-    /// As long as it takes, and given up after so many polls, of which the spurious ones come at that pace.
+    /// Drops the future after `polls` polls. Spurious polls occur every `pace`.
     Dropped { polls: usize, pace: Millis },
 }
 
-/// What is done in a hold.
+/// The work during a hold, and the hold's end.
 #[derive(Debug, Clone)]
 pub(crate) struct HoldPlan {
-    /// In this order.
     pub(crate) work: Vec<Work>,
-    /// And then.
     pub(crate) end: HoldEnd,
 }
 
-/// Something that is done in a hold.
+/// An action during a hold.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Work {
-    /// Reads the resource. The answer takes that long.
+    /// Reads the resource, with this delay of the reply.
     Read(Millis),
-    /// Writes the resource, if it was read. The request takes that long.
+    /// Writes the resource after a read, with this delay of the request.
     Write(Millis),
-    /// Does something else.
+    /// Sleeps.
     Rest(Millis),
 }
 
-/// How a hold ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum HoldEnd {
-    /// It is released.
+    /// Awaits the release.
     Release,
-    /// Its guard is dropped.
+    /// Drops the guard.
     Drop,
-    /// The release is begun and not awaited.
+    /// Starts the release and drops its future.
     ReleaseDropped,
-    /// It is held until it is lost, for at most that long.
+    /// Waits up to this long for a loss, then releases.
     UntilLost(Millis),
 }
 
-/// What is done with the register.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RegisterStep {
-    /// It is read.
     Read,
-    /// It is written, whatever was in it.
+    /// Writes unconditionally.
     Write,
-    /// It is read, and written if nobody else did meanwhile.
+    /// Reads, then writes if the version is unchanged.
     CompareAndSet,
 }
 
-/// What is done with the barrier.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum BarrierStep {
-    /// It is set.
     Set,
-    /// It is lifted.
     Lift,
-    /// Somebody waits for that.
+    /// Waits up to this long for the barrier to be lifted.
     Wait(Millis),
 }
 
 impl Step {
-    /// How many kinds there are.
+    /// The number of `kind` values for `draw`.
     pub(crate) const KINDS: u64 = 20;
 
-    /// One of the kind of that number; what is most used has several.
+    /// Draws a step of `kind`. The most used steps have several `kind` values.
     pub(crate) fn draw(rng: &SeededRng, kind: u64, settings: &Settings) -> Self {
         let ask = || AcquireStyle::draw(rng, settings);
         let hold = || HoldPlan::draw(rng, settings);
@@ -155,7 +146,7 @@ impl Step {
         }
     }
 
-    /// How long it takes at most, beside what it waits for.
+    /// Returns the step's maximum duration, excluding unbounded waits for a lock.
     pub(crate) fn longest(&self) -> Millis {
         match self {
             Self::Mutex { limits, ask, hold, .. } => {
@@ -178,7 +169,7 @@ impl Step {
         }
     }
 
-    /// What is counted under.
+    /// Returns the name of the step's counter.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Mutex { .. } => "mutex",

@@ -1,4 +1,4 @@
-//! What the history checker says of a run.
+//! The history checker's verdict on a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,18 +11,17 @@ use crate::disturbance::Disturbance;
 use crate::log::{Counts, Violation};
 use crate::plan::Plan;
 
-/// What is said of a history.
 pub(crate) struct Verdict {
-    /// The promises that were not kept.
     pub(crate) violations: Vec<Violation>,
-    /// What was looked at, and what was excused.
+    /// Counts of checked events and excused violations.
     pub(crate) counts: Counts,
 }
 
-/// Judges a run of this plan by its history alone.
+/// Checks the history of a run. Excuses violations that no library could prevent, because the
+/// service broke its contract or lost data.
 ///
-/// Two believers are looked at where it happens, too ([`ExclusionChecker`](crate::mutual_exclusion::ExclusionChecker)), with what each could know at the time. Excused is what no
-/// library could keep: where the service breaks its own promise, or forgets.
+/// [`ExclusionChecker`](crate::mutual_exclusion::ExclusionChecker) also checks for overlapping
+/// holds during the run, using each holder's knowledge at the time.
 pub(crate) fn judge(plan: &Plan, events: &[Event]) -> Verdict {
     let mut events = events.to_vec();
     if plan.breaks_locks() {
@@ -33,7 +32,7 @@ pub(crate) fn judge(plan: &Plan, events: &[Event]) -> Verdict {
         }
     }
     let settings = &plan.settings;
-    // Whoever is cut off hears by its own deadline that its entry was removed.
+    // A disconnected holder detects a removal only at its own deadline.
     let grace = Duration::from_millis(2000 + settings.ttl.max(settings.request_timeout * 2));
     let checker = Checker::new().grace(grace).also_documented("try", "Lost");
     let late = Holds::of(&events).granted_after_expiring();
@@ -41,11 +40,11 @@ pub(crate) fn judge(plan: &Plan, events: &[Event]) -> Verdict {
     let lies = has_scheduled_fault(plan, |what| matches!(what, Disturbance::Unrelayed { .. }));
     let forgets = has_scheduled_fault(plan, |what| *what == Disturbance::LoseData);
     let excuse = |violation: &leasehold_history::Violation| match violation.kind {
-        // Too many histories have become possible to look at them all.
+        // Too many possible orders to search.
         ViolationKind::Undecided => Some("undecided"),
-        // The service said that it had renewed what it had not.
+        // The service acknowledged renewals without applying them.
         ViolationKind::TwoHolders | ViolationKind::LossNotSignalled if lies => Some("excused_by_a_lie"),
-        // The look that granted it was answered late, and others had been granted since.
+        // The reply to the granting read arrived after later grants.
         ViolationKind::TokenNotRising
             if lies && violation.events.last().is_some_and(|(index, _)| late.contains(index)) =>
         {
@@ -76,12 +75,12 @@ fn has_scheduled_fault(plan: &Plan, is: impl Fn(&Disturbance) -> bool) -> bool {
     plan.scheduled_faults.iter().any(|scheduled| is(&scheduled.disturbance))
 }
 
-/// What became of the holds of a run, by what the service and their holders said.
+/// The events of each hold, from the service and from the holder.
 #[derive(Default)]
 struct Holds<'a> {
-    /// By process and operation, the queue and the order.
+    /// The queue and order of each hold, by process and operation.
     of: BTreeMap<(&'a str, OpId), (&'a str, u64)>,
-    /// The places of the grants and of what ended them, by queue and order.
+    /// The event index of each grant, by queue and order. `told` has the index of its end.
     granted: BTreeMap<(&'a str, u64), usize>,
     told: BTreeMap<(&'a str, u64), usize>,
     /// The removals of entries.
@@ -121,7 +120,7 @@ impl<'a> Holds<'a> {
         holds
     }
 
-    /// The grants that came when their entries had expired.
+    /// Returns the grants that returned after their entry expired.
     fn granted_after_expiring(&self) -> BTreeSet<usize> {
         let expired = self.removed.iter().filter(|(_, (_, why))| *why == RemovalCause::Expired);
         let grants = expired
@@ -129,8 +128,8 @@ impl<'a> Holds<'a> {
         grants.copied().collect()
     }
 
-    /// The removals by which a process broke a lock of its own. To the service that is an owner who withdraws; but the library withdraws what it has
-    /// granted only after it has told the holder.
+    /// Returns the forced releases of a process's own locks. The service sees them as withdrawals.
+    /// Unlike real withdrawals, they precede the holder's notification.
     fn broken_by_own_process(&self) -> Vec<usize> {
         let is_broken = |(entry, (index, why)): &(&(&str, u64), &(usize, RemovalCause))| {
             let told = self.told.get(*entry).is_some_and(|told| told < index);

@@ -1,4 +1,4 @@
-//! One worker: takes its steps, one after the other.
+//! A worker, which runs its steps in sequence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::step::{AcquireStyle, HoldPlan, Step};
 /// The permits of the semaphore.
 const LIMIT: u32 = 3;
 
-/// A worker of one life of a process.
+/// A worker within an incarnation of a process.
 pub(crate) struct Actor {
     pub(crate) simulation: Arc<Simulation>,
     pub(crate) process: Arc<Process>,
     pub(crate) incarnation: Arc<Incarnation>,
-    /// Its number in the plan, and within its process.
+    /// The worker's number in the plan. `index` is its number within the process.
     pub(crate) number: usize,
     pub(crate) index: usize,
 }
@@ -43,13 +43,13 @@ macro_rules! acquiring {
 }
 
 impl Actor {
-    /// Takes the steps that nobody has taken.
+    /// Runs the remaining steps.
     pub(crate) async fn run(self) {
         let plan = Arc::clone(&self.simulation.plan);
         let steps = &plan.workers[self.number].steps;
         loop {
             if self.incarnation.is_dead() {
-                // Woken after another one took its place.
+                // Resumed after a new incarnation took over.
                 return;
             }
             let next = self.process.position(self.index).begun;
@@ -59,7 +59,7 @@ impl Actor {
             };
             let connected = self.incarnation.connected().await;
             self.log(format_args!("worker {} begins {step:?}", self.number));
-            // A step that its process does not survive is not taken again.
+            // A step interrupted by a crash is not repeated.
             self.process.position(self.index).begun = next + 1;
             self.run_step(&connected, step).await;
             self.log(format_args!("worker {} has ended {}", self.number, step.name()));
@@ -156,7 +156,7 @@ impl Actor {
             return self.end((op, guard), &target, hold.end).await;
         }
         let change = self.recorder().invoke(Call::Downgrade { hold: op });
-        // From when it is asked for, others may read.
+        // Readers may be granted as soon as the request is sent.
         self.simulation.exclusion.downgraded(&target.path, &held);
         target.mode = Mode::Shared;
         match guard.downgrade().await {
@@ -166,7 +166,7 @@ impl Actor {
                 self.hold((op, guard), &target, hold).await;
             }
             Err(error) => {
-                // Readers may have been let in before it was lost.
+                // Readers may have been granted before the loss.
                 self.recorder().info(change, format!("{:?}", error.kind()));
                 self.check_error(&error, &[ErrorKind::Lost]);
             }
@@ -187,7 +187,7 @@ impl Actor {
             None => return ops.iter().for_each(|op| self.recorder().info(*op, CANCELLED)),
             Some(Err(error)) => {
                 ops.iter().for_each(|op| self.recorder().fail(*op, format!("{:?}", error.kind())));
-                // A try does not take back what it has lost.
+                // A try does not reacquire a lost member.
                 return self.check_error(&error, &[ErrorKind::Unavailable, ErrorKind::Lost]);
             }
             Some(Ok(None)) => {

@@ -13,7 +13,9 @@ fn cancellation_at_any_poll_leaks_and_blocks_nothing() {
 fn a_leak_is_found() {
     let all = leasehold_simulation::enumerate_a_leak();
     assert!(all.cancellations > 0);
-    let [failure] = &all.failures[..] else { panic!("the last one alone leaks: {:?}", all.failures) };
-    assert!(failure.starts_with("mutex lock, and forget, free, no trouble"), "{failure}");
+    let [failure] = &all.failures[..] else {
+        panic!("only the completed operation leaks: {:?}", all.failures)
+    };
+    assert!(failure.starts_with("mutex lock, and forget, free, no fault"), "{failure}");
     assert!(failure.ends_with("is left"), "{failure}");
 }

@@ -1,5 +1,5 @@
-//! The simulation simulated: that a seed goes the same way each time, that faults bite, and that a promise that is not kept is
-//! found and made small.
+//! Tests of the simulation itself: seeds repeat, faults take effect, and violations are found and
+//! minimised.
 #![cfg(tokio_unstable)]
 
 use leasehold_simulation::{Counts, Plan, Violation, minimise, run};
@@ -26,7 +26,7 @@ fn keeping_the_log_does_not_change_the_run() {
     assert_eq!(run(&plan, true).hash, run(&plan, false).hash);
 }
 
-/// Each of these must come about, or the seeds say less than they seem to.
+/// Counters that the seeds must reach, as proof of coverage.
 const REACHED: &[&str] = &[
     "error",
     "delay",
@@ -40,7 +40,7 @@ const REACHED: &[&str] = &[
     "watch_cancelled",
     "compacted",
     "stale_read",
-    // That the worst of these bite, too.
+    // The effects of the worst faults.
     "created_unanswered",
     "stale_look",
     "compacted_look",
@@ -107,7 +107,7 @@ fn seeds_reach_all_faults_and_states_without_violation() {
         }
     }
     let missing: Vec<_> = REACHED.iter().filter(|what| !counts.contains_key(*what)).collect();
-    assert!(missing.is_empty(), "{missing:?} never came about: {counts:?}");
+    assert!(missing.is_empty(), "{missing:?} never occurred: {counts:?}");
 }
 
 #[test]
@@ -116,18 +116,18 @@ fn lost_update_without_fences_is_found_and_minimised() {
         let outcome = run(plan, false);
         outcome.violations.iter().any(|violation| violation.promise == "S1")
     });
-    let plan = found.next().expect("somebody wrote after he had lost what he held");
+    let plan = found.next().expect("some seed writes after a loss");
     let before = plan.size();
     let small = minimise(&plan, 2000);
     let after = small.plan.size();
     assert_eq!(small.outcome.violations[0].promise, "S1");
     let by_the_checker = |violation: &Violation| violation.description.starts_with("S1 ");
     assert!(small.outcome.violations.iter().any(by_the_checker), "{:?}", small.outcome.violations);
-    // Some steps are there only for the time that they take.
+    // Some steps remain only for their timing.
     assert!(after[0] * 4 <= before[0], "{after:?} of {before:?}:\n{}", small.plan);
     assert!(after[1] <= before[1] && after[2] <= before[2], "{after:?} of {before:?}");
     let again = run(&small.plan, false);
-    assert_eq!(again.hash, small.outcome.hash, "the small one goes the same way each time, too");
-    // The fence is what keeps it from happening.
+    assert_eq!(again.hash, small.outcome.hash, "the minimised plan is deterministic too");
+    // The fence prevents the violation.
     assert_eq!(run(&small.plan.with_fences(), false).violations, []);
 }

@@ -6,13 +6,13 @@ use leasehold_core::{Cohort, CohortMutex, Coordinator, Error, Held, MultiLock, R
 
 use super::{Case, Fixture, Obstacle, OperationFuture};
 
-/// How long a bounded wait waits: longer than any obstacle is there.
+/// The timeout of bounded waits; longer than any obstacle lasts.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The permits of the semaphore.
 const LIMIT: u32 = 3;
 
-/// An operation: a future of the node, whose outcome is dropped.
+/// Builds `Case::operate`: runs an operation on `node` and drops its result.
 macro_rules! operate {
     (|$node:ident| $operation:expr) => {
         |scene: Fixture| -> OperationFuture<()> {
@@ -24,7 +24,7 @@ macro_rules! operate {
     };
 }
 
-/// What the other one holds.
+/// Builds `Case::obstacle`: a lock held by `other`.
 macro_rules! obstacle {
     (|$other:ident| $operation:expr) => {
         Some(|scene: Fixture| -> OperationFuture<Obstacle> {
@@ -36,7 +36,7 @@ macro_rules! obstacle {
     };
 }
 
-/// Whether the other one gets it.
+/// Builds `Case::next`: a check run by `other`.
 macro_rules! next {
     (|$other:ident| $operation:expr) => {
         |scene: Fixture| -> OperationFuture<bool> {
@@ -64,7 +64,7 @@ async fn result(_held: Held) -> Result<&'static str, Error> {
     Ok("result")
 }
 
-/// Every operation that creates state.
+/// Returns every operation that creates state.
 pub(super) fn all() -> Vec<Case> {
     [
         mutexes(),
@@ -183,7 +183,7 @@ fn semaphores() -> Vec<Case> {
         operation,
         operate,
         obstacle: obstacle!(|other| other.semaphore("s", LIMIT).acquire_many(LIMIT - 1).await),
-        // All of them: none was lost.
+        // Acquire all permits to show that none leaked.
         next: next!(|other| {
             let permits = other.semaphore("s", LIMIT).try_acquire_many(LIMIT).await;
             permits.is_ok_and(|permits| permits.is_some())
@@ -251,7 +251,7 @@ fn multi_locks() -> Vec<Case> {
         recipe: "multi_lock",
         operation,
         operate,
-        // The second one: the first is taken when the wait begins.
+        // Block the second mutex, so the first is held during the wait.
         obstacle: obstacle!(|other| other.mutex("m1").lock().await),
         next: next!(|other| multi(other).try_lock().await.is_ok_and(|guard| guard.is_some())),
     };
@@ -311,7 +311,7 @@ fn double_barriers() -> Vec<Case> {
         operation,
         operate,
         obstacle: None,
-        // Two that come now meet each other, and nobody who was there before.
+        // Two new parties must meet each other, not an earlier party.
         next: next!(|other| {
             let (one, two) = (other.double_barrier("d", 2), other.double_barrier("d", 2));
             match tokio::join!(one.enter(), two.enter()) {
@@ -332,7 +332,7 @@ fn double_barriers() -> Vec<Case> {
         ),
         case("enter, of one", |scene: Fixture| -> OperationFuture<()> {
             Box::pin(async move {
-                // Another barrier: the number of parties is the same for all of one.
+                // A separate barrier, because all parties of a barrier must agree on their number.
                 let barrier = scene.node.double_barrier("alone", 1);
                 let _inside = barrier.enter().await;
             })
@@ -348,13 +348,13 @@ fn double_barriers() -> Vec<Case> {
     ]
 }
 
-/// Registers outlive their writers; what must not be left is a write in doubt that is applied later.
+/// Registers outlive their writers. These cases check that no indeterminate write is applied later.
 fn registers() -> Vec<Case> {
     let case = |recipe, operation, operate, next| Case { recipe, operation, operate, obstacle: None, next };
     let register = next!(|other| {
         let register = other.register("r");
         let Ok(before) = register.read().await else { return false };
-        // Nobody writes any more.
+        // No write may arrive from now on.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let Ok(after) = register.read().await else { return false };
         let version = after.as_ref().map_or(0, |value| value.version);

@@ -2,13 +2,15 @@
 //!
 //! # Implementation
 //!
-//! For each case of the table, each setting (free, or held by somebody else for a while) and each fault of the calls that matter, the operation is made
-//! in a simulation of its own and dropped at its k-th poll, for every k until it ends by itself. Spurious polls come between the
-//! wake-ups. After each drop, some time later and with the session still alive:
+//! Each case runs with each relevant call fault, both on a free lock and on a temporarily held
+//! lock. A fresh simulation drops the operation at its k-th poll, for every k until the operation
+//! completes. Spurious polls occur between the wake-ups. Some time after each drop, with the
+//! session still alive:
 //!
-//! 1. nothing is left in the queues;
-//! 2. the next contender gets what it asks for, at once;
-//! 3. when the coordinators are shut down the service is empty: no session, no entry, no tombstone, no watch.
+//! 1. The queues must be empty.
+//! 2. The next contender must succeed at once.
+//! 3. After the coordinators shut down, the service must have no session, entry, tombstone or
+//!    watch.
 
 mod cases;
 
@@ -33,15 +35,15 @@ type OperationFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 struct Case {
     recipe: &'static str,
     operation: &'static str,
-    /// Makes the operation by `node`, and what belongs to it: a release, where it is the release that is asked about.
+    /// Runs the operation on `node`, with any setup, such as the acquisition before a release.
     operate: fn(Fixture) -> OperationFuture<()>,
-    /// What `other` has meanwhile that is in its way, if it waits.
+    /// Makes `other` hold a conflicting lock, if the operation can wait.
     obstacle: Option<fn(Fixture) -> OperationFuture<Obstacle>>,
-    /// Whether the next one, `other`, gets what it asks for.
+    /// Returns `true` if `other` succeeds afterwards.
     next: fn(Fixture) -> OperationFuture<bool>,
 }
 
-/// Gone when it is dropped.
+/// A guard that blocks the operation until dropped.
 type Obstacle = Box<dyn Any + Send>;
 
 /// Two processes.
@@ -52,7 +54,7 @@ struct Fixture {
     other: Coordinator,
 }
 
-/// What goes wrong with the first calls of an operation.
+/// A fault of an operation's first calls.
 #[derive(Debug, Clone, Copy)]
 struct InjectedFault {
     operation: Option<Operation>,
@@ -61,15 +63,14 @@ struct InjectedFault {
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 const TTL: Duration = Duration::from_secs(20);
-/// Between spurious polls.
+/// The delay between spurious polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long the obstacle is there.
 const OBSTACLE_DURATION: Duration = Duration::from_millis(70);
-/// Longer than everything that goes on in the background.
+/// Longer than any background work.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
-/// How many calls of a kind go wrong.
+/// The number of calls that get the fault.
 const FAULTY_CALLS: usize = 2;
-/// More polls than any operation takes that ends.
+/// More polls than any finite operation needs.
 const MAX_POLLS: usize = 2000;
 
 const INJECTED_FAULTS: [InjectedFault; 9] = {
@@ -90,14 +91,14 @@ const INJECTED_FAULTS: [InjectedFault; 9] = {
     ]
 };
 
-/// What was enumerated.
+/// The result of the enumeration.
 #[derive(Debug, Default)]
 pub struct CancellationReport {
-    /// The operations.
+    /// The number of tested operations.
     pub operations: usize,
-    /// How many futures were dropped at one of their polls.
+    /// The number of dropped futures.
     pub cancellations: usize,
-    /// What was left, and where.
+    /// Each failure, with its case.
     pub failures: Vec<String>,
 }
 
@@ -138,12 +139,12 @@ fn enumerate(
         }
         all.cancellations += 1;
         if polls == MAX_POLLS {
-            return all.failures.push(format!("{case}, {injected}: it does not end"));
+            return all.failures.push(format!("{case}, {injected}: the operation never completes"));
         }
     }
 }
 
-/// Whether the operation ended by itself, and what it left.
+/// Returns `true` if the operation completed, and any problem found afterwards.
 async fn drop_at(
     case: &Case,
     obstacle: Option<fn(Fixture) -> OperationFuture<Obstacle>>,
@@ -178,7 +179,7 @@ impl Fixture {
         Self { service, node, other }
     }
 
-    /// What is left of the operation.
+    /// Checks for leftovers of the operation.
     async fn problem(self, case: &Case) -> Option<String> {
         for path in queues() {
             let left = self.service.entries(&path);
@@ -189,15 +190,15 @@ impl Fixture {
         let next = tokio::time::timeout(SETTLE_TIME, (case.next)(self.clone())).await;
         match next {
             Ok(true) => {}
-            Ok(false) => return Some("the next one does not get it".to_owned()),
-            Err(_) => return Some("the next one waits".to_owned()),
+            Ok(false) => return Some("the next contender fails".to_owned()),
+            Err(_) => return Some("the next contender is blocked".to_owned()),
         }
         for coordinator in [&self.node, &self.other] {
             if let Err(error) = coordinator.shutdown(SETTLE_TIME).await {
                 return Some(error.to_string());
             }
         }
-        // What a withdrawn request on its way might still do goes with the session.
+        // Any effect of a withdrawn request still in flight ends with the session.
         sleep(SETTLE_TIME).await;
         (!self.service.is_empty()).then(|| format!("left in the end: {:?}", self.service.keys("")))
     }
@@ -224,12 +225,12 @@ impl fmt::Display for InjectedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.operation {
             Some(operation) => write!(f, "{operation} {:?}", self.fault),
-            None => f.write_str("no trouble"),
+            None => f.write_str("no fault"),
         }
     }
 }
 
-/// The check checked: the same of an operation that leaks what it has locked.
+/// Enumerates an operation that leaks its guard, to test the check itself.
 pub fn enumerate_a_leak() -> CancellationReport {
     let leaky = Case {
         recipe: "mutex",
