@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Measures everything anew that is in results: each service in memory and on a disk, ZooKeeper again with its client's crate patched, and
-# what a service bears of locks that are held.
+# Measures all results again: each service in memory and on disk, ZooKeeper with a patched client
+# crate, and the load of many held locks.
 #
 #     tests/bench/all.sh [OPTION...]     options of `leasehold-bench run`
 set -euo pipefail
@@ -11,7 +11,7 @@ cargo run --locked --release --package leasehold-bench -- run all "$@"
 "$here/patched.sh" "$@"
 "$here/patched.sh" --disk "$@"
 
-# More locks that are held than everybody is measured with, to reckon from.
+# Measures more held locks than the default, as a basis for capacity estimates.
 held() {
     local service=$1 locks=$2 who=$3
     shift 3

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Runs the benchmark with the crate zookeeper-client patched by patches/zookeeper-client-nodelay.patch, and adds the rows to the results:
+# Runs the benchmark with patches/zookeeper-client-nodelay.patch, and adds the rows to the results:
 #
 #     tests/bench/patched.sh [--disk] [OPTION...]
 #
-# The patched crate lies in the target directory; Cargo.lock is as it was when this ends.
+# The patched crate is in the target directory. Cargo.lock is restored on exit.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -12,16 +12,16 @@ target=${CARGO_TARGET_DIR:-$root/target}
 crate=$target/patched/zookeeper-client
 
 cd "$root"
-# Where the crate's source is, once it was fetched.
+# Find the downloaded source of the crate.
 manifest=$(cargo metadata --locked --format-version 1 |
     grep -o '"manifest_path":"[^"]*/zookeeper-client-[0-9.]*/Cargo.toml"' | head -1 | cut -d'"' -f4)
-[ -n "$manifest" ] || { echo "patched.sh: zookeeper-client is no dependency" >&2; exit 1; }
+[ -n "$manifest" ] || { echo "patched.sh: zookeeper-client is not a dependency" >&2; exit 1; }
 
 rm -rf "$crate.new"
 mkdir -p "${crate%/*}"
 cp -r "${manifest%/*}" "$crate.new"
 patch --directory="$crate.new" --strip=1 --quiet <"$here/patches/zookeeper-client-nodelay.patch"
-# What is the same as the last time is not built again.
+# Keep an unchanged copy, to avoid a rebuild.
 if ! diff --recursive --brief "$crate.new" "$crate" >/dev/null 2>&1; then
     rm -rf "$crate"
     mv "$crate.new" "$crate"

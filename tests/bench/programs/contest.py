@@ -1,6 +1,7 @@
-"""What the programs in Python share: a line in, a line out, as src/peers/program.rs says.
+"""Shared code of the Python peers. src/peers/program.rs describes the line protocol.
 
-Contenders are threads. A lock is a context manager; `lock(contender, name)` makes one, `prepare(contenders)` connects what they need.
+Contenders are threads. `lock(contender, name)` returns a lock as a context manager.
+`prepare(contenders)` connects their clients.
 """
 
 import resource
@@ -34,7 +35,7 @@ class Contest:
         grants = [0] * contenders
         waits = []
 
-        # What is written under the lock needs no other.
+        # The measured lock protects this state.
         def enter(number, asked):
             state["acquisitions"] += 1
             if state["counts"]:

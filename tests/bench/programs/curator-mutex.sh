@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Compiles the program that measures Curator's mutex, and prints the class path that runs it. It is compiled once, and then found.
-# Curator's release is the one that curator/pom.xml names, from Maven's repository, or else Debian's; the program tells which.
+# Compiles the benchmark of Curator's mutex if necessary, and prints its class path. Uses the Maven
+# release in curator/pom.xml, or else Debian's release. The program prints the version.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -14,7 +14,7 @@ fail() {
     exit 1
 }
 
-# The class path of Maven's release.
+# Prints the class path of the Maven release.
 from_maven() {
     command -v mvn >/dev/null &&
         mvn --batch-mode --quiet --file "$here/curator/pom.xml" dependency:build-classpath \

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the program that measures the Mutex of etcd's own client in Go, and prints its path.
-# go/go.mod names the client's version; it is built when something has changed, and then found.
+# Builds the benchmark of the Mutex in etcd's Go client if necessary, and prints its path. go/go.mod
+# sets the client's version.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

@@ -1,4 +1,4 @@
-"""kazoo's Lock, as the benchmark measures it: each contender has a client of its own.
+"""The benchmark of kazoo's Lock. Each contender has its own client.
 
     kazoo_lock.py HOST:PORT
 """

@@ -1,4 +1,4 @@
-"""redis-py's Lock, as the benchmark measures it.
+"""The benchmark of redis-py's Lock.
 
     redis_py.py HOST:PORT
 """
@@ -13,12 +13,12 @@ host, port = sys.argv[1].rsplit(":", 1)
 
 
 def lock(_contender, name):
-    # With what it waits by default: 0.1 s.
+    # Uses the default retry delay of 0.1 s.
     return redis.Redis(host=host, port=int(port)).lock(f"redis-py: {name}", timeout=15)
 
 
 def prepare(_contenders):
-    # Each connects when it first asks for its lock.
+    # Each contender connects at its first acquisition.
     redis.Redis(host=host, port=int(port)).ping()
 
 

@@ -1,4 +1,4 @@
-//! A chart of lines as SVG, both axes logarithmic.
+//! An SVG line chart with logarithmic axes.
 
 use std::fmt::Write;
 
@@ -11,17 +11,17 @@ const RIGHT: f64 = 260.0;
 const TOP: f64 = 40.0;
 const BOTTOM: f64 = 50.0;
 
-/// Told apart also by those who do not see all colours (Okabe and Ito).
+/// A palette for colour-blind readers (Okabe and Ito).
 const COLOURS: [&str; 8] =
     ["#000000", "#0072b2", "#56b4e9", "#d55e00", "#e69f00", "#009e73", "#cc79a7", "#999999"];
 
 pub(crate) struct Line {
     pub(crate) name: String,
-    /// In the order of the numbers.
+    /// Sorted by x value.
     pub(crate) points: Vec<(usize, Spread)>,
 }
 
-/// The chart; of what is zero there is no point.
+/// Draws the chart, omitting points with a zero value.
 pub(crate) fn svg(title: &str, across: &str, lines: &[Line]) -> String {
     let mut svg = String::new();
     // Writing to a string does not fail.
@@ -50,7 +50,7 @@ fn write(svg: &mut String, title: &str, across: &str, lines: &[Line]) -> std::fm
     let (first, last) = numbers.fold((f64::MAX, 1.0), |(low, high): (f64, f64), n| (low.min(n), high.max(n)));
     let (low, high) =
         points().fold((f64::MAX, 1.0), |(low, high): (f64, f64), (_, s)| (low.min(s.min), high.max(s.max)));
-    // From a power of ten to another.
+    // Round the range to powers of ten.
     let (low, high) = (10_f64.powf(low.log10().floor()), 10_f64.powf(high.log10().ceil()));
     let x = Axis { least: first, most: last.max(first * 2.0), from: LEFT, to: WIDTH - RIGHT };
     let y = Axis { least: low, most: high.max(low * 10.0), from: HEIGHT - BOTTOM, to: TOP };

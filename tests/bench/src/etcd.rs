@@ -1,4 +1,4 @@
-//! What is measured on etcd.
+//! The peers and server counters of etcd.
 
 use async_trait::async_trait;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions, Storage};
@@ -45,7 +45,7 @@ impl Target for EtcdTarget {
     async fn counts(&self, _client: &dyn Peer) -> Result<Counts, Failure> {
         let metrics = self.0.metrics().await;
         let received = |method| metrics.with("grpc_server_msg_received_total", &[("grpc_method", method)]);
-        // Renewals come by the clock, whatever the locks do.
+        // Renewals are periodic and independent of the locks.
         let requests = metrics.sum("grpc_server_msg_received_total") - received("LeaseKeepAlive");
         Ok(vec![
             ("requests", requests),

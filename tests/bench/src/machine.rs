@@ -1,12 +1,12 @@
-//! What it was measured on.
+//! Facts about the benchmark machine.
 
 use std::fs;
 use std::process::Command;
 
-/// Facts and what they are called.
+/// Pairs of name and value.
 pub(crate) type Facts = Vec<(&'static str, String)>;
 
-/// The machine, as it says of itself.
+/// Describes the hardware, the kernel and the build.
 pub(crate) fn facts() -> Facts {
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let processor = field("/proc/cpuinfo", "model name").unwrap_or_else(|| "unknown".into());
@@ -20,7 +20,7 @@ pub(crate) fn facts() -> Facts {
     ]
 }
 
-/// What else the machine did while something was measured.
+/// A monitor of background load during a run.
 pub(crate) struct LoadMonitor {
     load: String,
     ticks: CpuTicks,
@@ -39,16 +39,16 @@ impl LoadMonitor {
     }
 }
 
-/// How many processes wanted to run in the last minute.
+/// Returns the load average of the last minute.
 fn load() -> String {
     first_line("/proc/loadavg").split(' ').next().unwrap_or("unknown").to_owned()
 }
 
-/// What became so far of the processors' time that somebody wanted here.
+/// The CPU time requested by this machine so far.
 #[derive(Clone, Copy, Default)]
 struct CpuTicks {
     used: u64,
-    /// The host had the processors do something else meanwhile.
+    /// Time that the host used for other work.
     stolen: u64,
 }
 
@@ -57,7 +57,7 @@ impl CpuTicks {
         Self::parse(&first_line("/proc/stat")).unwrap_or_default()
     }
 
-    /// The line of all processors together: see proc_stat(5).
+    /// Parses the total line of all CPUs; see proc_stat(5).
     fn parse(line: &str) -> Option<Self> {
         let ticks: Vec<u64> = line.split_whitespace().skip(1).map_while(|ticks| ticks.parse().ok()).collect();
         let [user, nice, system, _idle, _waiting, interrupts, soft_interrupts, stolen, ..] = ticks[..] else {
@@ -73,7 +73,6 @@ impl CpuTicks {
     }
 }
 
-/// The first line that a program prints.
 pub(crate) fn first_output_line(program: &str, argument: &str) -> String {
     let output = Command::new(program).arg(argument).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! What locks cost: leasehold, the bare service, and other libraries, in one run on one server.
+//! Compares the cost of locks in leasehold, the bare service and other libraries.
 //!
-//! `leasehold-bench run redis` prints a page and writes it to `results/redis.md`. The `README.md` beside says what is
-//! measured and how.
+//! `leasehold-bench run redis` prints a page and writes it to `results/redis.md`. `README.md`
+//! describes the measurements.
 
 mod chart;
 mod etcd;
@@ -23,11 +23,11 @@ use std::process::ExitCode;
 use options::{Options, Service};
 use results::Results;
 
-/// What ends a run.
+/// An error that ends a run.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-// One thread for the application, as leasehold's sessions have theirs: the floor has its client on the same thread,
-// which is the least that anybody can pay.
+// The application gets a single thread, like leasehold's sessions. The floor's client shares this
+// thread, which is the cheapest setup.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let options = match Options::read() {
@@ -55,7 +55,7 @@ async fn run(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints the page, and writes what is to be written.
+/// Prints the page, and writes the result files if enabled.
 fn save_results(options: &Options, service: Service, found: Results) -> Result<(), Failure> {
     let Some(dir) = &options.results else {
         println!("{}", report::page(service, &found));

@@ -1,4 +1,4 @@
-//! How is measured: with the spread of what was seen, and contenders for a time.
+//! Measurement helpers: statistics, timing and contention.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Failure, process};
 
-/// Several measurements of one thing.
+/// A summary of repeated measurements.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Spread {
     pub(crate) median: f64,
@@ -19,7 +19,7 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    /// Of one or more.
+    /// Summarises `values`, which must not be empty.
     pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Self {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
@@ -33,15 +33,15 @@ impl Spread {
     }
 }
 
-/// What something took.
+/// The cost of a measured operation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Cost {
     pub(crate) time: Duration,
-    /// How often a thread of the client's process went to sleep and was woken.
+    /// Thread wake-ups in the client's process.
     pub(crate) wake_ups: u64,
 }
 
-/// The beginning of something that is measured in this process.
+/// The start of a measurement in this process.
 pub(crate) struct Stopwatch {
     at: Instant,
     wake_ups: u64,
@@ -59,7 +59,7 @@ impl Stopwatch {
     }
 }
 
-/// Runs them all, each as a task.
+/// Runs each future as a task, and returns the total cost.
 pub(crate) async fn run_concurrently<T>(tasks: impl IntoIterator<Item = T>) -> Result<Cost, Failure>
 where
     T: Future<Output = Result<(), Failure>> + Send + 'static,
@@ -72,28 +72,27 @@ where
     started.cost()
 }
 
-/// Somebody who gets a lock and gives it up.
+/// A client that acquires and releases a lock.
 pub(crate) trait Contender: Send + Sync + 'static {
-    /// Once; `inside` is called while the lock is held.
+    /// Acquires the lock, calls `inside`, and releases the lock.
     fn lock_and_release(
         &self,
         inside: impl FnOnce() + Send,
     ) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
-/// What came of a contention.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ContentionResult {
-    /// How often each contender got the lock in the time.
+    /// The grants per contender in the measured period.
     pub(crate) grants: Vec<u64>,
-    /// How often somebody else got it than the one before.
+    /// The number of owner changes.
     pub(crate) changes: u64,
     pub(crate) took: Duration,
-    /// How often anybody got it, before and after the time too.
+    /// All acquisitions, also outside the measured period.
     pub(crate) acquisitions: u64,
-    /// How often a thread of the contenders' process went to sleep and was woken, meanwhile.
+    /// Thread wake-ups in the contenders' process during all acquisitions.
     pub(crate) wake_ups: u64,
-    /// From the call to the grant, in the time.
+    /// The times from call to grant in the measured period.
     pub(crate) waits: Waits,
 }
 
@@ -106,18 +105,18 @@ impl ContentionResult {
         self.grants.iter().sum()
     }
 
-    /// The most that one got, over the least; infinite if somebody got nothing.
+    /// Returns the ratio of the most to the fewest grants; infinite if a contender got none.
     pub(crate) fn unfairness(&self) -> f64 {
         let (most, least) = (self.grants.iter().max(), self.grants.iter().min());
         most.copied().unwrap_or(0) as f64 / least.copied().unwrap_or(0) as f64
     }
 }
 
-/// How long was waited for a lock.
+/// Wait times for a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Waits {
     pub(crate) median: Duration,
-    /// All but one of a hundred waited no longer.
+    /// The 99th percentile.
     pub(crate) p99: Duration,
 }
 
@@ -129,7 +128,7 @@ impl Waits {
     }
 }
 
-/// Who holds, as it is seen from inside the lock.
+/// Statistics collected under the lock.
 #[derive(Debug, Default)]
 struct Owners {
     grants: Vec<u64>,
@@ -139,7 +138,7 @@ struct Owners {
     waits: Vec<Duration>,
 }
 
-/// Lets them contend for that time. Everybody has had the lock once before.
+/// Lets the contenders compete for `time`, after an initial acquisition by each.
 pub(crate) async fn contend(
     contenders: Vec<impl Contender>,
     time: Duration,
@@ -226,9 +225,9 @@ mod tests {
         let contenders = (0..4).map(|_| InProcess(Arc::clone(&mutex))).collect();
         let contended = contend(contenders, Duration::from_millis(200)).await.unwrap();
         assert!(contended.unfairness() < 1.3, "{contended:?}");
-        assert_eq!(contended.changes + 1, contended.granted(), "each is another's");
-        assert!(contended.acquisitions >= contended.granted() + 4, "the first ones do not count");
-        // Behind three others, each for a millisecond.
+        assert_eq!(contended.changes + 1, contended.granted(), "every grant changes the owner");
+        assert!(contended.acquisitions >= contended.granted() + 4, "the initial acquisitions do not count");
+        // Three predecessors hold for a millisecond each.
         assert!(contended.waits.median >= Duration::from_millis(3), "{contended:?}");
         let starved = ContentionResult { grants: vec![7, 0], ..contended };
         assert!(starved.unfairness().is_infinite());

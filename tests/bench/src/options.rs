@@ -8,29 +8,29 @@ use lexopt::prelude::*;
 
 const HELP: &str = "\
 leasehold-bench run redis|etcd|zookeeper [--disk] [--repetitions N] [--rounds N] [--locks N,N,…] [--held N,N,…]
-                    [--contenders N,N,…] [--contentions N] [--seconds S] [--warm N] [--only WHO]… [--as HOW]
+                    [--contenders N,N,…] [--contentions N] [--seconds S] [--warm N] [--only PEER]… [--as SUFFIX]
                     [--results DIR | --no-page]
-leasehold-bench run all [the same, but --disk]
+leasehold-bench run all [the same options, except --disk]
 
-Starts one server, measures everything on it in one run, prints a page, and writes it to results/<service>.md, with its charts and with what
-was measured. A run of a part replaces that part of the results. `run all` is a run on each service, in memory and on a disk.
+Starts a server, measures all peers on it, and prints a page. Writes the page to
+results/<service>.md, with its charts and samples. A partial run replaces only its own results.
+`run all` measures each service, in memory and on disk.
 
-  --disk             the server's data on a disk instead of in memory
-  --repetitions N    how often everybody is measured without contention, in turns (15); 0 for not at all
-  --rounds N         how many locks and unlocks each of these is (400)
-  --locks N,…        how many locks tasks of one process take at once (100,10000); none for not at all
-  --held N,…         how many locks are held while nothing happens, each by a session of its own and all by one (500);
-                     none for not at all
-  --contenders N,…   how many contend (2,8,32,128); none for not at all
-  --contentions N    how often each number of locks and contenders is measured, in turns (3)
-  --seconds S        for how long they contend (2), more than eight four times as long; locks are held for fifteen times as long
-  --warm N           how often locks are taken beforehand, so that ZooKeeper and Curator are compiled (12000)
-  --only WHO         one of those who are measured, and the floor; may be given again
-  --as HOW           what to add to the names, for a run of another build
-  --results DIR      where to write
-  --no-page          write nothing";
+  --disk             store the server's data on disk instead of in memory
+  --repetitions N    uncontended measurements per peer (15); 0 skips them
+  --rounds N         acquisitions per uncontended measurement (400)
+  --locks N,…        locks acquired at once by tasks of one process (100,10000), or none
+  --held N,…         idle locks, held with a session each and with a shared session (500), or none
+  --contenders N,…   contenders for one lock (2,8,32,128), or none
+  --contentions N    measurements per number of locks or contenders (3)
+  --seconds S        duration of a contention (2); 4 times as long with more than 8 contenders;
+                     idle locks are held 15 times as long
+  --warm N           acquisitions to warm up the JVMs of ZooKeeper and Curator (12000)
+  --only PEER        measure only this peer and the floor; may be repeated
+  --as SUFFIX        append SUFFIX to the peers' names, for a run of another build
+  --results DIR      the output directory
+  --no-page          write no files";
 
-/// What is measured on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Service {
     Redis,
@@ -50,9 +50,8 @@ impl Service {
     }
 }
 
-/// What to measure, and how.
 pub(crate) struct Options {
-    /// Each is a run on a server of its own.
+    /// Each run gets its own server.
     pub(crate) runs: Vec<(Service, Storage)>,
     pub(crate) repetitions: usize,
     pub(crate) rounds: usize,
@@ -64,12 +63,12 @@ pub(crate) struct Options {
     pub(crate) warm: usize,
     pub(crate) only: Vec<String>,
     pub(crate) how: Option<String>,
-    /// Where the results are, if any are written.
+    /// The output directory; `None` with `--no-page`.
     pub(crate) results: Option<PathBuf>,
 }
 
 impl Options {
-    /// Reads the command line; `None` if it asked for help, which is printed.
+    /// Parses the command line. Returns `None` after printing the help.
     pub(crate) fn read() -> Result<Option<Self>, lexopt::Error> {
         let mut arguments = lexopt::Parser::from_env();
         let mut words = Vec::new();
@@ -109,13 +108,13 @@ impl Options {
                 .collect(),
             ["run", name] => {
                 let service = Service::ALL.into_iter().find(|service| service.name() == *name);
-                vec![(service.ok_or_else(|| format!("nothing is measured on {name:?}"))?, storage)]
+                vec![(service.ok_or_else(|| format!("unknown service {name:?}"))?, storage)]
             }
             _ => return Err("nothing to do: run redis, etcd, zookeeper or all".into()),
         };
         let numbers = [&locks, &held, &contenders].into_iter().flatten();
         if numbers.chain([&rounds, &contentions]).any(|number| *number == 0) {
-            return Err("all numbers but that of --repetitions are 1 at least".into());
+            return Err("all numbers except --repetitions must be at least 1".into());
         }
         let time = Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())?;
         let results = writes.then_some(results);
@@ -141,5 +140,5 @@ fn numbers(option: &str, list: &str) -> Result<Vec<usize>, String> {
         return Ok(Vec::new());
     }
     let numbers: Result<_, _> = list.split(',').map(str::parse).collect();
-    numbers.map_err(|_| format!("{option} takes numbers with commas between, or none, and not {list:?}"))
+    numbers.map_err(|_| format!("{option} takes comma-separated numbers or `none`, not {list:?}"))
 }

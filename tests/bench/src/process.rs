@@ -1,14 +1,14 @@
-//! What the kernel has counted of a process.
+//! The kernel's statistics of a process.
 
 use std::fs;
 use std::time::Duration;
 
 use crate::Failure;
 
-/// What the kernel tells processes of its ticks, whatever they are.
+/// The tick rate reported to processes, independent of the kernel's real rate.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// The processor time that a process has taken so far, in all of its threads; this process's without a number.
+/// Returns the CPU time of all threads of a process. `None` means this process.
 pub(crate) fn processor_time(pid: Option<u32>) -> Result<Duration, Failure> {
     let pid = pid.unwrap_or_else(std::process::id);
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
@@ -16,14 +16,14 @@ pub(crate) fn processor_time(pid: Option<u32>) -> Result<Duration, Failure> {
     Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
 }
 
-/// In user mode and in the kernel.
+/// Returns the sum of user and kernel ticks.
 fn ticks(stat: &str) -> Option<u64> {
-    // The name stands in parentheses, and may hold any.
+    // The name is in parentheses, and may itself contain parentheses.
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
 }
 
-/// The memory that a process has, in kB; this process's without a number.
+/// Returns the resident memory of a process in kB. `None` means this process.
 pub(crate) fn memory(pid: Option<u32>) -> Result<u64, Failure> {
     let pid = pid.unwrap_or_else(std::process::id);
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -32,7 +32,7 @@ pub(crate) fn memory(pid: Option<u32>) -> Result<u64, Failure> {
     kilobytes.ok_or_else(|| format!("/proc/{pid}/status says {status:?}").into())
 }
 
-/// How often the threads of this process have gone to sleep of their own accord so far.
+/// Returns the voluntary context switches of this process's threads.
 pub(crate) fn own_wake_ups() -> Result<u64, Failure> {
     let mut sum = 0;
     for task in fs::read_dir("/proc/self/task")? {

@@ -1,4 +1,4 @@
-//! What is measured on Redis.
+//! The peers and server counters of Redis.
 
 use async_trait::async_trait;
 use leasehold_testkit::servers::{RedisServer, ServerOptions, Storage};
@@ -46,7 +46,7 @@ impl Target for RedisTarget {
         self.0.pid()
     }
 
-    /// Requests, and for how long the server was busy with them.
+    /// Returns the number of requests and the server's time spent on them.
     async fn counts(&self, client: &dyn Peer) -> Result<Counts, Failure> {
         let (mut requests, mut busy) = (0, 0.0);
         for command in client.commands() {

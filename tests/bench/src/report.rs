@@ -8,7 +8,7 @@ use crate::measure::Spread;
 use crate::options::Service;
 use crate::results::{MissingPeer, Results, Sample, Work};
 
-/// The page in Markdown, which is also fit for a terminal.
+/// Returns the page as Markdown, also readable in a terminal.
 pub(crate) fn page(service: Service, results: &Results) -> String {
     let mut page = String::new();
     // Writing to a string does not fail.
@@ -16,7 +16,7 @@ pub(crate) fn page(service: Service, results: &Results) -> String {
     page
 }
 
-/// The charts, and the names of their files.
+/// Returns the file name and content of each chart.
 pub(crate) fn charts(service: Service, results: &Results) -> Vec<(String, String)> {
     let storages = storages(results).into_iter();
     let charts =
@@ -52,7 +52,7 @@ fn storages(results: &Results) -> Vec<&str> {
     distinct(results.samples.iter().map(|sample| sample.storage.as_str()))
 }
 
-/// Each once, in the order of the first.
+/// Removes duplicates, keeping the order.
 fn distinct<'a>(all: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut found = Vec::new();
     for one in all {
@@ -131,8 +131,8 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
     Ok(())
 }
 
-/// A row for everybody, with how many there were of what `counts` names, the spread of the figures that are named, and the means of whatever
-/// else was counted.
+/// Writes a row per peer and size. `counts` names the size column. Shows the spread of the figures
+/// in `shown`, and the mean of the rest.
 fn rows(
     page: &mut String,
     samples: &[&Sample],
@@ -177,7 +177,7 @@ fn spread(spread: Spread, digits: usize) -> String {
     format!("{median:.digits$} ({min:.digits$}–{max:.digits$})")
 }
 
-/// A table of Markdown whose columns stand below each other.
+/// Writes a Markdown table with aligned columns.
 fn table(page: &mut String, heads: &[&str], rows: Vec<Vec<String>>) -> std::fmt::Result {
     let heads: Vec<String> = heads.iter().map(|head| (*head).to_owned()).collect();
     let width = |column: usize| {

@@ -1,4 +1,4 @@
-//! What was measured, as it is kept beside the page: a line of JSON each, so that a run of a part replaces that part.
+//! The samples, stored as JSON lines beside the page so a partial run can replace its part.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Failure;
 
-/// Everything that was measured on one service.
+/// All measurements of a service.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(crate) struct Results {
     pub(crate) runs: Vec<Run>,
@@ -19,41 +19,41 @@ pub(crate) struct Results {
 /// One run, on one server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Run {
-    /// When it began, in seconds of the system's clock.
+    /// The start time in Unix seconds.
     pub(crate) id: u64,
-    /// Where the server had its data.
+    /// The server's storage medium.
     pub(crate) storage: String,
-    /// Facts of the machine and the run, and what they are called.
+    /// Named facts about the machine and the run.
     pub(crate) facts: Vec<(String, String)>,
 }
 
-/// What one repetition found of somebody.
+/// The result of a single repetition for a peer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Sample {
     pub(crate) run: u64,
     pub(crate) storage: String,
     pub(crate) work: Work,
     pub(crate) who: String,
-    /// Figures, and what they are called.
+    /// Named figures.
     pub(crate) values: Vec<(String, f64)>,
 }
 
-/// What was done.
+/// The measured workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Work {
-    /// A client took a lock and gave it up, again and again.
+    /// A single client repeatedly acquires and releases a lock.
     Alone,
-    /// So many locks were taken at once, each by a task of one process.
+    /// This many tasks of a process each acquire their own lock at once.
     AtOnce(usize),
-    /// So many clients wanted one lock.
+    /// This many clients contend for a lock.
     Contended(usize),
-    /// So many locks were held, and nothing happened.
+    /// This many idle locks are held.
     Held(usize),
 }
 
 impl Work {
-    /// How many there were; 0 for one.
+    /// Returns the number of locks or clients, or 0 for `Alone`.
     pub(crate) fn number(self) -> usize {
         match self {
             Work::Alone => 0,
@@ -88,7 +88,7 @@ enum ResultLine {
 }
 
 impl Results {
-    /// Reads a file; nothing, if there is none.
+    /// Reads a file. A missing file gives empty results.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         let text = match fs::read_to_string(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
@@ -117,7 +117,7 @@ impl Results {
         Ok(fs::write(path, text)?)
     }
 
-    /// Takes in what a later run has found, in place of what was known of the same.
+    /// Adds newer results, replacing older samples of the same benchmarks.
     pub(crate) fn merge(&mut self, newer: Self) {
         let Self { runs, samples, missing } = newer;
         self.samples.retain(|old| !samples.iter().any(|new| new.is_same_benchmark(old)));

@@ -1,4 +1,4 @@
-//! A run: everybody in turns on one server, so that what else the machine does hits all of them.
+//! A run: the peers take turns on the same server, so background load affects them all.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,35 +12,36 @@ use crate::peers::Peer;
 use crate::results::{MissingPeer, Results, Run, Sample, Work};
 use crate::{Failure, etcd, machine, process, redis, zookeeper};
 
-/// So much longer than others contend are locks held: two TTLs by default.
+/// The duration of idle holds as a multiple of the contention time: two TTLs by default.
 const HELD: u32 = 15;
 
-/// And so much longer is waited before: a session follows a queue for some seconds after it was used.
+/// The delay before measuring idle holds, in the same unit. A session watches a queue for some
+/// seconds after use.
 const SETTLED: u32 = 4;
 
-/// More clients than that contend for four times as long: it takes them a while until each has had its first turn.
+/// More clients than this contend four times as long, because their first turns take a while.
 const FEW: usize = 8;
 
-/// What is measured on.
+/// The server under test.
 #[async_trait]
 pub(crate) trait Target: Send + Sync {
-    /// Facts of the server.
+    /// Describes the server.
     fn facts(&self) -> machine::Facts;
 
-    /// Where the server really has its data.
+    /// Returns the server's actual storage medium.
     fn storage(&self) -> Storage;
 
-    /// The server's process.
+    /// Returns the server's process ID.
     fn pid(&self) -> Option<u32>;
 
-    /// What the server has counted so far that concerns this client.
+    /// Returns the server's counters relevant to this client.
     async fn counts(&self, client: &dyn Peer) -> Result<Counts, Failure>;
 }
 
-/// Numbers that only grow, and what they are called.
+/// Named monotonic counters.
 pub(crate) type Counts = Vec<(&'static str, f64)>;
 
-/// A server, and who is measured on it; the first is the floor.
+/// A server and its peers. The first peer is the floor.
 pub(crate) struct Setup {
     pub(crate) target: Box<dyn Target>,
     pub(crate) peers: Vec<Box<dyn Peer>>,
@@ -48,7 +49,7 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// Adds a peer, or why there is none.
+    /// Adds a peer, or records why it is missing.
     pub(crate) fn add(&mut self, name: &str, peer: Result<impl Peer + 'static, Failure>) {
         match peer {
             Ok(peer) => self.peers.push(Box::new(peer)),
@@ -68,7 +69,7 @@ pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -
     for only in &options.only {
         if !peers.iter().any(|peer| peer.name() == *only) {
             let names: Vec<_> = peers.iter().map(|peer| peer.name()).collect();
-            return Err(format!("nobody is called {only:?}, but {}", names.join("; ")).into());
+            return Err(format!("unknown peer {only:?}; expected one of {}", names.join("; ")).into());
         }
     }
     if !options.only.is_empty() {
@@ -111,7 +112,6 @@ struct Runner<'a> {
     samples: Vec<Sample>,
 }
 
-/// What was counted up to some time.
 struct CounterSnapshot {
     counts: Counts,
     server: Duration,
@@ -121,13 +121,13 @@ struct CounterSnapshot {
 impl Runner<'_> {
     async fn uncontended(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {
         let rounds = self.options.rounds;
-        // The first one makes connections and scripts known.
+        // Repetition 0 only warms up connections and scripts.
         for repetition in 0..=self.options.repetitions {
             if self.options.repetitions == 0 {
                 break;
             }
             let mut turn: Vec<(f64, Vec<(String, f64)>)> = vec![Default::default(); peers.len()];
-            // How fast the machine goes depends on what it did before: nobody always follows the same one.
+            // Shuffle, because the machine's speed depends on its previous work.
             let mut order: Vec<usize> = (0..peers.len()).collect();
             fastrand::shuffle(&mut order);
             for at in order {
@@ -229,7 +229,7 @@ impl Runner<'_> {
         })
     }
 
-    /// What was counted since, for each of so many.
+    /// Returns the counters' increases since `before`, divided by `number`.
     async fn since(
         &self,
         before: &CounterSnapshot,
@@ -254,7 +254,7 @@ impl Runner<'_> {
             Some(how) => format!("{name}, {how}"),
             None => name.to_owned(),
         };
-        // As many digits as anybody reads.
+        // Four decimals are enough.
         let values = values.into_iter().map(|(name, value)| (name, (value * 1e4).round() / 1e4)).collect();
         let storage = self.storage.to_owned();
         self.samples.push(Sample { run: self.run, storage, work, who, values });
@@ -263,7 +263,7 @@ impl Runner<'_> {
 
 fn contention_metrics(contended: &ContentionResult) -> [(String, f64); 5] {
     let millis = |time: Duration| time.as_secs_f64() * 1e3;
-    // Somebody who got nothing is shown as a number too large to be one.
+    // A contender without grants is shown as 1e6 instead of infinity.
     let unfairness = contended.unfairness().min(1e6);
     [
         ("acquisitions/s".into(), contended.per_second(contended.granted())),

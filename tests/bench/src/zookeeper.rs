@@ -1,4 +1,4 @@
-//! What is measured on ZooKeeper.
+//! The peers and server counters of ZooKeeper.
 
 use async_trait::async_trait;
 use leasehold_testkit::servers::{ServerOptions, Storage, ZooKeeperServer};
@@ -9,9 +9,9 @@ use crate::machine::Facts;
 use crate::peers::{Leasehold, OneCohort, Peer, Program, ZooKeeperClient};
 use crate::run::{Counts, Setup, Target};
 
-/// So often as `warm` says a lock is taken and given up before anything is measured, so that the server is compiled well, and Curator too.
+/// Starts the server and the peers. `warm` acquisitions warm up the JVMs of the server and Curator.
 pub(crate) async fn set_up(storage: Storage, warm: usize) -> Result<Setup, Failure> {
-    // As it is run in production, not as by tests, which it serves for seconds.
+    // Use production JVM settings instead of the settings for short tests.
     let options = ServerOptions::default().storage(storage).arg("-XX:TieredStopAtLevel=4").arg("-Xmx512m");
     let server = ZooKeeperServer::try_start(options).await?;
     let endpoint = server.endpoint();
@@ -60,7 +60,7 @@ impl Target for ZooKeeperTarget {
         let value = |name| told.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
         let (received, sent): (f64, f64) = (value("Received:").parse()?, value("Sent:").parse()?);
         let commits = i64::from_str_radix(value("Zxid:").trim_start_matches("0x"), 16)?;
-        // What is sent and is no reply is a watch's event.
+        // Every sent packet is a reply or a watch event.
         Ok(vec![("requests", received), ("events", sent - received), ("commits", commits as f64)])
     }
 }

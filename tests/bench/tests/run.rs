@@ -1,9 +1,9 @@
-//! Runs, as short as can be: that they measure everybody, not what they measure.
+//! Minimal runs that check that every peer is measured, without judging the times.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What a short run on a service writes, in a fresh directory.
+/// The output of a short run, in a fresh directory.
 struct RunOutput {
     page: String,
     dir: PathBuf,
@@ -17,7 +17,7 @@ impl RunOutput {
         Self { page, dir }
     }
 
-    /// The cells of the row that begins so.
+    /// Returns the row that starts with `cells`.
     fn row(&self, cells: &[&str]) -> Option<Vec<String>> {
         self.page.lines().find_map(|line| {
             let row: Vec<String> =
@@ -40,7 +40,7 @@ impl RunOutput {
                 );
             }
         }
-        // leasehold, and the floor, whatever it is called.
+        // Expect rows for leasehold and for the floor, which has a name per service.
         let at_once = self.page.lines().filter(|line| line.starts_with("| 20 ")).count();
         assert!(at_once >= 2 && self.row(&["20", "leasehold"]).is_some(), "20 locks at once: {}", self.page);
         let held = self.page.lines().filter(|line| line.starts_with("| 5 ")).count();
@@ -86,7 +86,7 @@ fn redis_run_measures_every_peer() {
         "rslock",
         "redis-py",
     ]);
-    // By the server's own count.
+    // Two requests, as counted by the server.
     let alone = written.row(&["leasehold"]).unwrap();
     assert_eq!(alone[3], "2.00", "{alone:?}");
 }
@@ -107,7 +107,7 @@ fn etcd_run_measures_every_peer() {
     );
 }
 
-/// And a run of a part replaces that part.
+/// Also checks that a partial run replaces only its own results.
 #[test]
 fn zookeeper_run_measures_every_peer() {
     let written = RunOutput::by("zookeeper");

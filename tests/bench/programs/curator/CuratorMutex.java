@@ -20,17 +20,17 @@ import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.retry.RetryOneTime;
 
 /**
- * Curator's InterProcessMutex, as the benchmark measures it: a line in, a line out, as src/peers/program.rs says. Each contender has a
- * client and a thread of its own.
+ * The benchmark of Curator's InterProcessMutex. src/peers/program.rs describes the line protocol.
+ * Each contender has its own client and thread.
  *
  * <pre>CuratorMutex ENDPOINT WARM</pre>
  *
- * Before anything is measured a lock is taken and given up WARM times by two, and half as often by one alone, so that the methods are compiled well.
+ * WARM acquisitions by two contenders, and half as many without contention, warm up the JIT.
  */
 public final class CuratorMutex {
     private final String endpoint;
     private final List<CuratorFramework> clients = new ArrayList<>();
-    // Its threads stay, so that what they have counted does.
+    // Pooled threads stay alive, so their wake-up counts are not lost.
     private final ExecutorService threads = Executors.newCachedThreadPool();
 
     private CuratorMutex(String endpoint) {
@@ -41,7 +41,7 @@ public final class CuratorMutex {
         CuratorMutex contest = new CuratorMutex(arguments[0]);
         int warm = Integer.parseInt(arguments[1]);
         contest.prepare(2);
-        // On a disk that takes minutes; who waits is told now and then that it goes on.
+        // The warm-up takes minutes on a disk, so print progress for the waiting benchmark.
         for (int done = 0; done < warm / 2; done += 500) {
             contest.uncontended(500);
             System.out.println("warming");
@@ -129,7 +129,7 @@ public final class CuratorMutex {
         return contention.told(took, wakeUps() - before);
     }
 
-    /** How often threads have gone to sleep of their own accord so far. */
+    /** Returns the voluntary context switches of all threads. */
     private static long wakeUps() throws IOException {
         long sum = 0;
         try (DirectoryStream<Path> tasks = Files.newDirectoryStream(Path.of("/proc/self/task"))) {
@@ -148,7 +148,7 @@ public final class CuratorMutex {
         return sum;
     }
 
-    /** What the contenders of one lock have got. */
+    /** The results of a lock's contenders. */
     private static final class Contention {
         final CountDownLatch ready;
         final CountDownLatch start = new CountDownLatch(1);

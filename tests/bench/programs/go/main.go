@@ -1,5 +1,5 @@
-// The Mutex of etcd's own client in Go, as the benchmark measures it: a line in, a line out, as src/peers/program.rs says. Each contender
-// has a client and a session of its own.
+// The benchmark of the Mutex in etcd's Go client. src/peers/program.rs describes the line protocol.
+// Each contender has its own client and session.
 package main
 
 import (
@@ -33,7 +33,7 @@ func fail(err error) {
 
 func main() {
 	if len(os.Args) != 2 {
-		fail(errors.New("wants an endpoint"))
+		fail(errors.New("usage: go-mutex ENDPOINT"))
 	}
 	c := &contest{endpoint: os.Args[1]}
 	c.prepare(1)
@@ -54,7 +54,7 @@ func main() {
 			}
 			fmt.Println("done", numbers(c.contend(count(words[1]), time.Duration(seconds*float64(time.Second)))))
 		default:
-			fail(fmt.Errorf("no such order: %q", words))
+			fail(fmt.Errorf("unknown command: %q", words))
 		}
 	}
 }
@@ -132,7 +132,7 @@ func (c *contest) uncontended(rounds int) []int64 {
 func (c *contest) contend(contenders int, span time.Duration) []int64 {
 	var ready, done sync.WaitGroup
 	var counts, stop atomic.Bool
-	// What is written under the lock needs no other.
+	// The measured lock protects these variables.
 	var changes, acquisitions int64
 	last, grants, waits := -1, make([]int64, contenders), []int64{}
 	start, before := make(chan struct{}), wakeUps()

@@ -1,8 +1,8 @@
-//! What etcd itself takes, over the client crate that leasehold stands on.
+//! The minimum cost on etcd, with the same client crate as leasehold.
 //!
-//! A lock and its unlock are two commits, a transaction that creates a key and counts the queue, and a deletion. Of a handoff, nothing but
-//! the deletion and the event of it that the next one gets has to come one after the other: two clients delete keys that
-//! were there before, each as soon as it is told of the other's.
+//! A lock and its release need two commits: a transaction that creates a key and counts the queue,
+//! and a deletion. In a handoff, only the deletion and its event must be sequential. So two clients
+//! delete prepared keys in turns, each after the event of the previous deletion.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,13 +20,13 @@ use crate::{Failure, process};
 
 const TTL: i64 = 3_600;
 
-/// So many keys are made at once, while nobody measures; etcd takes 128 operations in a transaction.
+/// Keys created per batch, outside the measurement. etcd allows 128 operations per transaction.
 const BLOCK: u64 = 120;
 
-/// So many requests are under way: etcd refuses some if there are thousands.
+/// A limit on concurrent requests. With thousands, etcd refuses some.
 const MAX_IN_FLIGHT: usize = 1_000;
 
-/// As long as those of leasehold.
+/// The same length as leasehold's values.
 const VALUE: &str = "f10000000000000f0000000000000001 x\nhost=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
 
 pub(crate) struct EtcdFloor {
@@ -45,9 +45,9 @@ impl EtcdFloor {
         Some(PutOptions::new().with_lease(self.lease))
     }
 
-    /// What a lock and its unlock take.
+    /// Sends the requests of a lock and its release.
     fn pair(&self, queue: String) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
-        // The same key again, as a new one each time would make the server slower and slower.
+        // Reuse the key, because new keys would gradually slow the server down.
         let key = format!("{queue}1f-0");
         let (mut client, lease) = (self.clients[0].clone(), self.with_lease());
         async move {
@@ -55,14 +55,14 @@ impl EtcdFloor {
             let absent = Compare::create_revision(key.as_str(), CompareOp::Equal, 0);
             let then = [TxnOp::put(key.as_str(), VALUE, lease), TxnOp::get(queue, Some(counted))];
             if !client.txn(Txn::new().when([absent]).and_then(then)).await?.succeeded() {
-                return Err("a key of the floor was there before".into());
+                return Err("a key of the floor already exists".into());
             }
             client.delete(key, None).await?;
             Ok(())
         }
     }
 
-    /// Makes the keys of a block, half of them for each client to be told of.
+    /// Creates a block of keys. Each client watches half of them.
     async fn make_keys(&mut self) -> Result<(), Failure> {
         let puts = (0..BLOCK).map(|number| TxnOp::put(key(number), VALUE, self.with_lease()));
         let made = Txn::new().and_then(puts.collect::<Vec<_>>());
@@ -70,14 +70,14 @@ impl EtcdFloor {
         Ok(())
     }
 
-    /// Deletes a block's keys one after the other, each when the one before was seen to go.
+    /// Deletes a block's keys, each after the event of the previous deletion.
     async fn chain(&mut self, watches: &mut [WatchStream; 2]) -> Result<(), Failure> {
         let mut answered: Option<tokio::task::JoinHandle<_>> = None;
         for number in 0..BLOCK {
             let mut client = self.clients[(number % 2) as usize].clone();
             let deleted = tokio::spawn(async move { client.delete(key(number), None).await });
             until_deleted(&mut watches[(number % 2) as usize], &key(number)).await?;
-            // The answer comes with the event; the next deletion does not wait for it.
+            // The reply arrives with the event, but the next deletion does not wait for the reply.
             if let Some(answered) = answered.replace(deleted) {
                 answered.await??;
             }
@@ -89,7 +89,7 @@ impl EtcdFloor {
     }
 }
 
-/// The key that is deleted by one client, and watched by the other.
+/// Returns a key for one client to delete and its partner to watch.
 fn key(number: u64) -> String {
     format!("floor/{}/{number:08}", number % 2)
 }
@@ -145,7 +145,7 @@ impl Peer for EtcdFloor {
             let watch = self.clients[1 - side].watch(format!("floor/{side}/"), Some(options)).await?;
             watches.push(watch);
         }
-        let mut watches: [WatchStream; 2] = watches.try_into().map_err(|_| "there are two")?;
+        let mut watches: [WatchStream; 2] = watches.try_into().map_err(|_| "expected two watches")?;
         let (mut took, mut blocks, mut slept) = (Duration::ZERO, 0, 0);
         while took < time {
             self.make_keys().await?;

@@ -1,4 +1,4 @@
-//! ZooKeeper's protocol on a bare socket (`zookeeper.jute`), as far as the floor needs it: without a client crate, and sent at once.
+//! A minimal ZooKeeper client (`zookeeper.jute`) for the floor, on a socket with `TCP_NODELAY`.
 
 use std::io;
 
@@ -17,10 +17,10 @@ const EPHEMERAL_SEQUENTIAL: i32 = 3;
 const ALL_PERMISSIONS: i32 = 31;
 const NODE_EXISTS: i32 = -110;
 
-/// The number of what is no reply but a watch's event.
+/// The xid of a watch event.
 const EVENT: i32 = -1;
 
-/// A connection with a session. Requests are written down, sent together, and answered in order.
+/// A connection with a session. Requests are buffered and sent together. Replies arrive in order.
 pub(super) struct RawConnection {
     reader: BufReader<OwnedReadHalf>,
     writer: OwnedWriteHalf,
@@ -28,7 +28,7 @@ pub(super) struct RawConnection {
     last_xid: i32,
 }
 
-/// What the server says.
+/// A message from the server.
 pub(super) enum Message {
     Reply { code: i32, body: Vec<u8> },
     Event,
@@ -44,7 +44,7 @@ impl RawConnection {
         request.extend(0_i32.to_be_bytes()); // the protocol's version
         request.extend(0_i64.to_be_bytes()); // the last zxid that was seen
         request.extend(SESSION_TIMEOUT_MS.to_be_bytes());
-        request.extend(0_i64.to_be_bytes()); // a session of its own
+        request.extend(0_i64.to_be_bytes()); // a new session
         append(&mut request, &[0; 16]);
         request.push(0); // not read-only
         append(&mut wire.unsent, &request);
@@ -68,7 +68,7 @@ impl RawConnection {
     }
 
     pub(super) fn delete(&mut self, path: &str) {
-        // Whatever its version.
+        // -1 matches any version.
         self.request(DELETE, &[&buffer(path.as_bytes()), &(-1_i32).to_be_bytes()]);
     }
 
@@ -76,12 +76,12 @@ impl RawConnection {
         self.request(GET_CHILDREN, &[&buffer(path.as_bytes()), &[0]]);
     }
 
-    /// Reads a node and is told of its next change.
+    /// Reads a node and sets a watch.
     pub(super) fn watch_data(&mut self, path: &str) {
         self.request(GET_DATA, &[&buffer(path.as_bytes()), &[1]]);
     }
 
-    /// Sends what was asked for.
+    /// Sends the buffered requests.
     pub(super) async fn send(&mut self) -> io::Result<()> {
         self.writer.write_all(&self.unsent).await?;
         self.unsent.clear();
@@ -105,27 +105,27 @@ impl RawConnection {
         Ok(if xid == EVENT { Message::Event } else { Message::Reply { code, body: frame.split_off(16) } })
     }
 
-    /// The next reply, which is to be a success.
+    /// Returns the next reply. Fails on an error code or an event.
     pub(super) async fn expect_success(&mut self) -> io::Result<Vec<u8>> {
         match self.message().await? {
             Message::Reply { code: 0, body } => Ok(body),
             Message::Reply { code, .. } => Err(io::Error::other(format!("ZooKeeper answered {code}"))),
-            Message::Event => Err(io::Error::other("an event, and nothing is watched")),
+            Message::Event => Err(io::Error::other("unexpected watch event")),
         }
     }
 
-    /// Makes a directory unless it is there.
+    /// Creates a directory if missing.
     pub(super) async fn make_directory(&mut self, path: &str) -> io::Result<()> {
         self.create(path, b"", false);
         self.send().await?;
         match self.message().await? {
             Message::Reply { code: 0 | NODE_EXISTS, .. } => Ok(()),
-            _ => Err(io::Error::other(format!("{path} was not made"))),
+            _ => Err(io::Error::other(format!("cannot create {path}"))),
         }
     }
 }
 
-/// The text that a reply begins with: the path that was created.
+/// Returns the first string of a reply: the created path.
 pub(super) fn text(body: &[u8]) -> io::Result<String> {
     let length = body.first_chunk().map(|length| i32::from_be_bytes(*length));
     let length =
@@ -141,7 +141,7 @@ fn buffer(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn append(to: &mut Vec<u8>, bytes: &[u8]) {
-    // No request of the floor comes near the largest number.
+    // All requests are far shorter than `i32::MAX`.
     to.extend(i32::try_from(bytes.len()).unwrap_or(i32::MAX).to_be_bytes());
     to.extend(bytes);
 }

@@ -1,4 +1,4 @@
-//! What the services themselves take, asked as directly as can be.
+//! The floors: the minimum cost of a lock on each service, with direct requests.
 
 mod etcd;
 mod jute;

@@ -1,4 +1,4 @@
-//! What the service itself takes: the scripts that leasehold runs, called bare over the same client.
+//! The minimum cost on Redis: leasehold's scripts, called directly with the same client crate.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ macro_rules! script {
     };
 }
 
-// All of it is as long as leasehold's own: the server keeps what is short in another way.
+// The same lengths as in leasehold, because Redis stores short values differently.
 const SESSION: &str = "f100000000000000000000000000000f";
 const VALUE: &[u8] = b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
 
@@ -40,8 +40,9 @@ impl RedisFloor {
         Self::over("the same two scripts, bare", connect(endpoint.to_owned()).await?).await
     }
 
-    /// The same, with the connection on a thread of its own, so that nobody who blocks can stop it: what the way there and back takes.
-    /// Leasehold's is read there too, and written where the request is made.
+    /// Like `open`, but with the connection on its own thread, safe from blocking code. Shows the
+    /// cost of two thread switches. leasehold also reads on its own thread, but writes on the
+    /// caller's.
     pub(crate) async fn open_on_own_thread(endpoint: &str) -> Result<Self, Failure> {
         let (connect, (give, given)) = (connect(endpoint.to_owned()), oneshot::channel());
         let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -69,7 +70,7 @@ impl RedisFloor {
         Ok(Self { name, connection, keys, enqueue, withdraw, attempts: 0 })
     }
 
-    /// What a lock and its unlock take.
+    /// Sends the requests of a lock and its release.
     fn pair(&mut self, queue: String) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
         self.attempts += 1;
         let attempt = format!("f10000000000000f{:016x}", self.attempts);
@@ -123,7 +124,7 @@ impl Peer for RedisFloor {
 
 async fn connect(endpoint: String) -> Result<MultiplexedConnection, Failure> {
     let client = redis::Client::open(format!("redis://{endpoint}"))?;
-    // Of thousands of requests at once, the last wait longer for their answer than the client does by default.
+    // With thousands of concurrent requests, the last replies exceed the default timeout.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
     Ok(client.get_multiplexed_async_connection_with_config(&config).await?)
 }
@@ -134,7 +135,7 @@ fn evalsha(script: &Script, keys: &[String]) -> redis::Cmd {
     command
 }
 
-/// What is not done is not measured.
+/// Checks the reply, so failed calls are never measured.
 fn expect(reply: Vec<Vec<u8>>, word: &str) -> Result<(), Failure> {
     match reply.first() {
         Some(first) if first == word.as_bytes() => Ok(()),

@@ -1,8 +1,8 @@
-//! What ZooKeeper itself takes, on a bare socket.
+//! The minimum cost on ZooKeeper, on a bare socket.
 //!
-//! A lock and its unlock are a creation and a listing, sent together, and a deletion. Of a handoff, nothing but the deletion and the event
-//! of it that the next one gets has to come one after the other: two clients delete nodes that were there and
-//! watched before, each as soon as it is told of the other's.
+//! A lock and its release need a creation and a listing, sent together, and a deletion. In a
+//! handoff, only the deletion and its event must be sequential. So two clients delete prepared,
+//! watched nodes in turns, each after the event of the previous deletion.
 
 use std::time::{Duration, Instant};
 
@@ -13,17 +13,17 @@ use crate::measure::{ContentionResult, Cost, Stopwatch, Waits};
 use crate::peers::Peer;
 use crate::{Failure, process};
 
-/// So many nodes are made and watched at once, while nobody measures.
+/// Nodes created and watched per batch, outside the measurement.
 const BLOCK: u64 = 200;
 
-/// As long as those of leasehold.
+/// The same length as leasehold's values.
 const VALUE: &[u8] = b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
 
 const DIRECTORY: &str = "/floor";
 
 pub(crate) struct ZooKeeperFloor {
     endpoint: String,
-    /// Anew for each turn: nothing is said in between, which ends a session when the turns of the others are long.
+    /// Reopened for each turn. Without pings, the sessions can expire between turns.
     connections: [RawConnection; 2],
 }
 
@@ -34,7 +34,7 @@ impl ZooKeeperFloor {
         Ok(Self { endpoint: endpoint.to_owned(), connections })
     }
 
-    /// Makes the nodes of a block, in turns for each client to delete, each watched by the other.
+    /// Creates a block of nodes. Each client watches the nodes that its partner deletes.
     async fn make_nodes(&mut self) -> Result<Vec<String>, Failure> {
         for _ in 0..BLOCK {
             self.connections[0].create("/floor/handoff-", VALUE, true);
@@ -56,7 +56,7 @@ impl ZooKeeperFloor {
         Ok(paths)
     }
 
-    /// Deletes them one after the other, each when the one before was seen to go.
+    /// Deletes the nodes, each after the event of the previous deletion.
     async fn chain(&mut self, paths: &[String]) -> Result<(), Failure> {
         let mut unanswered = [0_u64; 2];
         for (path, deleter) in paths.iter().zip([0, 1].into_iter().cycle()) {
@@ -65,10 +65,10 @@ impl ZooKeeperFloor {
             unanswered[deleter] += 1;
             let watcher = 1 - deleter;
             while let Message::Reply { code, .. } = self.connections[watcher].message().await? {
-                // Of its own deletion before.
+                // The reply to the watcher's own previous deletion.
                 unanswered[watcher] -= 1;
                 if code != 0 {
-                    return Err(format!("a deletion of the floor was answered {code}").into());
+                    return Err(format!("a deletion of the floor failed with code {code}").into());
                 }
             }
         }
@@ -121,7 +121,7 @@ impl Peer for ZooKeeperFloor {
         }
         connection.send().await?;
         for _ in 0..locks {
-            // Each deletion as soon as its creation is known.
+            // Send each deletion as soon as the creation is confirmed.
             let path = text(&connection.expect_success().await?)?;
             connection.delete(&path);
             connection.send().await?;

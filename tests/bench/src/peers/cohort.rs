@@ -1,4 +1,4 @@
-//! This library, with tasks of one process that pass a lock on among themselves.
+//! leasehold with a cohort: the tasks of a process pass the lock on locally.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ impl OneCohort {
         Ok(Self { coordinator: leasehold::connect(url).await? })
     }
 
-    /// Bounded by time alone: as long as others would be kept waiting by default.
+    /// Returns a cohort with unlimited turns and the default time limit.
     fn lock(&self, name: &str) -> CohortMutex {
         let cohort = Cohort::new().max_turns(u32::MAX).linger(Duration::from_millis(100));
         self.coordinator.mutex(name).cohort(cohort)
@@ -37,7 +37,7 @@ impl Peer for OneCohort {
 
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
         let lock = self.lock("lingering");
-        // From then on it stays with the process, which is what is measured.
+        // Measure only after the first acquisition, while the lock stays with the process.
         lock.lock().await?.release().await?;
         let started = Stopwatch::now()?;
         for _ in 0..rounds {

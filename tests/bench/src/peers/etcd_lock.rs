@@ -1,4 +1,4 @@
-//! The lock that etcd itself offers, by the call of the crate etcd-client.
+//! etcd's built-in lock, called through the etcd-client crate.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::Peer;
 use crate::Failure;
 use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 
-/// Longer than any run, so that nobody has to renew it.
+/// Longer than any run, so the lease needs no renewal.
 const TTL: i64 = 3_600;
 
 pub(crate) struct EtcdLock {

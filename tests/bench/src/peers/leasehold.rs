@@ -1,4 +1,4 @@
-//! This library: as it comes, with its sessions on a thread of their own, and with them on the application's runtime.
+//! leasehold, with its sessions on their own thread (the default) or on the application's runtime.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use super::Peer;
 use crate::Failure;
 use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 
-/// So many of the locks that are held for a while are taken, and given up, at a time.
+/// The number of idle locks acquired or released concurrently.
 const BATCH_SIZE: usize = 100;
 
 pub(crate) struct Leasehold {
     name: &'static str,
     builder: CoordinatorBuilder,
-    /// One, where all contenders share it; else one for each, as far as they were needed.
+    /// A single coordinator if `shared`, or else one per contender, created on demand.
     coordinators: Vec<Coordinator>,
     shared: bool,
 }
@@ -32,7 +32,7 @@ impl Leasehold {
         Self::of("leasehold, one coordinator", leasehold::builder(url)?, true).await
     }
 
-    /// Here the application must not block its runtime, and saves the way to another thread and back.
+    /// Saves two thread switches, but the application must not block its runtime.
     pub(crate) async fn on_this_runtime(url: &str) -> Result<Self, Failure> {
         let builder = leasehold::builder(url)?.runtime(Handle::current());
         Self::of("leasehold, on this runtime", builder, false).await
@@ -97,14 +97,15 @@ impl Peer for Leasehold {
 
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let coordinators = self.coordinators.iter().cycle().take(contenders);
-        // Each way has locks of its own: a session follows a queue for some seconds after it was used.
+        // Each variant has its own locks, because a session watches a queue for some seconds after
+        // use.
         let lock = format!("{}: of {contenders}", self.name);
         let nodes = coordinators.map(|coordinator| Node(coordinator.mutex(&lock)));
         measure::contend(nodes.collect(), time).await
     }
 }
 
-/// Locks, each with its coordinator if that has no other one.
+/// Held locks, each with its coordinator unless shared.
 pub(crate) struct HeldLocks(Vec<(MutexGuard, Option<Coordinator>)>);
 
 impl HeldLocks {

@@ -1,4 +1,4 @@
-//! Who is measured.
+//! The measured libraries.
 
 mod cohort;
 mod etcd_lock;
@@ -20,43 +20,43 @@ pub(crate) use self::zookeeper_client::ZooKeeperClient;
 use crate::Failure;
 use crate::measure::{ContentionResult, Cost};
 
-/// Whoever locks and unlocks, against one server.
+/// A lock implementation connected to a server.
 #[async_trait]
 pub(crate) trait Peer: Send + Sync {
     fn name(&self) -> String;
 
-    /// What its clients send to Redis while they lock and unlock, by the server's name for it; what scripts call inside does not
-    /// count.
+    /// Returns the Redis commands sent to lock and release, excluding commands inside scripts.
     fn commands(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// The process that it runs in, if that is another one.
+    /// Returns the peer's process ID, if in a separate process.
     fn pid(&self) -> Option<u32> {
         None
     }
 
-    /// Whether so many of it contend.
+    /// Returns `true` if the peer supports this number of contenders.
     fn contends(&self, _contenders: usize) -> bool {
         true
     }
 
-    /// What so many locks and unlocks of one client take.
+    /// Measures `rounds` acquisitions and releases by a single client.
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure>;
 
-    /// Tasks of one process take so many locks at once, each one of its own, and give them up; `None` if that is not measured.
+    /// Measures concurrent tasks that each acquire and release their own lock. Returns `None` if
+    /// unsupported.
     async fn at_once(&mut self, _locks: usize) -> Result<Option<Cost>, Failure> {
         Ok(None)
     }
 
-    /// Takes so many locks and keeps them; `None` if that is not measured.
+    /// Acquires and keeps this many locks. Returns `None` if unsupported.
     async fn hold(&mut self, _locks: usize) -> Result<Option<HeldLocks>, Failure> {
         Ok(None)
     }
 
-    /// Connects what contenders need that is not there yet; they stay connected from then on.
+    /// Opens any missing connections for the contenders, and keeps them open.
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure>;
 
-    /// Lets that many clients contend for one lock, each with a connection of its own.
+    /// Lets the clients contend for a lock, by default with a connection each.
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure>;
 }

@@ -1,11 +1,12 @@
-//! A library of another language, in a program that does what its lines say: a line in, a line out.
+//! A library of another language, run as a program with a line protocol.
 //!
-//! | line | answer |
-//! |---|---|
-//! | | `ready` and the library's version, once it is connected and warm |
-//! | `uncontended ROUNDS` | `done`, the nanoseconds, the wake-ups |
-//! | `prepare CONTENDERS` | `done` |
-//! | `contend CONTENDERS SECONDS` | `done`, the nanoseconds, the owner changes, all acquisitions, the wake-ups, the median and the 99th percentile of the nanoseconds waited, and how often each contender got the lock |
+//! Once connected and warmed up, the program prints `ready` and the library's version. It replies
+//! to each command with `done` and these numbers (times in nanoseconds):
+//!
+//! - `uncontended ROUNDS`: elapsed time, wake-ups.
+//! - `prepare CONTENDERS`: none.
+//! - `contend CONTENDERS SECONDS`: elapsed time, owner changes, all acquisitions, wake-ups, median
+//!   wait, 99th percentile wait, and the grants of each contender.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +19,7 @@ use super::Peer;
 use crate::Failure;
 use crate::measure::{ContentionResult, Cost, Waits};
 
-/// Where the project is.
+/// The repository's root.
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 pub(crate) struct Program {
@@ -28,24 +29,24 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// redis-py's lock.
+    /// Starts the peer for redis-py's lock.
     pub(crate) async fn redis_py(endpoint: &str) -> Result<Self, Failure> {
         let own = Self::python("redis-py", "redis_py.py", endpoint).await?;
         Ok(Self { commands: &["set", "evalsha", "eval"], ..own })
     }
 
-    /// kazoo's lock.
+    /// Starts the peer for kazoo's lock.
     pub(crate) async fn kazoo(endpoint: &str) -> Result<Self, Failure> {
         Self::python("kazoo", "kazoo_lock.py", endpoint).await
     }
 
-    /// The mutex of etcd's own client in Go.
+    /// Starts the peer for the mutex of etcd's Go client.
     pub(crate) async fn go(endpoint: &str) -> Result<Self, Failure> {
         let program = run_build_script("tests/bench/programs/go-mutex.sh").await?;
         Self::start("Go's concurrency.Mutex", vec![program, endpoint.to_owned()]).await
     }
 
-    /// Curator's mutex, which is taken `warm` times before.
+    /// Starts the peer for Curator's mutex, with `warm` warm-up acquisitions.
     pub(crate) async fn curator(endpoint: &str, warm: usize) -> Result<Self, Failure> {
         let class_path = run_build_script("tests/bench/programs/curator-mutex.sh").await?;
         let java = std::env::var("LEASEHOLD_JAVA_BIN").unwrap_or_else(|_| "java".into());
@@ -58,7 +59,7 @@ impl Program {
     async fn python(name: &str, program: &str, endpoint: &str) -> Result<Self, Failure> {
         let interpreter = run_build_script("ci/python-venv.sh").await?;
         let program = Path::new(ROOT).join("tests/bench/programs").join(program);
-        // Nothing is compiled into the source directory.
+        // `-B` keeps bytecode out of the source directory.
         let line = vec![interpreter, "-B".into(), program.display().to_string(), endpoint.to_owned()];
         Self::start(name, line).await
     }
@@ -70,7 +71,7 @@ impl Program {
         Ok(Self { name, commands: &[], worker })
     }
 
-    /// The numbers that the program answers.
+    /// Sends a command and returns the numbers in the reply.
     async fn request(&mut self, line: &str) -> Result<Vec<u64>, Failure> {
         let answer = self.worker.request(line, "done").await;
         Ok(answer.split_whitespace().map(str::parse).collect::<Result<_, _>>()?)
@@ -121,8 +122,8 @@ impl Peer for Program {
     }
 }
 
-/// What a script makes, or finds; an error says what this machine lacks. It may take long, and clients that are connected already have
-/// sessions to renew on this thread.
+/// Runs a build script and returns its output, or an error naming the missing tool. Uses a blocking
+/// thread, because connected clients must renew their sessions during a long build.
 async fn run_build_script(script: &str) -> Result<String, Failure> {
     let script: PathBuf = Path::new(ROOT).join(script);
     let shown = script.display().to_string();

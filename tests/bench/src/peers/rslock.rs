@@ -1,4 +1,4 @@
-//! The crate rslock: RedLock, here over one server.
+//! The rslock crate: RedLock, here with a single server.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl Peer for Rslock {
         started.cost()
     }
 
-    /// It connects when it is first asked for a lock.
+    /// rslock connects at the first acquisition.
     async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
         Ok(())
     }
@@ -59,7 +59,7 @@ struct Node {
 }
 
 impl Node {
-    /// As its documentation says, with what it waits by default.
+    /// Follows rslock's documentation, with the default retry delay.
     fn new(endpoint: &str, key: String) -> Self {
         Self { manager: LockManager::new(vec![format!("redis://{endpoint}")]), key }
     }

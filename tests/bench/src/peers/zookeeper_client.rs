@@ -1,4 +1,4 @@
-//! The lock of the crate zookeeper-client, which is also what leasehold reaches ZooKeeper by.
+//! The lock of zookeeper-client, the client crate that leasehold also uses.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl Peer for ZooKeeperClient {
         for _ in 0..rounds {
             alone.lock_and_release(|| {}).await?;
         }
-        // A release is sent when the lock is dropped, and nobody is told of its end.
+        // A drop sends the release without a confirmation, so wait for a later request.
         alone.client.check_stat("/").await?;
         started.cost()
     }
