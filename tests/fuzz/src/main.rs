@@ -1,4 +1,4 @@
-//! Gives bytes to every decoder of what a service stores or answers. See the README.
+//! Fuzzes every decoder of stored values and server replies. See the README.
 
 #![cfg_attr(fuzzing, no_main)]
 
@@ -12,6 +12,6 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
 
 #[cfg(not(fuzzing))]
 fn main() {
-    eprintln!("run this program by `ci/nightly.sh fuzzing`, which builds it for fuzzing");
+    eprintln!("run this program with `ci/nightly.sh fuzzing`, which builds it for fuzzing");
     std::process::exit(2);
 }

@@ -1,5 +1,5 @@
-//! `leasehold-micro SCENARIO ROUNDS` does the same thing over and over, on one thread, for a program that counts what that takes
-//! (`ci/engine-cost.sh`). The service is in memory, so that what is counted is the engine and little else.
+//! `leasehold-micro SCENARIO ROUNDS` repeats a scenario on one thread, so `ci/engine-cost.sh` can
+//! count its cost. With the memory backend, the counts cover little except the engine.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use tokio::task::{JoinSet, yield_now};
 const HELP: &str = "\
 leasehold-micro SCENARIO ROUNDS
 
-  mutex            a lock and its unlock, ROUNDS times
-  try              the same by tries
-  handoff          two contenders, who hand the lock to and fro ROUNDS times in all
-  busy             a try for a lock that somebody holds, ROUNDS times
-  waiting          ROUNDS tasks that wait for a lock, until the process ends
-  cohort           as mutex, by a cohort with which the lock lingers
-  cohort-handoff   as handoff, within a cohort
-  tokio-mutex      as mutex, by tokio's own, which knows one process
-  tokio-handoff    as handoff, by tokio's own";
+  mutex            acquire and release a lock ROUNDS times
+  try              the same with try_lock
+  handoff          two contenders take turns, ROUNDS acquisitions in total
+  busy             call try_lock on a held lock ROUNDS times
+  waiting          ROUNDS tasks wait for a lock until the process ends
+  cohort           like mutex, within a cohort that keeps the lock between turns
+  cohort-handoff   like handoff, within a cohort
+  tokio-mutex      like mutex, with tokio's in-process mutex
+  tokio-handoff    like handoff, with tokio's mutex";
 
-/// Within which a run stays.
+/// Cohort limits that no run reaches.
 const ENDLESS: Cohort =
     Cohort::new().max_turns(u32::MAX).max_time(Duration::from_secs(3600)).linger(Duration::from_secs(3600));
 
@@ -36,7 +36,7 @@ fn main() -> Result<(), Failure> {
         println!("{HELP}");
         return Ok(());
     };
-    // One thread, so that every run goes the same way.
+    // A single thread makes runs repeatable.
     let runtime = Builder::new_current_thread().enable_time().build()?;
     runtime.block_on(run(&scenario, rounds))
 }
@@ -65,7 +65,7 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
         "try" => {
             let (_coordinator, mutex) = mutex().await?;
             for _ in 0..rounds {
-                mutex.try_lock().await?.ok_or("it is busy")?.release().await?;
+                mutex.try_lock().await?.ok_or("the lock is held")?.release().await?;
             }
         }
         "busy" => {
@@ -73,7 +73,7 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
             let held = mutex.lock().await?;
             for _ in 0..rounds {
                 if mutex.try_lock().await?.is_some() {
-                    return Err("it is free".into());
+                    return Err("the lock is free".into());
                 }
             }
             held.release().await?;
@@ -86,7 +86,7 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
                 contenders.spawn(async move {
                     for _ in 0..rounds / 2 {
                         let held = mutex.lock().await?;
-                        // The other one queues up meanwhile.
+                        // Let the second contender join the queue.
                         yield_now().await;
                         held.release().await?;
                     }
@@ -108,7 +108,7 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
             while mutex.contenders().await?.len() <= rounds {
                 yield_now().await;
             }
-            // With all that they have.
+            // Exit without freeing the waiters' memory.
             std::process::exit(0);
         }
         "cohort" => {
