@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Compiles the program by which the tests meet Curator, and prints the class path that runs it. It is compiled once, and then found.
+# Compiles the tests' Curator peer if necessary, and prints its class path.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 source=$root/tests/tests/interop_zookeeper/curator/CuratorPeer.java
 classes=${CARGO_TARGET_DIR:-$root/target}/curator
 javac=${LEASEHOLD_JAVAC_BIN:-javac}
-# Each of Debian's jars names the others that it needs.
+# Each Debian jar lists its own dependencies.
 jars=${LEASEHOLD_CURATOR_CLASSPATH:-/usr/share/java/curator-recipes.jar:/usr/share/java/slf4j-simple.jar}
 
 fail() {
@@ -21,7 +21,7 @@ fi
 wanted=$("$javac" -version 2>&1 && echo "$jars" && cat "$source")
 
 mkdir -p "$classes"
-# Of several tests that come at once one compiles.
+# Concurrent tests share a single compilation.
 exec 9>"$classes.lock"
 flock 9
 if [ "$(cat "$classes/made-of" 2>/dev/null)" != "$wanted" ]; then

@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# Counts by valgrind what the engine itself costs over a service in memory: instructions, allocations, and the bytes of these, in each
-# round of a scenario. What differs from the table in tests/micro/README.md is an error: what has become dearer is to be made
-# cheap again, or explained; what has become cheaper is to be written down, so that it stays so.
+# Counts the engine's instructions, allocations and allocated bytes per round of each scenario, with
+# valgrind and the memory backend. Fails if a count differs from the table in tests/micro/README.md.
+# Fix or explain a higher cost. Record a lower cost, so it stays low.
 #
-#     ci/engine-cost.sh [--write]     with --write the table is made anew
+#     ci/engine-cost.sh [--write]     --write updates the table
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly table=tests/micro/README.md
 readonly scenarios='mutex try busy handoff cohort cohort-handoff tokio-mutex tokio-handoff'
 readonly program=${CARGO_TARGET_DIR:-target}/release/leasehold-micro
-# The difference between two numbers of rounds is without what comes before and after them.
+# Subtracting a short run from a long run removes the cost of startup and shutdown.
 readonly few=500 many=1500
-# What may differ by itself, in percent: hash tables have other seeds in each process, and are rebuilt now and then (up to five of a busy
-# try's hundred); another compiler makes other code.
+# The allowed difference in percent. Hash tables have random seeds and are sometimes rebuilt (up to
+# 5% in `busy`), and compilers generate different code.
 readonly tolerance=10
 
 # instructions SCENARIO ROUNDS
@@ -22,18 +22,18 @@ instructions() {
         sed -n 's/^.* Collected : \([0-9]*\)$/\1/p'
 }
 
-# allocations SCENARIO ROUNDS: their number, and their bytes.
+# allocations SCENARIO ROUNDS: prints the number of allocations and their bytes.
 allocations() {
     valgrind --tool=memcheck --leak-check=no --undef-value-errors=no "$program" "$@" 2>&1 |
         sed -n 's/^.* total heap usage: \([0-9,]*\) allocs, .* frees, \([0-9,]*\) bytes allocated$/\1 \2/p' | tr -d ,
 }
 
-# a_round FEW MANY: what each of the rounds added.
+# a_round FEW MANY: prints the cost per round.
 a_round() {
     echo $((($2 - $1 + (many - few) / 2) / (many - few)))
 }
 
-# row SCENARIO: its row in the table.
+# row SCENARIO: prints the scenario's table row.
 row() {
     local first last allocations_few bytes_few allocations_many bytes_many
     first=$(instructions "$1" "$few")
@@ -45,7 +45,7 @@ row() {
         "$(a_round "$allocations_few" "$allocations_many")" "$(a_round "$bytes_few" "$bytes_many")"
 }
 
-# agree ROW ROW: whether two rows say about the same.
+# agree ROW ROW: succeeds if the rows match within the tolerance.
 agree() {
     local one other index difference
     read -ra one <<<"${1//|/ }"
@@ -59,7 +59,7 @@ agree() {
 
 case ${1:-} in
     '' | --write) ;;
-    # For itself.
+    # Internal.
     --row)
         row "$2"
         exit
@@ -72,7 +72,7 @@ esac
 
 cargo build --quiet --locked --release --package leasehold-micro
 
-# What is counted does not depend on what else the machine does.
+# The counts do not depend on the machine's load.
 rows=$(xargs -P "$(nproc)" -n 1 "${BASH_SOURCE[0]}" --row <<<"$scenarios")
 
 status=0
@@ -89,5 +89,5 @@ for scenario in $scenarios; do
         status=1
     fi
 done
-[ "$status" -eq 0 ] || echo "if that is as it should be: ci/engine-cost.sh --write" >&2
+[ "$status" -eq 0 ] || echo "if the change is intended, run: ci/engine-cost.sh --write" >&2
 exit "$status"

@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Runs the examples, each of which fails unless what it prints is so: all without a server, and then, over one etcd, one
-# ZooKeeper and one Redis, all that can.
+# Runs the examples, which check their own results. All run without a server first, then on etcd,
+# ZooKeeper and Redis where supported.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# What the longest may take, in seconds.
+# The timeout of an example, in seconds.
 readonly patience=90
 readonly fenced_job_log="$PWD/target/fenced_job.log"
 
 readonly built=${CARGO_TARGET_DIR:-target}/debug
 
-# run EXAMPLE [ARGUMENT...]: as it was built last.
+# run EXAMPLE [ARGUMENT...]: runs the example's latest build.
 run() {
     local name=$1
     shift
@@ -32,7 +32,7 @@ without_a_server() {
     names=$(sed -n '/^\[\[example\]\]$/,/^name/s/^name = "\(.*\)"$/\1/p' examples/Cargo.toml)
     build --package leasehold-examples --examples
     for name in $names; do
-        # One has an exporter that the others do without, the other its own servers.
+        # `metrics` needs an optional exporter, and `fenced_job` its own servers.
         [[ $name != metrics && $name != fenced_job ]] || continue
         run "$name"
     done
@@ -58,10 +58,10 @@ over_services() {
 case ${1:-} in
     '')
         without_a_server
-        # With every feature, as the tests build them: what these have built is not built again.
+        # Use all features, to reuse the build of the tests.
         build --workspace --all-features --examples --bin leasehold
         run metrics
-        # It mostly waits, and has its servers to itself.
+        # In the background, because this example mostly waits and has its own servers.
         timeout "$patience" examples/fenced_job.sh "$built/examples/fenced_job" >"$fenced_job_log" 2>&1 &
         fenced_job=$!
         trap 'kill "$fenced_job" 2>/dev/null || true' EXIT
@@ -70,7 +70,7 @@ case ${1:-} in
         wait "$fenced_job" || { cat "$fenced_job_log"; exit 1; }
         cat "$fenced_job_log"
         ;;
-    # For itself.
+    # Internal.
     over-services)
         over_services
         ;;

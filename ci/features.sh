@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Checks leasehold with one feature at a time: `ci/features.sh FEATURE...`, where '' is none. No code asks for two features together, so that
-# pairs would show nothing more.
+# Checks leasehold with one feature at a time: `ci/features.sh FEATURE...`, where '' means none. No
+# code depends on a combination of features, so pairs need no check.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

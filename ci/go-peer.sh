@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the program in Go that the interoperability tests meet etcd's own client in, and prints its path.
-# tests/peers/go/go.mod names the client's version; it is built when something has changed, and then found.
+# Builds the Go peer of the interoperability tests if necessary, and prints its path. The peer uses
+# etcd's own client, in the version from tests/peers/go/go.mod.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -15,11 +15,11 @@ fail() {
 command -v "$go" >/dev/null || fail "no $go (Debian package golang-go, or LEASEHOLD_GO_BIN)"
 
 mkdir -p "${program%/*}"
-# Of several tests that come at once one builds it.
+# Concurrent tests share a single build.
 exec 9>"$program.lock"
 flock 9
 cd "$root/tests/peers/go"
-# Without a C compiler, and with the client as go.sum knows it.
+# Needs no C compiler, and uses the client pinned in go.sum.
 CGO_ENABLED=0 "$go" build -mod=readonly -trimpath -o "$program" . >&2 ||
     fail "cannot build the client go.etcd.io/etcd/client/v3 from the module proxy"
 printf '%s\n' "$program"

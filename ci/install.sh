@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the missing Debian packages: `ci/install.sh gate` those of ci/verify.sh, `ci/install.sh` those of ci/nightly.sh too.
-# It uses the network only if a package is missing, and leaves no server running.
+# Installs missing Debian packages: `ci/install.sh gate` for ci/verify.sh, `ci/install.sh` also for
+# ci/nightly.sh. Uses the network only if a package is missing, and leaves no server running.
 set -euo pipefail
 
 missing=()
@@ -55,7 +55,7 @@ if [ ${#missing[@]} -eq 0 ]; then
 fi
 
 if ! command -v apt-get >/dev/null; then
-    echo "missing: what the Debian packages ${missing[*]} hold; install it by this system's means" >&2
+    echo "missing: the Debian packages ${missing[*]}; install their equivalents for this system" >&2
     exit 1
 fi
 
@@ -68,7 +68,7 @@ if [ "$(id -u)" -ne 0 ]; then
     as_root=(sudo)
 fi
 
-# Debian starts a server as its package is installed, unless this says no. A policy that exists is the machine's own.
+# This policy stops Debian from starting servers during installation. Keep an existing policy.
 policy=/usr/sbin/policy-rc.d
 ours=
 cleanup() {
@@ -82,7 +82,7 @@ if ! [ -e "$policy" ]; then
     printf '#!/bin/sh\nexit 101\n' | "${as_root[@]}" install -m 755 /dev/stdin "$policy"
 fi
 
-# PostgreSQL's package also makes a cluster, unless this says no. Ours are made by those who need them.
+# Stop PostgreSQL's package from creating a cluster. The tests create their own.
 clusters=/etc/postgresql-common/createcluster.conf
 if [[ " ${missing[*]} " == *" postgresql "* ]] && ! [ -e "$clusters" ]; then
     "${as_root[@]}" install -d "${clusters%/*}"
@@ -94,7 +94,7 @@ echo "installing ${missing[*]}"
 "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
     apt-get install -q -y --no-install-recommends "${missing[@]}"
 
-# The policy holds for the installation; this, for the next boot.
+# The policy covers only the installation, so also disable the servers for the next boot.
 for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql; do
     if [[ " ${missing[*]} " == *" ${service%:*} "* ]] && command -v systemctl >/dev/null; then
         "${as_root[@]}" systemctl --quiet disable "${service#*:}.service" ||

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the imports of leasehold-core: none points up a layer, and no cycle has more than five files.
+"""Checks leasehold-core's imports: none points up a layer, and no cycle exceeds five files.
 
 The table in the crate's lib.rs defines the layers and their order. A path counts as an import of
 the file that defines the item, also behind a re-export. Comments and tests do not count.
@@ -40,7 +40,7 @@ def used_paths(code):
 
 
 def resolve(modules, module, path):
-    """Returns the module that defines `path`, as seen from `module`; `module` for a path of another crate."""
+    """Returns the module defining `path` as seen from `module`, or `module` if external."""
     if not path:
         return module
     first, *rest = path

@@ -1,4 +1,4 @@
 #!/usr/bin/env bash
-# rustc for this workspace's crates, with clippy's lints, of which none may warn: what RUSTC_WORKSPACE_WRAPPER names for `cargo check` and
-# for `cargo doc`, which so need not check again what has been checked. It is nothing for builds, of which clippy makes slow programs.
+# A RUSTC_WORKSPACE_WRAPPER that runs clippy and denies warnings. `cargo check` and `cargo doc` both
+# use it, so they share their results. Not for builds, because clippy produces slow programs.
 exec clippy-driver "$@" --deny warnings

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Builds the published crates, with all features, from the oldest versions of their dependencies that their manifests allow: a bound that
-# is too low fails. What the dependencies depend on is as new as it can be. It takes minutes, and the registry.
+# Builds the published crates with all features and the oldest allowed direct dependencies, to
+# detect bounds that are too low. Indirect dependencies use their newest versions. Takes minutes and
+# needs the registry.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -14,7 +15,7 @@ for crate in $published; do
     cp -R "crates/$crate" "$copy/crates"
 done
 
-# The published crates alone, as their users have them: what tests need has no part in the choice of versions.
+# Keep only the published crates, so test dependencies do not affect the choice of versions.
 python3 - "$copy" <<'PYTHON'
 import pathlib, re, sys
 
@@ -27,7 +28,7 @@ for manifest in root.glob("crates/*/Cargo.toml"):
     manifest.write_text("".join(t for t in tables if not t.startswith(("[dev-dependencies", "[[test]]", "[[bench]]"))))
 PYTHON
 
-# The option is none of stable cargo's yet. The compiler is not told, and builds as it does for everybody.
+# The option is unstable. Only this command gets RUSTC_BOOTSTRAP, so the compiler stays stable.
 RUSTC_BOOTSTRAP=1 cargo -Z direct-minimal-versions generate-lockfile --manifest-path "$copy/Cargo.toml"
 cargo check --locked --manifest-path "$copy/Cargo.toml" --target-dir target/lower-bounds/target \
     --workspace --all-features --lib --bins

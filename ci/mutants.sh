@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# Breaks the library on purpose and shows that the tests see it: each file of ci/mutants re-introduces a bug into a copy of the
-# sources, and each case that it names must fail with it and pass without.
+# Checks that the tests detect known bugs. Each patch in ci/mutants adds a bug to a copy of the
+# sources. Each case named in the patch must fail with the bug and pass without it.
 #
-# usage: ci/mutants.sh [MUTANT...]; without one, all of them
+# usage: ci/mutants.sh [MUTANT...]; the default is all mutants
 #
-# The copy gets all mutants at once, each behind a switch that it asks at run time, so that it is built once; the
-# sources themselves have neither mutants nor switches.
+# The copy gets all mutants, each behind a run-time switch, so a single build is enough. The real
+# sources have neither mutants nor switches.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly mutants=ci/mutants
 readonly work=$PWD/target/mutants
-# What a case may take, in seconds; those that fail do so within the cases' own patience, which the switch makes 8 seconds; a mutant that spins shares
-# the cores with the others and takes longer.
+# The time limit of a case, in seconds. A case fails within its own timeout, which the switch sets
+# to 8 seconds. A spinning mutant competes for the cores and takes longer.
 readonly limit=75
-# Cases are waits for the most part.
+# Cases mostly wait.
 readonly at_once=$((2 * $(nproc)))
 
 fail() {
@@ -22,12 +22,12 @@ fail() {
     exit 1
 }
 
-# header MUTANT FIELD: what the header of the patch says, a line for each time that the field occurs.
+# header MUTANT FIELD: prints each value of the field in the patch's header.
 header() {
     sed -n -e '/^---/q' -e "s/^$2: //p" "$mutants/$1.patch"
 }
 
-# names: all mutants.
+# names: lists all mutants.
 names() {
     local patch
     for patch in "$mutants"/*.patch; do
@@ -36,13 +36,13 @@ names() {
     done
 }
 
-# claims MUTANT: the cases that kill it, a line each: how (fails, hangs), the executable, the case.
+# claims MUTANT: prints a line per killing case: expected result (fails, hangs), executable, case.
 claims() {
     header "$1" Killed-by | sed 's/^/fails /'
     header "$1" Killed-by-time-out | sed 's/^/hangs /'
 }
 
-# row MUTANT: its row in the table.
+# row MUTANT: prints the mutant's table row.
 row() {
     local behaviour=${1%%-*} killers
     # shellcheck disable=SC2016 # not expressions
@@ -53,7 +53,7 @@ row() {
         "$behaviour" "$(header "$1" Peer)" "$(header "$1" Breaks)" "$1" "$killers"
 }
 
-# Every mutant has a row and every row that names a mutant has one.
+# Checks that the table's rows match the mutants.
 check_table() {
     local name
     for name in $(names); do
@@ -67,7 +67,8 @@ check_table() {
         fail "$mutants/README.md has rows of mutants that are not there"
 }
 
-# placed PATCH: the patch. Where a file was moved or renamed, it names the file that has the longest of its lines now.
+# placed PATCH: prints the patch, adjusted for moved files. A moved file is found by its longest
+# line in the patch.
 placed() {
     local old line now renamed=()
     while read -r old; do
@@ -85,11 +86,11 @@ copy_and_break() {
     rm -rf "$work/tree" "$work/log"
     mkdir -p "$work/tree" "$work/log"
     git ls-files -z | xargs -0 cp --parents --preserve=mode,timestamps --target-directory="$work/tree"
-    # Of another version, so that what is built of the copy does not take the place of what is built of the sources.
+    # Change the version, so the copy's build does not overwrite the build of the real sources.
     sed -i 's/^version = "\(.*\)"$/version = "\1+mutants"/' "$work/tree/Cargo.toml"
     sed -i '/^name = "leasehold/{n;s/"$/+mutants"/}' "$work/tree/Cargo.lock"
     for patch in "$mutants"/*.patch; do
-        # Without fuzz: a patch that does not find its place must not find another.
+        # Without fuzz, so a patch never applies at a wrong place.
         if ! placed "$patch" | patch --directory="$work/tree" --strip=1 --fuzz=0 --forward --no-backup-if-mismatch --reject-file=- \
             >"$work/log/patch" 2>&1; then
             cat "$work/log/patch" >&2
@@ -98,11 +99,12 @@ copy_and_break() {
     done
 }
 
-# Builds what the mutants' cases are in, and notes the paths of the executables.
+# Builds the executables with the mutants' cases, and records their paths.
 build() {
     local executables executable
     local targets=(--workspace --lib) library
-    # No case of a mutant is in these. The others are needed, or have a say in the features of what all have in common.
+    # These crates have no mutant's case. The rest are needed, or affect the features of shared
+    # dependencies.
     for library in chaos history memory postgres redis simulation testkit tls; do
         targets+=(--exclude "leasehold-$library")
     done
@@ -110,8 +112,7 @@ build() {
     for executable in $executables; do
         [[ $executable == leasehold_* ]] || targets+=(--test "$executable")
     done
-    # All features, as in the other builds: so what the copies of the sources have in common with the sources, everything
-    # that is not of this workspace, is built already.
+    # Use all features, to reuse the external dependencies of the other builds.
     if ! (cd "$work/tree" && CARGO_TARGET_DIR=$work/.. cargo test --locked --all-features --no-run \
         "${targets[@]}") >"$work/log/build" 2>&1; then
         cat "$work/log/build" >&2
@@ -123,7 +124,7 @@ build() {
     done
 }
 
-# judge MUTANT EXECUTABLE CASE: how the case ends with the mutant, or without one if its name is none.
+# judge MUTANT EXECUTABLE CASE: prints the case's result. The name `none` enables no mutant.
 judge() {
     local mutant=$1 executable=$2 case=$3 log status=0
     log=$work/log/$mutant.$executable.${case//:/_}
@@ -136,13 +137,14 @@ judge() {
     case $status in
         0) echo passes ;;
         101) echo fails ;;
-        # A case that has panicked has failed, though what the mutant does may keep its process from ending.
+        # A panic counts as a failure, even if the mutant keeps the process from exiting.
         124 | 137) if grep -q "panicked at" "$log"; then echo fails; else echo hangs; fi ;;
         *) echo "ends with status $status" ;;
     esac
 }
 
-# run NAMES: judges all cases of the mutants; answers a line each: mutant, executable, case, how it ends.
+# run BASELINE NAME...: runs the mutants' cases, and prints mutant, executable, case and result. A
+# non-empty BASELINE is enabled instead of each mutant.
 run() {
     local name baseline=$1
     shift
@@ -153,12 +155,12 @@ run() {
 }
 
 case ${1:-} in
-    # For itself.
+    # Internal.
     --judge)
         echo "$2 $3 $4 $(judge "$2" "$3" "$4")"
         exit
         ;;
-    # The table's rows, to be copied.
+    # Prints the table's rows for copying.
     --rows)
         for name in $(names); do row "$name"; done
         exit
@@ -177,7 +179,7 @@ started=$SECONDS
 build
 printf 'built in %d s\n' $((SECONDS - started))
 
-# The check checked: without a mutant every case passes.
+# The baseline: every case must pass without a mutant.
 run none "${chosen[@]}" >"$work/log/baseline"
 if grep -v ' passes$' "$work/log/baseline" >&2; then
     fail "these fail without a mutant; see $work/log"
@@ -200,7 +202,7 @@ for name in "${chosen[@]}"; do
 done
 printf 'mutants killed %d/%d\n' "$killed" "${#chosen[@]}"
 if [ "$killed" -ne ${#chosen[@]} ]; then
-    # Once more, where it is not overlooked.
+    # Repeat the survivors at the end, where they are easy to see.
     grep '^SURVIVED' "$work/log/report" >&2 || true
     fail "see $work/log"
 fi

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes the Python environment of the tests and benchmarks that meet clients in Python, and prints its interpreter's path.
-# It holds what ci/python-requirements.txt names, is made once, and then found.
+# Creates the Python environment for tests and benchmarks if necessary, and prints its interpreter's
+# path. ci/python-requirements.txt lists the packages.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -17,7 +17,7 @@ command -v "$python" >/dev/null || fail "no $python (Debian package python3-venv
 wanted=$("$python" --version && cat "$requirements")
 
 mkdir -p "$venv"
-# Of several tests that come at once one makes it.
+# Concurrent tests share a single installation.
 exec 9>"$venv.lock"
 flock 9
 if [ "$(cat "$venv/made-of" 2>/dev/null)" != "$wanted" ]; then

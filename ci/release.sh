@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Checks that a release could be made, offline and without making one: that all packages can be packed, and say what a registry asks for.
+# Checks offline, without publishing, that all crates can be packaged and have the metadata for a
+# registry.
 #
 #   ci/release.sh            metadata, safety, packing
-#   ci/release.sh --build    and each package is built from what was packed, which takes minutes
+#   ci/release.sh --build    also builds each crate from its package, which takes minutes
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 . ci/published.sh
 
-# Every crate forbids unsafe code, by the workspace's lints.
+# Checks that every crate inherits the workspace's ban on unsafe code.
 no_unsafe_code() {
     local manifest
     grep -qx 'unsafe_code = "forbid"' Cargo.toml || { echo 'the workspace does not forbid unsafe code' >&2; return 1; }
@@ -21,7 +22,8 @@ no_unsafe_code() {
     echo 'no crate has unsafe code'
 }
 
-# What is published is what is listed, in an order in which each comes after what it depends on, and has what a registry shows.
+# Checks that the list matches the published crates and is in dependency order, and that each crate
+# has its metadata.
 metadata() {
     cargo metadata --locked --offline --no-deps --format-version 1 | python3 -c '
 import json, os, sys
@@ -54,7 +56,7 @@ sys.exit(bool(wrong))
 ' "$published"
 }
 
-# Cargo packs siblings that nobody has published yet by what it has packed of them.
+# Packages all crates together, so cargo resolves unpublished siblings from their local packages.
 packages() {
     local arguments=(--locked --offline --allow-dirty --quiet) crate
     for crate in $published; do

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Installs another version of a server below the target directory, and prints the variable that selects it for the tests:
+# Installs a server version in the target directory, and prints the variable that selects it:
 #
-#     export "$(ci/servers.sh etcd 3.7.4)"          built from the Go module proxy, by Go 1.26 or later
-#     export "$(ci/servers.sh zookeeper 3.9.6)"     from Maven Central, by mvn
-#     export "$(ci/servers.sh redis 8.8.0)"         from conda-forge, by micromamba
-#     export "$(ci/servers.sh valkey 9.1.0)"        from conda-forge, by micromamba
+#     export "$(ci/servers.sh etcd 3.7.4)"          from the Go module proxy, with Go 1.26 or later
+#     export "$(ci/servers.sh zookeeper 3.9.6)"     from Maven Central, with mvn
+#     export "$(ci/servers.sh redis 8.8.0)"         from conda-forge, with micromamba
+#     export "$(ci/servers.sh valkey 9.1.0)"        from conda-forge, with micromamba
 set -euo pipefail
 
 usage() {
@@ -17,7 +17,8 @@ readonly version=$2
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 dir=${CARGO_TARGET_DIR:-$root/target}/servers/$1-$version
 
-# `go install` refuses a module with replace directives, which etcd has. A tool dependency of a module of our own ignores them.
+# `go install` refuses etcd because of its replace directives. A tool dependency of our own module
+# ignores them.
 etcd() {
     local go=${LEASEHOLD_GO_BIN:-go}
     rm -f go.mod go.sum

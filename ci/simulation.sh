@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# The engine and the recipes in simulated worlds: ci/simulation.sh [SEEDS], or with the options of leasehold-simulation,
-# such as --seed 17 --verbose for one of them.
+# Simulates the engine and the recipes: ci/simulation.sh [SEEDS]. Also accepts the options of
+# leasehold-simulation, such as `--seed 17 --verbose` for a single run.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# The random choices of tokio's select! and of its channels have a seed only so; no other build is made this way.
+# Needed to seed tokio's select! and channels. No other build uses this flag.
 export RUSTFLAGS="${RUSTFLAGS:-} --cfg tokio_unstable"
 readonly build=(--quiet --locked --profile proof --package leasehold-simulation)
 
@@ -13,7 +13,7 @@ case ${1:-} in
     cargo run "${build[@]}" -- "$@"
     ;;
 *)
-    # Without the flag there would be no tests, and nobody would miss them.
+    # Fail if no test is listed: without the flag, the tests would silently disappear.
     cargo test "${build[@]}" --test '*' -- --list | grep -c ": test$"
     cargo test "${build[@]}" --test '*'
     cargo run "${build[@]}" -- --seeds "${1:-20000}"

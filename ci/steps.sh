@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Runs named steps: to be sourced by ci/verify.sh and ci/nightly.sh. Each step writes to a log of its own and prints one line with its time and its
-# counts. A failed step does not stop the others. The end lists the failures with the commands that repeat them.
+# Runs named steps; sourced by ci/verify.sh and ci/nightly.sh. Each step has its own log, and prints
+# a line with its time and counts. A failed step does not stop the run. The summary lists the
+# failures with the commands that repeat them.
 
-# Every build of a gate or nightly run selects the same packages and features, so that cargo builds nothing twice.
+# All gate and nightly builds select the same packages and features, so cargo builds nothing twice.
 # shellcheck disable=SC2034 # for the scripts that source this
 readonly workspace=(--locked --workspace --all-features)
 
@@ -23,7 +24,7 @@ step() {
         return
     fi
     echo unfinished >"$results/$name"
-    # `set -e` has no effect in a command whose status is tested, so the status is read afterwards.
+    # Read the status afterwards, because `set -e` has no effect in a tested command.
     set +e
     (set -e && "$@") >"$logs/$name.log" 2>&1
     status=$?
@@ -33,7 +34,7 @@ step() {
     printf '%-6s %-19s %5d s  %s\n' "$verdict" "$name" $((SECONDS - start)) "$(summary "$logs/$name.log")"
 }
 
-# summary LOG: the sum of the test results, or the last line of a step without tests.
+# summary LOG: prints the sum of the test results, or the last line of a step without tests.
 summary() {
     awk '
         /^test result: / { passed += $4; failed += $6; ignored += $8; tests = 1 }
@@ -42,7 +43,7 @@ summary() {
     ' "$1"
 }
 
-# finish: the verdict, and how to repeat what failed.
+# finish: prints the verdict and the commands to repeat failed steps.
 finish() {
     local name result failed=()
     for name in "${chosen[@]}"; do
@@ -68,7 +69,7 @@ finish() {
     exit 1
 }
 
-# failed_tests LOG: a command for each test program with failures, which runs the failed tests alone.
+# failed_tests LOG: prints a command per test program to repeat only its failed tests.
 failed_tests() {
     awk -v nightly="${LEASEHOLD_NIGHTLY:+LEASEHOLD_NIGHTLY=$LEASEHOLD_NIGHTLY }" '
         /^failures:$/ { names = "" }
