@@ -1,4 +1,4 @@
-//! What an administrator sees of one contender.
+//! The description of a contender for administrators.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,9 +14,9 @@ use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
 use crate::engine::queue_entry::ValueFormat;
 
-/// Names one entry of a queue, and so one acquisition: never another one, whatever becomes of it.
+/// The id of a queue entry, and thus of an acquisition. Ids are never reused.
 ///
-/// Its text is to be passed on (to a person, a command line) and says nothing by itself.
+/// The text form is opaque. Use it to pass the id to a person or a command line.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EntryId(pub(super) AttemptId);
 
@@ -32,7 +32,7 @@ impl fmt::Debug for EntryId {
     }
 }
 
-/// The text is not that of an [`EntryId`].
+/// The error for text that is not a valid [`EntryId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an entry's id is 32 lower-case hexadecimal digits")]
 pub struct ParseEntryIdError;
@@ -45,46 +45,47 @@ impl FromStr for EntryId {
     }
 }
 
-/// One contender for a name, as [`Admin::contenders`](crate::Admin::contenders) found it.
+/// A holder or waiter, as listed by [`Admin::contenders`](crate::Admin::contenders).
 ///
-/// `Display` is one line for people, without the payload.
+/// `Display` writes a single human-readable line, without the payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ContenderInfo {
-    /// Its entry.
+    /// The id of the contender's entry.
     pub entry: EntryId,
-    /// Whether it holds or waits.
+    /// Holding or waiting.
     pub state: ContenderState,
-    /// What it asks for.
+    /// The requested access.
     pub mode: Mode,
-    /// The token that it has or will have, given that it uses the epoch of the coordinator that looked.
+    /// The contender's current or future fencing token, assuming the epoch of the coordinator that
+    /// read the queue.
     pub token: FencingToken,
-    /// What the entry says; `None` if its value is not of this library's making.
+    /// The decoded value, or `None` if the value is not in leasehold's format.
     pub details: Option<EntryDetails>,
-    /// The value of the entry as it was found.
+    /// The undecoded value of the entry.
     pub raw_value: Bytes,
 }
 
-/// What an entry says, by its maker's own account.
+/// The contents of an entry, as reported by its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EntryDetails {
-    /// Who made it.
+    /// The process that created the entry.
     pub holder: HolderInfo,
-    /// When, by the wall clock of its maker's host.
+    /// The creation time, by the owner's wall clock.
     pub since: SystemTime,
-    /// How long ago that was by the wall clock of this host; zero if that is behind.
+    /// The entry's age by the local wall clock, or zero if `since` is in the future.
     pub age: Duration,
-    /// What its owner has published in it.
+    /// The data published by the owner.
     pub payload: Bytes,
-    /// Who has asked the holder to give up, if somebody has.
+    /// The requester of a release, if any.
     pub asked_to_release: Option<String>,
-    /// Who is breaking the lock, if somebody is.
+    /// The requester of a forced release in progress, if any.
     pub released_by_force: Option<String>,
 }
 
 impl ContenderInfo {
-    /// `now` is the time by this host's wall clock, `epoch` that of its tokens.
+    /// `now` is the local wall-clock time. `epoch` is the local coordinator's token epoch.
     pub(super) fn new(
         value_format: ValueFormat,
         entry: Entry,
@@ -111,7 +112,7 @@ impl ContenderInfo {
         }
     }
 
-    /// Whether it holds.
+    /// Returns `true` if the contender is a holder.
     pub fn holds(&self) -> bool {
         self.state == ContenderState::Holding
     }
@@ -121,9 +122,9 @@ impl fmt::Display for ContenderInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} ({}), ", self.entry, self.state, DisplayMode(self.mode))?;
         let Some(details) = &self.details else {
-            return write!(f, "with a value of {} bytes that is not of our making", self.raw_value.len());
+            return write!(f, "with a value of {} bytes not in leasehold's format", self.raw_value.len());
         };
-        // Others wrote it: it must not break the line.
+        // Escape text from other processes, so the output stays on a single line.
         let HolderInfo { host, pid, purpose } = &details.holder;
         write!(f, "{} pid {pid}", host.escape_debug())?;
         if !purpose.is_empty() {
@@ -140,7 +141,6 @@ impl fmt::Display for ContenderInfo {
     }
 }
 
-/// A mode in words.
 struct DisplayMode(Mode);
 
 impl fmt::Display for DisplayMode {
@@ -186,13 +186,13 @@ mod tests {
         let foreign = Entry { value: Bytes::from_static(b"\xff\n"), ..entry.clone() };
         let found = info(&foreign, 103);
         assert_eq!((found.details.is_none(), &found.raw_value[..]), (true, &b"\xff\n"[..]));
-        assert!(found.to_string().ends_with("with a value of 2 bytes that is not of our making"));
+        assert!(found.to_string().ends_with("with a value of 2 bytes not in leasehold's format"));
         let elsewhere =
             ContenderInfo::new(ValueFormat::PayloadOnly, entry.clone(), ContenderState::Holding, 1, since);
         assert_eq!(
             (elsewhere.details, elsewhere.raw_value),
             (None, entry.value),
-            "nobody says that it is ours"
+            "a payload-only value is never decoded"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Who of a queue holds, by the recipe's rule.
+//! Classification of queue entries into holders and waiters.
 
 use std::fmt;
 
@@ -7,14 +7,14 @@ use crate::contract::contenders::{Contender, Contenders};
 use crate::contract::recipe::Recipe;
 use crate::rules::{Decision, rule_of};
 
-/// Whether a contender holds or waits, by its recipe's rule.
+/// The state of a contender under its recipe's grant rule.
 ///
-/// It follows from the queue alone. A contender that has only just become a holder may not know yet.
+/// The state is derived from the queue alone. A new holder may not know of its grant yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ContenderState {
-    /// It holds: the lock, some permits, the leadership, its membership.
+    /// The contender holds the lock, permits, leadership or membership.
     Holding,
-    /// It waits for its turn.
+    /// The contender waits for a grant.
     Waiting,
 }
 
@@ -27,7 +27,7 @@ impl fmt::Display for ContenderState {
     }
 }
 
-/// The standing of each entry of a queue, which are in the queue's order: what the recipe's own rule says of it.
+/// Returns the state of each entry under the recipe's rule. `entries` must be in queue order.
 pub(crate) fn contender_states(recipe: Recipe, entries: &[Entry]) -> Vec<ContenderState> {
     let Some(rule) = rule_of(recipe) else { return vec![ContenderState::Holding; entries.len()] };
     let place = |(position, entry): (usize, &Entry)| Contender {
@@ -73,12 +73,12 @@ mod tests {
         assert_eq!(
             states_of(Recipe::Semaphore, &[permits(2, 3), permits(2, 3), permits(1, 3)]),
             [Holding, Waiting, Waiting],
-            "nobody overtakes"
+            "a small request does not overtake"
         );
         assert_eq!(
             states_of(Recipe::Semaphore, &[permits(2, 3), permits(1, 4)]),
             [Holding, Waiting],
-            "who disagrees"
+            "an entry with a different limit does not hold"
         );
         let most = permits(u32::MAX, u32::MAX);
         assert_eq!(states_of(Recipe::Semaphore, &[most, most]), [Holding, Waiting], "without an overflow");

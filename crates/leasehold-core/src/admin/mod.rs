@@ -1,4 +1,4 @@
-//! Administration: who holds and who waits, asking for a release, breaking a lock.
+//! Administration: listing contenders, requesting a release and forcing a release.
 
 mod contender_info;
 mod contender_state;
@@ -18,13 +18,14 @@ use crate::contract::client_layout::ClientLayout;
 use crate::contract::recipe::Recipe;
 use crate::error::{Error, ErrorKind};
 
-/// How long [`Admin::force_release`] waits for the holder to release, by default.
+/// The default time for which [`Admin::force_release`] waits for the holder to release.
 pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
-/// Looks at the queues of a namespace, asks holders to give up, and breaks locks; made by [`Coordinator::admin`].
+/// A handle for inspecting a namespace's queues and for requesting or forcing releases.
 ///
-/// It works on what the service keeps, whoever made it: all that is needed is a coordinator of the same namespace. It
-/// needs no lock itself. Looking costs a request or two a queue (on ZooKeeper one more an entry).
+/// Created by [`Coordinator::admin`]. Works on the entries of all clients, and needs no lock, only
+/// a coordinator of the same namespace. Reading a queue costs one or two requests, plus a request
+/// per entry on ZooKeeper.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -41,10 +42,11 @@ pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// # Ok(()) }
 /// ```
 ///
-/// # What others say
+/// # Trust
 ///
-/// What an entry says of its maker decides nothing and is as true as its maker; times are of its maker's wall clock. Who may
-/// write to the service's keys can break every lock there: give those rights to whom you trust.
+/// An entry's description of its owner is unverified and affects no decision. Times come from the
+/// owner's wall clock. Any client with write access to the service's keys can break every lock, so
+/// grant this access only to trusted clients.
 #[derive(Clone)]
 pub struct Admin {
     coordinator: Coordinator,
@@ -57,35 +59,42 @@ impl Admin {
         Self { coordinator, grace: DEFAULT_GRACE, layout: None }
     }
 
-    /// The same, but [`Admin::force_release`] waits this long for the holder to release the lock itself; 10 s if not set. With zero the holder is not
-    /// asked.
+    /// Sets how long [`Admin::force_release`] waits for the holder to release the lock. The default
+    /// is 10 s. With zero, the holder is not asked.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// The same for queues in the layout of another client, as [`Coordinator::at`] shares them: every name is a verbatim path then.
+    /// Selects queues in another client's layout, as used by [`Coordinator::at`]. Every name is
+    /// then a verbatim path.
     ///
-    /// There is no list of such [names](Admin::names), and the limit of a semaphore, which decides who holds, is not to be seen there: both
-    /// are [`ErrorKind::Unsupported`], and so is asking to release, for which these entries have no room.
+    /// These operations then fail with [`ErrorKind::Unsupported`]:
+    ///
+    /// - Listing [names](Admin::names).
+    /// - Operations on semaphores: the limit determines the holders, and is not stored.
+    /// - Asking for a release: the entries have no field for the request.
     #[must_use]
     pub fn with_layout(mut self, layout: ClientLayout) -> Self {
         self.layout = Some(layout);
         self
     }
 
-    /// Lists the holders and waiters of that name, in the order of the queue. The list is empty if there is no queue.
+    /// Lists the holders and waiters of `name` in queue order. The list is empty if there is no
+    /// queue.
     ///
-    /// What it shows was so at one moment and may be over by the time that it is read. Data that is not in the form of an entry is not
-    /// shown; an entry whose value is not of this library's making is, without [details](ContenderInfo::details).
+    /// The list is a snapshot and may already be outdated. Data that is not an entry is omitted. An
+    /// entry with a value in a foreign format is listed without [details](ContenderInfo::details).
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`]; [`ErrorKind::Unavailable`] if the service did not answer within the request time-out;
-    /// [`ErrorKind::Closed`] if the coordinator is shut down; [`ErrorKind::PermissionDenied`], … if the service refuses.
+    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout.
+    /// - [`ErrorKind::Closed`] if the coordinator is shut down.
+    /// - [`ErrorKind::PermissionDenied`], … if the service refuses.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub async fn contenders(
         &self,
         recipe: Recipe,
@@ -94,33 +103,35 @@ impl Admin {
         self.resource(recipe, name)?.contenders(recipe).await
     }
 
-    /// Follows who is in the queue of that name: the state of now first, then after every change.
+    /// Returns a stream of the contenders of `name`: the current state, then the state after each
+    /// change.
     ///
-    /// The newest state is always delivered in the end; states in between may be skipped. Lost connections and lost sessions are waited out;
-    /// nothing is delivered meanwhile. The stream ends when the coordinator is shut down. It may cost a watch an entry: it is for people who
-    /// look, not for programs that lock.
+    /// Intermediate states may be skipped, but the latest state is always delivered eventually. The
+    /// stream pauses while the connection or session is lost, and ends when the coordinator is shut
+    /// down. It may cost a watch per entry, so use it for inspection, not in locking code.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`]; [`ErrorKind::Unsupported`] as [`Admin::with_layout`] says.
+    /// [`ErrorKind::InvalidName`], or [`ErrorKind::Unsupported`] (see [`Admin::with_layout`]).
     pub fn observe(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<QueueStream, Error> {
         QueueStream::open(&self.resource(recipe, name)?, recipe)
     }
 
-    /// The names of one recipe that begin with `prefix` and have contenders, sorted. A prefix is text: `cache` is one of
-    /// `cachet` too, `cache/` is not.
+    /// Returns the sorted names of `recipe` that start with `prefix` and have contenders.
+    ///
+    /// The prefix is plain text: `cache` matches `cachet`, but `cache/` does not.
     ///
     /// # Errors
-    /// As [`Admin::contenders`].
+    /// Same as [`Admin::contenders`].
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub async fn names(&self, recipe: Recipe, prefix: impl AsRef<str>) -> Result<Vec<String>, Error> {
         let prefix = prefix.as_ref();
-        // The name is that of the errors; none is looked up by it.
+        // The resource's name is only used in errors.
         let kind = recipe.kind();
         let resource = Resource::new(self.coordinator.clone(), kind, prefix);
         if let Some(layout) = self.layout {
-            let detail = format!("nobody knows all paths of the {layout} layout");
+            let detail = format!("the paths of the {layout} layout cannot be listed");
             return Err(resource.error(ErrorKind::Unsupported, "list", &detail));
         }
         let paths = resource
@@ -132,21 +143,28 @@ impl Admin {
         Ok(names)
     }
 
-    /// Asks the present holders to give up, and answers how many were asked: 0 if nobody holds.
+    /// Asks the current holders to release, and returns their number.
     ///
-    /// It is a request and no more. A holder hears it once, by
-    /// [`Held::asked_to_release`](crate::Held::asked_to_release), with `requester` as asks, and is free to go on. One who is asked
-    /// already is not asked anew.
+    /// Each holder is notified once through
+    /// [`Held::asked_to_release`](crate::Held::asked_to_release), which returns `requester`. The
+    /// holder may ignore the request. A holder is never asked twice.
     ///
     /// # Errors
-    /// As [`Admin::contenders`]; [`ErrorKind::InvalidArgument`] if `requester` has more than
-    /// [`MAX_NAME_BYTES`](crate::MAX_NAME_BYTES) bytes; [`ErrorKind::Corrupt`] if the holder's entry is not of this library's making, so that nobody
-    /// would hear; [`ErrorKind::TooLarge`] if the entry has no room left. If there are several holders, some may have been asked
-    /// all the same. An entry that its holder changes without a pause for longer than the request time-out is
-    /// [`ErrorKind::Unavailable`]; [`ErrorKind::Indeterminate`] if the request was sent and not answered.
+    /// Same as [`Admin::contenders`], and:
+    ///
+    /// - [`ErrorKind::InvalidArgument`] if `requester` is longer than
+    ///   [`MAX_NAME_BYTES`](crate::MAX_NAME_BYTES) bytes.
+    /// - [`ErrorKind::Corrupt`] if leasehold did not create the entry, so its holder cannot be
+    ///   notified.
+    /// - [`ErrorKind::TooLarge`] if the request does not fit into the entry.
+    /// - [`ErrorKind::Unavailable`] if the holder keeps changing its entry for longer than the
+    ///   request timeout.
+    /// - [`ErrorKind::Indeterminate`] if the request was sent but got no reply.
+    ///
+    /// Some holders may have been asked despite an error.
     ///
     /// # Cancel safety
-    /// Once polled, it goes on whether or not the future is.
+    /// Once polled, the operation continues even if the future is dropped.
     pub async fn ask_to_release(
         &self,
         recipe: Recipe,
@@ -156,13 +174,14 @@ impl Admin {
         self.resource(recipe, name)?.ask_holders_to_release(recipe, requester.as_ref()).await
     }
 
-    /// Asks the owner of one entry to give up, and answers whether there was such an entry. A waiter hears it once it holds.
+    /// Asks the owner of `entry` to release, and returns `true` if the entry exists. A waiter is
+    /// notified after its grant.
     ///
     /// # Errors
-    /// As [`Admin::ask_to_release`].
+    /// Same as [`Admin::ask_to_release`].
     ///
     /// # Cancel safety
-    /// As [`Admin::ask_to_release`].
+    /// Same as [`Admin::ask_to_release`].
     pub async fn ask_entry_to_release(
         &self,
         recipe: Recipe,
@@ -173,28 +192,35 @@ impl Admin {
         self.resource(recipe, name)?.ask_entry_to_release(entry, requester.as_ref()).await
     }
 
-    /// Asks the present holders to release the lock, and takes it from those that do not.
+    /// Asks the current holders to release the lock, and forces the release if they do not.
     ///
-    /// 1. Each holder is asked, as by [`Admin::ask_to_release`]. It has the [grace](Admin::grace) to end its work and to release. If all holders do,
-    ///    the answer is [`Released::ByHolder`].
-    /// 2. A holder that has not released is told that the lock is lost: [`Held::lost`](crate::Held::lost) resolves with
-    ///    [`ForceReleased`](crate::LossReason::ForceReleased). It has three seconds more to stop.
-    /// 3. Its entry is removed if it is still there, because the holder is dead, paused or cut off.
+    /// 1. Each holder is asked, as by [`Admin::ask_to_release`], and has the [grace
+    ///    period](Admin::grace) to finish and release. If all holders release, the result is
+    ///    [`Released::ByHolder`].
+    /// 2. Each remaining holder loses the lock: [`Held::lost`](crate::Held::lost) resolves with
+    ///    [`ForceReleased`](crate::LossReason::ForceReleased). The holder has three more seconds to
+    ///    stop.
+    /// 3. If the entry still exists, because the holder is dead, paused or disconnected, the entry
+    ///    is removed.
     ///
-    /// A holder in the layout of another client can neither be asked nor told, so its lock is taken at once.
+    /// A holder in another client's layout cannot be notified, so its entry is removed immediately.
     ///
-    /// Only the entries of those that held at the time of the call are touched, never that of the next holder.
+    /// Only the holders at the time of the call are affected, never the next holder.
     ///
-    /// A holder that is cut off or paused learns of its loss after the next holder has the lock. The resource must reject its writes, by the
-    /// [fencing token](crate::FencingToken).
+    /// A disconnected or paused holder learns of the loss after the next holder has the lock. The
+    /// resource must reject its writes by checking the [fencing token](crate::FencingToken).
     ///
     /// # Errors
-    /// As [`Admin::contenders`]; [`ErrorKind::InvalidArgument`] as [`Admin::ask_to_release`]; [`ErrorKind::Indeterminate`] if the removal was
-    /// sent and not answered. After an error some entries may have been
-    /// marked or removed; calling it again goes on where it stopped, but with those who hold by then.
+    /// Same as [`Admin::contenders`], and:
+    ///
+    /// - [`ErrorKind::InvalidArgument`] as for [`Admin::ask_to_release`].
+    /// - [`ErrorKind::Indeterminate`] if the removal was sent but got no reply.
+    ///
+    /// After an error, some entries may already be flagged or removed. A second call resumes the
+    /// release, but acts on the holders at the time of the second call.
     ///
     /// # Cancel safety
-    /// Once polled, it goes on whether or not the future is.
+    /// Once polled, the operation continues even if the future is dropped.
     pub async fn force_release(
         &self,
         recipe: Recipe,
@@ -204,14 +230,16 @@ impl Admin {
         self.resource(recipe, name)?.force_release_holders(recipe, requester.as_ref(), self.grace).await
     }
 
-    /// Takes away one entry, of a holder as in [`Admin::force_release`]. One that waits is removed at once, by force: its owner, if it
-    /// is alive, queues again at the end, within a second or two. [`Released::WasFree`] if there is no such entry.
+    /// Removes a single entry. Returns [`Released::WasFree`] if the entry does not exist.
+    ///
+    /// A holder is treated as in [`Admin::force_release`]. A waiter's entry is removed immediately,
+    /// by force. A live waiter rejoins the end of the queue within a second or two.
     ///
     /// # Errors
-    /// As [`Admin::force_release`].
+    /// Same as [`Admin::force_release`].
     ///
     /// # Cancel safety
-    /// As [`Admin::force_release`].
+    /// Same as [`Admin::force_release`].
     pub async fn force_release_entry(
         &self,
         recipe: Recipe,
@@ -245,13 +273,13 @@ impl fmt::Debug for Admin {
     }
 }
 
-/// Refuses a name of the asker that is too long to be kept beside an entry.
+/// Rejects a requester name that is too long to store in an entry.
 fn check_requester(resource: &Resource, operation: &'static str, requester: &str) -> Result<(), Error> {
     if requester.len() <= crate::contract::key_path::MAX_NAME_BYTES {
         return Ok(());
     }
     let detail = format!(
-        "who asks may have at most {} bytes, this one has {}",
+        "the requester name may have at most {} bytes, but has {}",
         crate::contract::key_path::MAX_NAME_BYTES,
         requester.len()
     );
@@ -259,7 +287,7 @@ fn check_requester(resource: &Resource, operation: &'static str, requester: &str
 }
 
 impl Coordinator {
-    /// Administration of the namespace: who holds, who waits, asking for a release, breaking a lock.
+    /// Returns a handle for listing the namespace's contenders and requesting or forcing releases.
     pub fn admin(&self) -> Admin {
         Admin::new(self.clone())
     }

@@ -1,29 +1,33 @@
-//! Looking into one queue, asking its holders, breaking their hold.
+//! Listing, release requests and forced releases for a single queue.
 //!
 //! # Implementation
 //!
-//! Looking is one request that ends with its caller. Asking and breaking are one task each on the driver, which a shutdown waits
-//! for and which goes on when the caller is gone; it makes its requests one after the other for each entry, and for several entries side by
-//! side. All of them may be repeated, so a lost answer or session costs another request and nothing else.
+//! 1. **Tasks.** A listing is a single request, cancelled with its caller. A release request or
+//!    forced release is a task on the driver. The task outlives its caller, and a shutdown waits
+//!    for it. Requests are sequential for each entry and concurrent across entries. All are
+//!    idempotent, so a lost reply or session only costs a retry.
+//! 2. **Affected entries.** The task reads the holders once, at the start, and then uses only their
+//!    attempt ids. An attempt never has a second entry, so no request can affect the next holder's
+//!    entry.
+//! 3. **Flags** (requested, forced) are merged into the entry's value by compare-and-set, with a
+//!    retry on conflict. The mode is written back unchanged. The holder merges in the same way (see
+//!    [`crate::engine::hold_task`]), so neither side overwrites the other. A holder that publishes
+//!    continuously can starve the flag. The task gives up after both the request timeout and
+//!    [`MIN_FLAG_ATTEMPTS`] tries.
 //!
-//! *Whose entries.* The holders are those of one look at the queue, at the beginning; after that only their attempt
-//! ids count. An attempt has one entry in its life, so whatever happens between the look and a request, a
-//! request never meets the entry of whoever holds next.
+//! A forced release has up to three steps, and ends as soon as the service reports the entry's
+//! deletion:
 //!
-//! *A mark* (asked, broken) is merged into the entry's value by compare-and-set: read, add, publish if the version is still that one, again if it
-//! is not. The mode is published as it was read, so it never changes. The holder merges likewise (see [`crate::engine::hold_task`]): neither overwrites what
-//! the other wrote. A holder that publishes without a pause can keep a mark out for as long; the task gives up
-//! after the request time-out, and [`MIN_FLAG_ATTEMPTS`] tries.
+//! 1. Set the requested flag and wait for the grace period. The holder finishes and releases.
+//! 2. Set the forced flag and wait for [`LOSS_NOTICE_PERIOD`]. The holder's task sees the flag
+//!    through the watch on its entry, notifies its guard and withdraws.
+//! 3. Withdraw the entry. The holder's task did not run, and notifies its guard when it resumes.
 //!
-//! *Breaking* an entry that holds takes up to three steps. Each ends it as soon as the entry is gone, which the service reports.
+//! The waits also apply if a flag may not have been written. Foreign layouts have no field for
+//! flags, so only step 3 runs there.
 //!
-//! 1. Mark the entry as asked for, and wait for the grace. The holder ends its work and releases.
-//! 2. Mark it as broken, and wait for [`LOSS_NOTICE_PERIOD`]. The holder's task sees the mark by the watch of its own entry, tells its guard, and withdraws.
-//! 3. Withdraw the entry. The holder's task did not run; it tells its guard when it runs again.
-//!
-//! A mark that may not have been written changes none of these times. Only in the layouts of other clients, which have no room for marks, the
-//! third step is the first. The withdrawal counts every request of the attempt as answered: should an enqueue of the owner's still be on its way,
-//! it is the owner's withdrawal that keeps it out, and a dead owner's entries go with its session.
+//! The withdrawal treats the attempt's enqueue as confirmed. If an enqueue is still in flight, the
+//! owner's own withdrawal handles it. A dead owner's entries expire with its session.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,52 +55,51 @@ use crate::error::{Error, ErrorKind};
 const ASK: &str = "ask_to_release";
 const FORCE: &str = "force_release";
 
-/// How long a holder has to hear of its loss and to withdraw its entry itself. Some holders look once a second.
+/// The time for a holder to notice its loss and withdraw. Some holders check once a second.
 const LOSS_NOTICE_PERIOD: Duration = Duration::from_secs(3);
 
-/// How a lock was released by force.
+/// The outcome of a forced release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Released {
     /// The lock had no holder.
     WasFree,
-    /// This call took nothing: within the grace, every holder released the lock or lost it otherwise.
+    /// No force was needed: every holder released or lost the lock within the grace period.
     ByHolder,
-    /// The lock was taken from at least one holder, which may have been at work.
+    /// The lock was taken from at least one holder, which may still have been working.
     ByForce,
 }
 
-/// What is written into another's entry.
+/// A flag written into another contender's entry.
 #[derive(Clone)]
 enum ReleaseFlag {
     Requested(Arc<str>),
     Forced(Arc<str>),
 }
 
-/// What came of a mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FlagOutcome {
     Written,
-    /// The entry is gone.
+    /// The entry no longer exists.
     NotFound,
-    /// The value is not of our making, or has no room for it.
+    /// The value has a foreign format, without a field for the flag.
     Foreign,
 }
 
-/// What a wait for the end of a marked entry came to.
+/// The outcome of waiting for the deletion of a flagged entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WaitOutcome {
-    /// The entry was gone before the mark.
+    /// The entry was deleted before the flag was written.
     NotFound,
-    /// The holder withdrew the entry after the mark.
+    /// The holder withdrew the entry after the flag was written.
     Withdrawn,
-    /// The entry is still there, as far as is known.
+    /// No deletion was observed.
     TimedOut,
-    /// The owner reads no marks.
+    /// The owner does not read flags.
     ForeignOwner,
 }
 
 impl ReleaseFlag {
-    /// Adds it to the value; whether that changes anything.
+    /// Adds the flag to `value`. Returns `false` if the flag was already set.
     fn add_to(&self, value: &mut EntryValue) -> bool {
         let (field, requester) = match self {
             ReleaseFlag::Requested(requester) => (&mut value.release_requested_by, requester),
@@ -110,7 +113,6 @@ impl ReleaseFlag {
     }
 }
 
-/// The queue that is worked on.
 #[derive(Clone)]
 struct QueueAdmin {
     engine: Arc<Engine>,
@@ -118,7 +120,7 @@ struct QueueAdmin {
 }
 
 impl Resource {
-    /// Who is in the queue, in its order.
+    /// Lists the contenders in queue order.
     pub(crate) async fn contenders(&self, recipe: Recipe) -> Result<Vec<ContenderInfo>, Error> {
         let path = self.path("contenders")?;
         let value_format = ValueFormat::of(&path);
@@ -135,7 +137,7 @@ impl Resource {
         Ok(infos.map(|(entry, state)| ContenderInfo::new(value_format, entry, state, epoch, now)).collect())
     }
 
-    /// Asks whoever holds to give up; how many were asked.
+    /// Asks the holders to release, and returns their number.
     pub(crate) async fn ask_holders_to_release(
         &self,
         recipe: Recipe,
@@ -154,7 +156,7 @@ impl Resource {
         self.count_asked(&outcome)
     }
 
-    /// Asks the owner of one entry to give up; whether there is one.
+    /// Asks the owner of `entry` to release. Returns `true` if the entry exists.
     pub(crate) async fn ask_entry_to_release(&self, entry: EntryId, requester: &str) -> Result<bool, Error> {
         let (admin, requester) = self.queue_admin(ASK, requester)?;
         let flag = async move { admin.set_flag(entry.0, ReleaseFlag::Requested(requester)).await };
@@ -162,7 +164,6 @@ impl Resource {
         Ok(self.count_asked(&[outcome])? > 0)
     }
 
-    /// Takes the hold from whoever has it.
     pub(crate) async fn force_release_holders(
         &self,
         recipe: Recipe,
@@ -170,7 +171,7 @@ impl Resource {
         grace: Duration,
     ) -> Result<Released, Error> {
         let (admin, requester) = self.queue_admin(FORCE, requester)?;
-        // It may take longer than the other handles of the coordinator last.
+        // Keep the coordinator alive: the task may outlive all its handles.
         let coordinator = self.coordinator().clone();
         self.run_to_completion(FORCE, async move {
             let _coordinator = coordinator;
@@ -186,7 +187,6 @@ impl Resource {
         .await
     }
 
-    /// Takes away one entry.
     pub(crate) async fn force_release_entry(
         &self,
         recipe: Recipe,
@@ -216,10 +216,10 @@ impl Resource {
     fn count_asked(&self, outcome: &[FlagOutcome]) -> Result<usize, Error> {
         if outcome.contains(&FlagOutcome::Foreign) {
             if self.path(ASK)?.foreign_layout().is_some() {
-                let detail = "an entry in another client's layout has no room for it, so nobody would hear";
+                let detail = "an entry in another client's layout cannot store a release request";
                 return Err(self.error(ErrorKind::Unsupported, ASK, detail));
             }
-            let detail = "the entry's value is not of our making, so nobody would hear";
+            let detail = "the entry's value is not in leasehold's format, so its owner cannot be asked";
             return Err(self.error(ErrorKind::Corrupt, ASK, detail));
         }
         Ok(outcome.iter().filter(|outcome| **outcome == FlagOutcome::Written).count())
@@ -227,7 +227,7 @@ impl Resource {
 }
 
 impl QueueAdmin {
-    /// Asks something of the queue that may be asked repeatedly.
+    /// Sends an idempotent request to the queue, with retries.
     async fn request_with_retry<T, F>(&self, ask: impl Fn(Arc<dyn Queue>) -> F) -> Result<T, RequestError>
     where
         F: Future<Output = Result<T, BackendError>>,
@@ -269,7 +269,7 @@ impl QueueAdmin {
             async move {
                 let outcome = write_flag(&*queue, value_format, attempt, &flag, deadline).await;
                 match &outcome {
-                    // The holder has left because of the mark, as far as anybody can tell.
+                    // Assume the unconfirmed write was applied and made the holder release.
                     Ok(FlagOutcome::NotFound) if unanswered.load(Ordering::Relaxed) => {
                         return Ok(FlagOutcome::Written);
                     }
@@ -304,7 +304,7 @@ impl QueueAdmin {
             WaitOutcome::NotFound => Ok(Released::ByHolder),
             WaitOutcome::Withdrawn => Ok(Released::ByForce),
             WaitOutcome::TimedOut => {
-                // Whoever withdraws it in the end: the holder may have been told.
+                // Forced even if the holder withdraws first, since it may have seen the flag.
                 self.withdraw(attempt).await?;
                 Ok(Released::ByForce)
             }
@@ -312,7 +312,7 @@ impl QueueAdmin {
         }
     }
 
-    /// Writes the mark, and waits at most `time` for the entry to go.
+    /// Writes the flag, and waits at most `time` for the entry's deletion.
     async fn set_flag_and_wait(
         &self,
         attempt: AttemptId,
@@ -332,7 +332,7 @@ impl QueueAdmin {
         }
     }
 
-    /// Resolves when the entry is gone, or with `false` when the coordinator is shut down, and nothing is seen any more.
+    /// Waits until the entry is deleted. Returns `false` if the coordinator shuts down first.
     async fn wait_until_deleted(&self, attempt: AttemptId) -> bool {
         let mut backoff = transient_backoff(&self.engine.random_source);
         while let Ok(live) = self.engine.live_session().await {
@@ -353,7 +353,7 @@ impl QueueAdmin {
                 Err(_) => sleep(backoff.next_delay()).await,
             }
         }
-        // The withdrawal tells why.
+        // The following withdrawal reports the error.
         false
     }
 
@@ -364,7 +364,7 @@ impl QueueAdmin {
             async move {
                 match queue.withdraw(attempt, EnqueueStatus::Confirmed).await {
                     Ok(WithdrawOutcome::Removed) => Ok(Released::ByForce),
-                    // The removal that went unanswered was applied, as far as anybody can tell.
+                    // Assume the unconfirmed removal was applied.
                     Ok(WithdrawOutcome::NotFound) if unanswered.load(Ordering::Relaxed) => {
                         Ok(Released::ByForce)
                     }
@@ -381,10 +381,11 @@ impl QueueAdmin {
     }
 }
 
-/// How often at least a mark is tried before somebody else is said to change the entry all the while: what is slow is not that.
+/// The minimum number of tries to write a flag, so a slow service is not mistaken for a holder that
+/// keeps changing its entry.
 const MIN_FLAG_ATTEMPTS: u32 = 16;
 
-/// Merges the mark into the entry's value.
+/// Merges the flag into the entry's value.
 async fn write_flag(
     queue: &dyn Queue,
     value_format: ValueFormat,
@@ -410,7 +411,7 @@ async fn write_flag(
                 if tries < MIN_FLAG_ATTEMPTS || deadline.is_none_or(|deadline| Instant::now() < deadline) => {
             }
             Ok(UpdateEntryOutcome::VersionDiffers) => {
-                let message = "the holder changes its entry without a pause";
+                let message = "the holder keeps changing its entry";
                 return Err(BackendError::new(BackendErrorKind::Unavailable, message));
             }
             Err(error) if error.kind() == BackendErrorKind::NoEntry => return Ok(FlagOutcome::NotFound),
@@ -420,7 +421,7 @@ async fn write_flag(
 }
 
 impl RequestError {
-    /// Whether what failed is the mark alone: there was no room or no time for it.
+    /// Returns `true` if only the flag failed, for lack of space or time.
     fn affects_only_flag(&self) -> bool {
         match self {
             RequestError::Backend(error) => {

@@ -1,10 +1,11 @@
-//! Following one queue as an administrator sees it.
+//! A stream of a queue's contenders, for administrators.
 //!
 //! # Implementation
 //!
-//! A [`QueueStream`] is the receiving end of a queue watcher (see [`crate::client::queue_watcher`]), which reads and waits on the driver. Standings follow
-//! from the entries by the recipe's rule at the moment that a state is taken. Dropping the stream ends the queue watcher; the stream
-//! keeps the coordinator, so that the session lives as long as somebody watches.
+//! 1. A [`QueueStream`] receives states from a queue watcher on the driver (see
+//!    [`crate::client::queue_watcher`]). Dropping the stream stops the watcher.
+//! 2. The stream applies the recipe's rule to each state, to separate holders from waiters.
+//! 3. The stream owns a coordinator handle, which keeps the session alive.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -22,7 +23,7 @@ use crate::contract::recipe::Recipe;
 use crate::engine::queue_entry::ValueFormat;
 use crate::error::Error;
 
-/// Who is in a queue, from now on; see [`Admin::observe`](crate::Admin::observe).
+/// A stream of a queue's contenders. See [`Admin::observe`](crate::Admin::observe).
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct QueueStream {
     name: Arc<str>,
@@ -41,15 +42,16 @@ impl QueueStream {
         Ok(Self { name: resource.name().clone(), coordinator, recipe, value_format, states })
     }
 
-    /// The name of the queue, as it was given.
+    /// Returns the queue's name as given.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The next state, as [`Admin::observe`](crate::Admin::observe) describes it; `None` when the coordinator has been shut down.
+    /// Waits for the next state (see [`Admin::observe`](crate::Admin::observe)). Returns `None`
+    /// after the coordinator is shut down.
     ///
     /// # Cancel safety
-    /// Dropping it loses nothing: what it would have answered is the next one's.
+    /// No item is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Vec<ContenderInfo>> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }

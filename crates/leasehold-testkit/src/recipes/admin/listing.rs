@@ -195,7 +195,7 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(service: Arc<dyn TestS
         (foreign_client.state, &foreign_client.details, &foreign_client.raw_value),
         (ContenderState::Holding, &None, &value)
     );
-    assert!(foreign_client.to_string().contains("not of our making"), "{foreign_client}");
+    assert!(foreign_client.to_string().contains("not in leasehold's format"), "{foreign_client}");
     assert!(ours.details.is_some() && ours.state == ContenderState::Waiting);
     let error = node.mutex("one").ask_to_release("a test").await.expect_err("nobody would hear");
     assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("one")), "{error}");
