@@ -1,26 +1,29 @@
-//! The marks that a resource keeps.
+//! The highest fencing tokens accepted by a resource.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::contract::fencing_token::FencingToken;
 
-/// What a protected resource remembers of the tokens it has seen, and the decision which ones pass.
+/// The state with which a protected resource accepts or rejects fencing tokens.
 ///
-/// It has two marks, the highest exclusive and the highest shared token that passed:
+/// A fence has two *marks*: the highest accepted exclusive token and the highest accepted shared
+/// token.
 ///
-/// - A token of an exclusive hold (a mutex, a writer, a leader) passes unless it is lower than either.
-/// - A token of a shared hold (a reader) passes unless it is lower than the exclusive one. Readers do not shut each other out.
+/// - The token of an exclusive hold (mutex, writer, leader) is rejected if lower than either mark.
+/// - The token of a shared hold (reader) is rejected if lower than the exclusive mark. Readers do
+///   not exclude each other.
 ///
-/// A token that passes raises its mark; one that does not changes nothing. What counts is how the lock is *held*, not what the
-/// access does: a writer that reads checks [exclusively](Fence::check_exclusive). A hold that was downgraded keeps
-/// its token and checks as [shared](Fence::check_shared) from then on.
+/// An accepted token raises its mark. A rejected token changes nothing. Choose the check by how the
+/// lock is *held*, not by the kind of access: a writer checks [exclusively](Fence::check_exclusive)
+/// even for a read. A downgraded hold keeps its token and checks as [shared](Fence::check_shared).
 ///
-/// The resource keeps the fence as durably as its data and changes both in one atomic step, before it answers: the check of a
-/// read is a change too, as long as it raises a mark. See the [module](crate::fencing) for how databases and
-/// object stores do that, and for what a fence does not do.
+/// The resource must store the fence as durably as its data, and update both atomically before
+/// replying. This also applies to a read that raises a mark. The [module](crate::fencing)
+/// documentation covers databases, object stores and the limits of a fence.
 ///
-/// Text and bytes have a fixed width. Each mark only ever rises, and text and bytes of a later state sort after those of an earlier one.
+/// The text and byte forms have a fixed width. Marks never decrease, so a later state sorts after
+/// an earlier state in both forms.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -30,9 +33,9 @@ use crate::contract::fencing_token::FencingToken;
 /// let [reader, other_reader, writer] = [5, 6, 7].map(|order| FencingToken::new(0, order, 0));
 /// let mut fence = Fence::new();
 /// fence.check_shared(other_reader)?;
-/// fence.check_shared(reader)?; // lower, and a live reader all the same
+/// fence.check_shared(reader)?; // a lower token, but still a valid reader
 /// fence.check_exclusive(writer)?;
-/// assert!(fence.check_shared(reader).is_err(), "the writer is there only if the readers are gone");
+/// assert!(fence.check_shared(reader).is_err(), "the writer has replaced the readers");
 ///
 /// let stored = fence.to_string();
 /// assert_eq!(stored.parse(), Ok(fence));
@@ -44,63 +47,65 @@ pub struct Fence {
     shared: FencingToken,
 }
 
-/// No token is lower.
 const LOWEST: FencingToken = FencingToken::new(0, 0, 0);
 
 impl Fence {
     /// The length of the text: two tokens and a hyphen.
     pub const TEXT_LEN: usize = 65;
 
-    /// The fence of a resource that has seen no token: every token passes.
+    /// Creates a fence that accepts any first token.
     ///
-    /// Not to be used where there should be a fence and there is none, or one that cannot be read: that would let in what the
-    /// lost one kept out.
+    /// Do not use this to replace a missing or unreadable fence: stale tokens would be accepted
+    /// again.
     pub const fn new() -> Self {
         Self { exclusive: LOWEST, shared: LOWEST }
     }
 
-    /// Lets an access under an exclusive hold pass, or rejects it.
+    /// Checks an access under an exclusive hold, and raises the exclusive mark.
     ///
     /// # Errors
-    /// [`StaleToken`] if a higher token, exclusive or shared, has passed before.
+    /// [`StaleToken`] if a higher token, exclusive or shared, was accepted before.
     pub fn check_exclusive(&mut self, token: FencingToken) -> Result<(), StaleToken> {
         admit(token, self.exclusive.max(self.shared))?;
         self.exclusive = token;
         Ok(())
     }
 
-    /// Lets an access under a shared hold pass, or rejects it.
+    /// Checks an access under a shared hold, and raises the shared mark.
     ///
     /// # Errors
-    /// [`StaleToken`] if a higher exclusive token has passed before.
+    /// [`StaleToken`] if a higher exclusive token was accepted before.
     pub fn check_shared(&mut self, token: FencingToken) -> Result<(), StaleToken> {
         admit(token, self.exclusive)?;
         self.shared = self.shared.max(token);
         Ok(())
     }
 
-    /// Passes from one lock to another, under an exclusive hold of both: checks `from`, the token of the lock that has protected the resource so far,
-    /// and raises the exclusive mark to `to`, the token of the one that does from now on. That one's epoch is the higher one, so that
-    /// nothing of the first lock's passes any more.
+    /// Moves the fence from an old lock to a new lock. The caller must hold both exclusively.
+    ///
+    /// Checks `from`, the old lock's token, and raises the exclusive mark to `to`, the new lock's
+    /// token. The new lock must have a higher epoch, so all tokens of the old lock are rejected
+    /// afterwards.
     ///
     /// # Errors
-    /// [`StaleToken`] if a higher token than `from`, or than `to`, has passed before; then nothing is changed.
+    /// [`StaleToken`] if a token higher than `from` or `to` was accepted before. The fence is then
+    /// unchanged.
     pub fn hand_over(&mut self, from: FencingToken, to: FencingToken) -> Result<(), StaleToken> {
         admit(from, self.exclusive.max(self.shared))?;
         self.check_exclusive(to)
     }
 
-    /// The highest exclusive token that passed; all zeros if none did.
+    /// Returns the highest accepted exclusive token, or all zeros if there is none.
     pub fn exclusive(self) -> FencingToken {
         self.exclusive
     }
 
-    /// The highest shared token that passed; all zeros if none did.
+    /// Returns the highest accepted shared token, or all zeros if there is none.
     pub fn shared(self) -> FencingToken {
         self.shared
     }
 
-    /// 32 bytes: the exclusive mark, then the shared one.
+    /// Encodes the fence as 32 bytes: the exclusive mark, then the shared mark.
     pub fn to_bytes(self) -> [u8; 32] {
         let mut bytes = [0; 32];
         let (exclusive, shared) = bytes.split_at_mut(16);
@@ -109,7 +114,7 @@ impl Fence {
         bytes
     }
 
-    /// Reads [`Fence::to_bytes`] back.
+    /// Decodes the output of [`Fence::to_bytes`].
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         let [mut exclusive, mut shared] = [[0; 16]; 2];
         exclusive.copy_from_slice(&bytes[..16]);
@@ -134,7 +139,7 @@ impl fmt::Display for Fence {
     }
 }
 
-/// The text or the bytes are not those of a [`Fence`].
+/// The error for text or bytes that are not a valid [`Fence`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a fence is two fencing tokens of 32 lower-case hexadecimal digits with a hyphen between, or 32 bytes"
@@ -151,7 +156,7 @@ impl FromStr for Fence {
     }
 }
 
-/// Bytes as a column or a file gives them.
+/// Decodes a slice, for example from a column or a file.
 impl TryFrom<&[u8]> for Fence {
     type Error = ParseFenceError;
 
@@ -160,15 +165,16 @@ impl TryFrom<&[u8]> for Fence {
     }
 }
 
-/// An access was rejected: the resource has seen a higher token, so the lock was lost and has had another holder since.
+/// The error for a rejected access. The resource has seen a higher token, so the lock was lost and
+/// granted to another holder.
 ///
-/// It is final: this token will not pass again. Stop, or lock anew and begin with a read.
+/// The token will never be accepted again. Stop, or acquire the lock again and start with a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("stale fencing token: {token} is lower than {highest}, which the resource has seen")]
 pub struct StaleToken {
     /// The token of the access.
     pub token: FencingToken,
-    /// The highest token that the resource has seen, of those that shut this one out.
+    /// The highest conflicting token accepted by the resource.
     pub highest: FencingToken,
 }
 

@@ -1,10 +1,12 @@
-//! A value behind a fence.
+//! A value protected by a fence.
 //!
 //! # Implementation
 //!
-//! Value and fence are under one lock, which is held for the check and the access together: no other access comes between
-//! the two, so accesses are accepted in an order in which the marks only rise. Nothing is awaited under it.
-//! A panic of a caller's closure leaves the lock usable; the mark has been raised by then, which is the safe side.
+//! 1. A single mutex protects value and fence, and is held across the check and the access. So
+//!    accesses take effect in the order of their checks, and marks only rise.
+//! 2. Nothing is awaited under the mutex.
+//! 3. A panic in the caller's closure leaves the mutex usable. The mark is already raised, which is
+//!    safe.
 
 use std::fmt;
 
@@ -12,17 +14,19 @@ use crate::contract::fencing_token::FencingToken;
 use crate::fencing::{Fence, StaleToken};
 use crate::util::sync::Mutex;
 
-/// A value in memory that is accessed with fencing tokens only: what a service embeds that owns the data.
+/// An in-memory value that requires a fencing token for every access. Embed it in the application
+/// that owns the data.
 ///
-/// Each access is checked by a [`Fence`] and is atomic with its check; accesses of any threads are accepted in an order in which no
-/// holder comes after a later one that excludes it. An access that is rejected changes nothing.
+/// Each access is atomic with its check by a [`Fence`]. Across all threads, a holder is never
+/// accepted after a later, conflicting holder. A rejected access changes nothing.
 ///
-/// What it does not promise:
+/// Limits:
 ///
-/// - Nothing is durable. The fence goes with the process, and the one that takes over has seen no token: there a stale holder
-///   passes until the next one has touched it. A service that keeps its data keeps the [`Fence`] beside it.
-/// - A stale holder passes until the new holder's *first touch*, as with any fence: see [the module](crate::fencing#from-first-touch).
-/// - A read and a later write are two accesses. What makes them one is the lock whose token they carry.
+/// - Nothing is durable. A new process starts with an empty fence, and accepts a stale holder until
+///   the next holder's first access. If you persist the data, persist the [`Fence`] too.
+/// - As with any fence, a stale holder is accepted until the new holder's [first
+///   touch](crate::fencing#from-first-touch).
+/// - A read and a later write are separate accesses. Only the distributed lock makes them a unit.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -32,7 +36,7 @@ use crate::util::sync::Mutex;
 /// let [old, new] = [1, 2].map(|order| FencingToken::new(0, order, 0));
 /// let balance = FencedRegister::new(10);
 /// assert_eq!(balance.read(old), Ok(10));
-/// assert_eq!(balance.read(new), Ok(10)); // the lock has a new holder, and the register has heard of it
+/// assert_eq!(balance.read(new), Ok(10)); // the new holder's first touch
 /// let stale = balance.write(old, 11).unwrap_err();
 /// assert_eq!((stale.token, stale.highest), (old, new));
 /// assert_eq!(balance.update(new, |balance| *balance += 5), Ok(()));
@@ -50,12 +54,12 @@ struct FencedValue<T> {
 }
 
 impl<T> FencedRegister<T> {
-    /// A register that has seen no token.
+    /// Creates a register with an empty fence.
     pub const fn new(value: T) -> Self {
         Self { inner: Mutex::new(FencedValue { fence: Fence::new(), value }) }
     }
 
-    /// A copy of the value, under an exclusive hold.
+    /// Returns a copy of the value, under an exclusive hold.
     ///
     /// # Errors
     /// [`StaleToken`]
@@ -66,10 +70,10 @@ impl<T> FencedRegister<T> {
         self.update(token, |value| value.clone())
     }
 
-    /// A copy of the value, under a shared hold, side by side with others.
+    /// Returns a copy of the value, under a shared hold.
     ///
     /// # Errors
-    /// [`StaleToken`] if a later exclusive holder was here.
+    /// [`StaleToken`] if a later exclusive holder has accessed the register.
     pub fn read_shared(&self, token: FencingToken) -> Result<T, StaleToken>
     where
         T: Clone,
@@ -82,15 +86,15 @@ impl<T> FencedRegister<T> {
     /// Replaces the value, under an exclusive hold.
     ///
     /// # Errors
-    /// [`StaleToken`]; the value stays as it is.
+    /// [`StaleToken`]. The value is then unchanged.
     pub fn write(&self, token: FencingToken, value: T) -> Result<(), StaleToken> {
         self.update(token, |old| *old = value)
     }
 
-    /// Changes the value in place, under an exclusive hold, and answers what `change` does. Others wait meanwhile, and block
-    /// their threads: `change` should be short, and must not use the register.
+    /// Changes the value in place, under an exclusive hold, and returns the result of `change`.
     ///
-    /// If `change` panics, what it has done by then stays done.
+    /// Concurrent accesses block their threads, so `change` should be short and must not use the
+    /// register. If `change` panics, its partial changes remain.
     ///
     /// # Errors
     /// [`StaleToken`]; then `change` is not called.
@@ -100,7 +104,8 @@ impl<T> FencedRegister<T> {
         Ok(change(&mut inner.value))
     }
 
-    /// Passes from one lock to another, under an exclusive hold of both: see [`Fence::hand_over`].
+    /// Moves the fence to a new lock, under an exclusive hold of both locks. See
+    /// [`Fence::hand_over`].
     ///
     /// # Errors
     /// [`StaleToken`]; then nothing is changed.
@@ -108,18 +113,18 @@ impl<T> FencedRegister<T> {
         self.inner.lock().fence.hand_over(from, to)
     }
 
-    /// The marks as they are now.
+    /// Returns the current fence.
     pub fn fence(&self) -> Fence {
         self.inner.lock().fence
     }
 
-    /// The value, without a token, for whoever owns the register alone.
+    /// Consumes the register and returns the value. Needs no token.
     pub fn into_inner(self) -> T {
         self.inner.into_inner().value
     }
 }
 
-/// The marks alone: the value may be large or secret.
+/// Shows only the fence, because the value may be large or secret.
 impl<T> fmt::Debug for FencedRegister<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FencedRegister").field("fence", &self.fence()).finish_non_exhaustive()
@@ -142,7 +147,7 @@ mod tests {
     fn threads_are_accepted_in_an_order_of_rising_tokens_and_rejected_ones_change_nothing() {
         const HOLDERS: u64 = 8;
         const ROUNDS: usize = 2000;
-        // Who changed it, in order.
+        // The holders of the accepted updates, in order.
         let register = FencedRegister::new(Vec::new());
         let start = Barrier::new(HOLDERS as usize);
         let accepted: Vec<usize> = thread::scope(|scope| {
@@ -164,11 +169,11 @@ mod tests {
         for (holder, accepted) in (0..).zip(&accepted) {
             assert_eq!(by.iter().filter(|by| **by == holder).count(), *accepted, "holder {holder}");
         }
-        assert_eq!(accepted.last(), Some(&ROUNDS), "nobody came after the last one");
+        assert_eq!(accepted.last(), Some(&ROUNDS), "the highest token is never rejected");
     }
 
     #[test]
-    fn readers_do_not_shut_each_other_out_and_shut_out_writers_that_came_before() {
+    fn readers_exclude_earlier_writers_but_not_earlier_readers() {
         let register = FencedRegister::new("old");
         assert_eq!(register.read_shared(token(6)), Ok("old"));
         assert_eq!(register.read_shared(token(5)), Ok("old"));
@@ -187,15 +192,15 @@ mod tests {
         let register = FencedRegister::new("value");
         assert_eq!(register.read(token(6)), Ok("value"));
         let stale = register.hand_over(token(5), other(2));
-        assert_eq!(stale, Err(StaleToken { token: token(5), highest: token(6) }), "not by a stale one");
+        assert_eq!(stale, Err(StaleToken { token: token(5), highest: token(6) }), "the holder is stale");
         assert_eq!(
             register.hand_over(token(7), token(3)),
             Err(StaleToken { token: token(3), highest: token(6) })
         );
         assert_eq!(register.fence().exclusive(), token(6), "nothing was changed");
         assert_eq!(register.hand_over(token(7), other(3)), Ok(()));
-        assert!(register.read(token(8)).is_err(), "nothing of the first lock's passes any more");
-        assert!(register.read(other(2)).is_err(), "nor who held both before");
+        assert!(register.read(token(8)).is_err(), "tokens of the old lock are rejected");
+        assert!(register.read(other(2)).is_err(), "an earlier holder of both locks is rejected");
         assert_eq!(register.read(other(4)), Ok("value"));
     }
 

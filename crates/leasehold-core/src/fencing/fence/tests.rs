@@ -1,4 +1,4 @@
-//! Every short history against a model that remembers all of it, and every interleaving of a few holders.
+//! Exhaustive tests of short histories against a model, and of interleavings of a few holders.
 
 use super::*;
 
@@ -27,8 +27,8 @@ fn check(fence: &mut Fence, hold: Hold, order: u64) -> Result<(), StaleToken> {
     }
 }
 
-/// The model: all that was accepted, in order. An access is refused if, and only if, one that excludes it and has a higher
-/// token was accepted before it.
+/// The model: all accepted accesses, in order. An access is rejected if and only if a conflicting
+/// access with a higher token was accepted before.
 #[derive(Default)]
 struct Accepted(Vec<(Hold, u64)>);
 
@@ -57,7 +57,7 @@ fn sequences<T: Copy>(elements: &[T], length: usize, prefix: &mut Vec<T>, visit:
     }
 }
 
-/// Calls `visit` with each order in which `programs` can take their steps; a program is how many steps it has.
+/// Calls `visit` with each interleaving of `programs`. Each program is given as its step count.
 fn interleavings(programs: &mut [usize], prefix: &mut Vec<usize>, visit: &mut impl FnMut(&[usize])) {
     if programs.iter().all(|left| *left == 0) {
         return visit(prefix);
@@ -74,7 +74,7 @@ fn interleavings(programs: &mut [usize], prefix: &mut Vec<usize>, visit: &mut im
 }
 
 #[test]
-fn every_history_of_five_accesses_with_four_tokens_goes_as_the_model_says() {
+fn every_history_of_five_accesses_with_four_tokens_matches_the_model() {
     let accesses: Vec<_> = (1..=4).flat_map(|order| [(Exclusive, order), (Shared, order)]).collect();
     let mut rejected = 0;
     sequences(&accesses, 5, &mut Vec::new(), &mut |history| {
@@ -87,12 +87,12 @@ fn every_history_of_five_accesses_with_four_tokens_goes_as_the_model_says() {
                 .map_err(|highest| StaleToken { token: token(order), highest: token(highest) });
             assert_eq!(is, should_be, "{hold:?} {order} in {history:?}");
             if is.is_err() {
-                assert_eq!(fence, before, "what is rejected changes nothing");
+                assert_eq!(fence, before, "a rejected access changes nothing");
                 rejected += 1;
             }
             assert!(before.to_string() <= fence.to_string() && before.to_bytes() <= fence.to_bytes());
             assert!(before.exclusive() <= fence.exclusive() && before.shared() <= fence.shared());
-            // The fence of a resource that was stored and loaded in between is the same fence.
+            // Storing and loading preserves the fence.
             assert_eq!(fence.to_string().parse(), Ok(fence));
             assert_eq!(Fence::try_from(fence.to_bytes().as_slice()), Ok(fence));
         }
@@ -100,7 +100,7 @@ fn every_history_of_five_accesses_with_four_tokens_goes_as_the_model_says() {
     assert!(rejected > 10_000, "{rejected} of the {} accesses", 8_usize.pow(5) * 5);
 }
 
-/// What four holders, granted in the order of their numbers, made of one number.
+/// The result of four holders accessing a number. The holders are granted in index order.
 #[derive(Default)]
 struct Outcome {
     lost_updates: usize,
@@ -108,8 +108,8 @@ struct Outcome {
     writes: usize,
 }
 
-/// Four holders in every mix of modes and in every interleaving, however late a step comes: an exclusive one reads and writes back one
-/// more, a shared one reads twice; who is rejected stops.
+/// Runs four holders in every mix of modes and every interleaving. An exclusive holder reads the
+/// number and then writes the increment. A shared holder reads twice. A rejected holder stops.
 fn four_holders(checks_reads: bool) -> Outcome {
     let mut outcome = Outcome::default();
     sequences(&[Exclusive, Shared], 4, &mut Vec::new(), &mut |holds| {
@@ -154,7 +154,7 @@ fn unfenced_reads_allow_lost_updates_and_unrepeatable_reads() {
 }
 
 #[test]
-fn a_downgraded_hold_goes_on_as_shared_with_the_token_it_has() {
+fn downgraded_hold_checks_as_shared_with_the_same_token() {
     let mut fence = Fence::new();
     fence.check_exclusive(token(5)).unwrap();
     fence.check_shared(token(5)).unwrap();
@@ -165,7 +165,7 @@ fn a_downgraded_hold_goes_on_as_shared_with_the_token_it_has() {
 }
 
 #[test]
-fn other_text_and_bytes_are_refused() {
+fn malformed_text_and_bytes_are_rejected() {
     let good = Fence { exclusive: token(0xab), shared: FencingToken::new(u32::MAX, u64::MAX, u32::MAX) };
     let text = good.to_string();
     assert_eq!(text.len(), Fence::TEXT_LEN);
