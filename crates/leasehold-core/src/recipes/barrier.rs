@@ -2,13 +2,15 @@
 //!
 //! # Implementation
 //!
-//! A register that says `set` or `lifted`; one that was never written is lifted. Setting and lifting are changes of it ([`crate::client::register_write`]): they write only
-//! if it says the other thing, and only on the version that was read, so that one that is late does not undo what came after it. A wait
-//! looks at the register, and again after each of its changes ([`crate::client::requests`]): it ends at a look, never by being woken. All its
-//! waiters are woken by one event of the service for each process. Dropped futures are treated in those two files.
+//! 1. The state is a register with the value `set` or `lifted`. An unwritten register means lifted.
+//! 2. `set` and `lift` write only if the state differs, by compare-and-set
+//!    ([`crate::client::register_write`]). So a delayed write cannot undo a later write.
+//! 3. A waiter reads the register at the start and after each change ([`crate::client::requests`]).
+//!    Only a read ends the wait, never a wake-up alone. A single event per process wakes all
+//!    waiters.
+//! 4. A slow waiter may find the barrier set again, and then keeps waiting.
 //!
-//! A waiter that is slow to look may find the barrier set again, and goes on waiting: a barrier that is set again is one that it has
-//! not passed.
+//! The two linked modules handle dropped futures.
 
 use std::fmt;
 use std::time::Duration;
@@ -26,98 +28,103 @@ use crate::util::acquire_timeout::AcquireTimeout;
 const SET: &[u8] = b"set";
 const LIFTED: &[u8] = b"lifted";
 
-/// A gate across which nobody goes while it is set, and everybody as soon as it is lifted.
+/// A barrier that blocks all waiters while set, and lets them continue when lifted.
 ///
-/// It stays as it is until somebody changes it, whatever becomes of the process that set it: nobody owns it. One that was never set is
-/// lifted. What it leaves at the service is one small register for each name that was ever set.
+/// A barrier has no owner: its state outlives the process that set it. A new barrier is lifted. The
+/// service keeps a small register for each name ever set.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let migrated = coordinator.barrier("schema migrated");
 /// migrated.set().await?;
 /// // … elsewhere: migrated.wait().await?;
 /// migrated.lift().await?;
-/// migrated.wait().await?; // at once
+/// migrated.wait().await?; // returns immediately
 /// # Ok(()) }
 /// ```
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// [`Barrier::wait`] returns if the service showed the barrier lifted at some time after the call. It may have been set again since. Reads are as new as
-/// those of a [`Register`](crate::Register).
+/// [`Barrier::wait`] returns if the service showed the barrier as lifted at some time after the
+/// call. The barrier may have been set again since. Reads are as fresh as
+/// [`Register`](crate::Register) reads.
 #[derive(Clone)]
 pub struct Barrier {
     resource: Resource,
 }
 
 impl Coordinator {
-    /// The barrier of that name. It costs nothing; a name that cannot be used is reported when it is used.
+    /// Returns a handle to the barrier `name`. Performs no I/O; an invalid name is reported on
+    /// first use.
     pub fn barrier(&self, name: impl AsRef<str>) -> Barrier {
         Barrier { resource: Resource::new(self.clone(), Kind::Barrier, name.as_ref()) }
     }
 }
 
 impl Barrier {
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// Sets it: whoever waits from now on waits until it is lifted. Nothing happens if it is set already.
+    /// Sets the barrier, so waiters block until it is lifted. Does nothing if already set.
     ///
     /// # Errors
-    /// As [`Register::update`](crate::Register::update).
+    /// Same as [`Register::update`](crate::Register::update).
     ///
     /// # Cancel safety
-    /// Once polled, it may be done, whether or not the future is polled again.
+    /// Once polled, the write may be applied even if the future is dropped.
     pub async fn set(&self) -> Result<(), Error> {
         self.write_state("set", true).await
     }
 
-    /// Lifts it: whoever waits goes on. Nothing happens if it is not set.
+    /// Lifts the barrier, so all waiters continue. Does nothing if already lifted.
     ///
     /// # Errors
-    /// As [`Barrier::set`].
+    /// Same as [`Barrier::set`].
     ///
     /// # Cancel safety
-    /// As [`Barrier::set`].
+    /// Same as [`Barrier::set`].
     pub async fn lift(&self) -> Result<(), Error> {
         self.write_state("lift", false).await
     }
 
-    /// Whether it is set.
+    /// Returns `true` if the barrier is set.
     ///
     /// # Errors
-    /// As [`Register::read`](crate::Register::read).
+    /// Same as [`Register::read`](crate::Register::read).
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn is_set(&self) -> Result<bool, Error> {
         const OPERATION: &str = "is_set";
         let record = self.resource.read_record(OPERATION).await?;
         parse_state(&record).ok_or_else(|| self.resource.corrupt_register(OPERATION))
     }
 
-    /// Waits until it is not set; at once if it never was.
+    /// Waits until the barrier is lifted. Returns immediately if it was never set.
     ///
-    /// It outlasts disconnections, restarts of the service and the loss of the session.
+    /// The wait survives disconnections, service restarts and session loss.
     ///
     /// # Errors
-    /// As [`Register::changed`](crate::Register::changed).
+    /// Same as [`Register::changed`](crate::Register::changed).
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn wait(&self) -> Result<(), Error> {
         self.wait_until_lifted("wait", AcquireTimeout::Never).await.map(drop)
     }
 
-    /// As [`Barrier::wait`], for at most `timeout`; whether it was lifted. A zero timeout is one look.
+    /// Waits like [`Barrier::wait`], for at most `timeout`. Returns `true` if the barrier was
+    /// lifted. A zero timeout checks once.
     ///
     /// # Errors
-    /// As [`Barrier::wait`], and [`ErrorKind::Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within `timeout`.
+    /// Same as [`Barrier::wait`], and [`ErrorKind::Unavailable`](crate::ErrorKind::Unavailable) if
+    /// the service did not reply within `timeout`.
     ///
     /// # Cancel safety
-    /// As [`Barrier::wait`].
+    /// Same as [`Barrier::wait`].
     pub async fn wait_for(&self, timeout: Duration) -> Result<bool, Error> {
         self.wait_until_lifted("wait_for", timeout.into()).await
     }
@@ -154,7 +161,7 @@ impl Barrier {
     }
 }
 
-/// Whether the barrier is set; `None` if that is not what the register says.
+/// Returns `true` if the barrier is set, or `None` if the value is invalid.
 fn parse_state(record: &RegisterRecord) -> Option<bool> {
     match record.value.as_deref() {
         None | Some(LIFTED) => Some(false),

@@ -2,8 +2,9 @@
 //!
 //! # Implementation
 //!
-//! A register whose value is a decimal number. An increment is a change of it ([`crate::client::register_write`]): computed from the number that was read, and
-//! applied only on the version that it was read with, once. Dropped futures are treated there.
+//! The state is a register with a decimal number. An increment reads the number and writes the sum
+//! by compare-and-set, at most once. See [`crate::client::register_write`], which also handles
+//! dropped futures.
 
 use std::fmt;
 
@@ -13,19 +14,24 @@ use crate::client::register_write::Update;
 use crate::contract::key_path::Kind;
 use crate::error::{Error, ErrorKind};
 
-/// A whole number that all nodes share, and add to.
+/// An integer counter shared by all nodes.
 ///
-/// It is a [`Register`](crate::Register) of the same name whose value is the number as text; nothing written is 0.
+/// The number is stored as text in the [`Register`](crate::Register) of the same name. An unwritten
+/// counter is 0.
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// It is exact, as long as the service keeps what it has answered (see [`Register`](crate::Register)): each [`Counter::add`] that answers a
-/// number was applied once, however many nodes add at the same time and whatever answers of the service are lost. One that ends in
-/// [`ErrorKind::Indeterminate`] was applied once or not at all. It is made for numbers that must be right, not for the fastest ones: every increment is
-/// a read and a write, and of those who add at the same time one wins at a time.
+/// The counter is exact unless the service loses confirmed writes (see
+/// [`Register`](crate::Register)). Each successful [`Counter::add`] is applied exactly once, even
+/// with concurrent callers and lost replies. After [`ErrorKind::Indeterminate`], the addition was
+/// applied once or not at all.
+///
+/// The counter is built for correctness, not speed. Each increment costs a read and a write, and
+/// concurrent increments succeed one at a time.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let tickets = coordinator.counter("tickets sold");
 /// assert_eq!(tickets.add(3).await?, 3);
 /// assert_eq!(tickets.add(-1).await?, 2);
@@ -37,46 +43,49 @@ pub struct Counter {
 }
 
 impl Coordinator {
-    /// The counter of that name: the number in the [register](Coordinator::register) of the same name. It costs nothing; a name that
-    /// cannot be used is reported when it is used.
+    /// Returns a handle to the counter stored in the [register](Coordinator::register) `name`.
+    /// Performs no I/O; an invalid name is reported on first use.
     pub fn counter(&self, name: impl AsRef<str>) -> Counter {
         Counter { resource: Resource::new(self.clone(), Kind::Register, name.as_ref()) }
     }
 }
 
 impl Counter {
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// The number.
+    /// Reads the current number.
     ///
     /// # Errors
-    /// As [`Register::read`](crate::Register::read); [`ErrorKind::Corrupt`] also if the register holds no number.
+    /// Same as [`Register::read`](crate::Register::read), and [`ErrorKind::Corrupt`] if the value
+    /// is not a number.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn get(&self) -> Result<i64, Error> {
         let record = self.resource.read_record("get").await?;
         self.number("get", &record)
     }
 
-    /// Adds `amount`, which may be negative, and answers the sum.
+    /// Adds `amount`, which may be negative, and returns the sum.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidArgument`] if the sum is no 64-bit number: nothing was added. As [`Counter::get`] and
-    /// [`Register::update`](crate::Register::update); with [`ErrorKind::Indeterminate`] it was added or not, with all others it was not.
+    /// Same as [`Counter::get`] and [`Register::update`](crate::Register::update), and
+    /// [`ErrorKind::InvalidArgument`] if the sum overflows `i64`. After
+    /// [`ErrorKind::Indeterminate`] or [`ErrorKind::DriverGone`], the amount may have been added.
+    /// After any other error, nothing was added.
     ///
     /// # Cancel safety
-    /// Once polled, it may be added, whether or not the future is polled again; at most once.
+    /// Once polled, the amount may be added, at most once, even if the future is dropped.
     pub async fn add(&self, amount: i64) -> Result<i64, Error> {
         const OPERATION: &str = "add";
         self.resource
             .update(OPERATION, None, |record| {
                 let number = self.number(OPERATION, record)?;
                 let sum = number.checked_add(amount).ok_or_else(|| {
-                    let detail = format!("{number} + {amount} is no 64-bit number");
+                    let detail = format!("{number} + {amount} overflows a 64-bit number");
                     self.resource.error(ErrorKind::InvalidArgument, OPERATION, &detail)
                 })?;
                 Ok(if sum == number { Update::Keep(sum) } else { Update::Write(sum.to_string().into(), sum) })
@@ -84,13 +93,13 @@ impl Counter {
             .await
     }
 
-    /// Replaces the number by `new` if it is `expected`; whether it was.
+    /// Replaces the number with `new` if it equals `expected`. Returns `true` on a match.
     ///
     /// # Errors
-    /// As [`Counter::add`].
+    /// Same as [`Counter::add`].
     ///
     /// # Cancel safety
-    /// As [`Counter::add`].
+    /// Same as [`Counter::add`].
     pub async fn compare_and_set(&self, expected: i64, new: i64) -> Result<bool, Error> {
         const OPERATION: &str = "compare_and_set";
         self.resource

@@ -2,14 +2,16 @@
 //!
 //! # Implementation
 //!
-//! A register that says `round=<r>&count=<n>&left=<k>`; one that was never written is round 1 with everything left. Counting down is a
-//! change of it ([`crate::client::register_write`]), applied once on the version that was read. A wait creates the register if there is none, looks at it, and again
-//! after each of its changes ([`crate::client::requests`]): it ends at a look that shows nothing left, or a later round than the one it first saw.
+//! 1. The state is a register with the value `round=<r>&count=<n>&left=<k>`. An unwritten register
+//!    means round 1 with the full count.
+//! 2. A count-down is a compare-and-set, applied at most once ([`crate::client::register_write`]).
+//! 3. A waiter creates the register if needed, and reads it at the start and after each change
+//!    ([`crate::client::requests`]). The wait ends when a read shows zero, or a later round than
+//!    the first read.
+//! 4. Only a latch at zero can be reset, and a reset begins the next round. So a later round proves
+//!    the waiter's round reached zero, even if the waiter never read the zero.
 //!
-//! *Why a reset misses nobody.* Only a latch with nothing left is reset, and a reset begins the next round. So a waiter that first saw round `r` and now
-//! sees a later one knows that `r` was counted down, although it may never have seen it at zero.
-//!
-//! Dropped futures are treated in the two files named.
+//! The two linked modules handle dropped futures.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,34 +24,37 @@ use crate::contract::key_path::Kind;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// Lets everybody who waits go on when a given number of things are done.
+/// A latch that blocks all waiters until its count reaches zero.
 ///
-/// Whoever uses the name first creates the latch with the count; who comes with another count gets [`ErrorKind::Mismatch`]. It stays when the
-/// processes that used it are gone: something that was counted down is done, whatever becomes of who did it. What it leaves at the service is
-/// one small register for each name; [`CountDownLatch::reset`] uses a name again.
+/// The first user of a name sets the count. A client with a different count gets
+/// [`ErrorKind::Mismatch`]. The latch and its count-downs outlive the processes that used it. The
+/// service keeps a small register per name. Use [`CountDownLatch::reset`] to reuse a name.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let loaded = coordinator.latch("shards loaded", 2);
 /// assert_eq!(loaded.count_down().await?, 1);
 /// assert_eq!(loaded.count_down().await?, 0);
-/// loaded.wait().await?; // at once
+/// loaded.wait().await?; // returns immediately
 /// # Ok(()) }
 /// ```
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// A [`CountDownLatch::count_down`] that answers was counted once, however many count at the same time and whatever answers of the service are
-/// lost. One that ends in [`ErrorKind::Indeterminate`] was counted once or not at all. A participant that dies before it has counted is waited
-/// for all the same; where participants may die, use a lock or a group. It is kept as a [`Register`](crate::Register) is: as well as the service keeps
-/// what it has answered.
+/// Each successful [`CountDownLatch::count_down`] counts exactly once, even with concurrent callers
+/// and lost replies. After [`ErrorKind::Indeterminate`], the call counted once or not at all.
+///
+/// If a participant crashes before counting down, the waiters keep waiting. Use a lock or a group
+/// if participants may crash. Like a [`Register`](crate::Register), the latch is durable unless the
+/// service loses confirmed writes.
 #[derive(Clone)]
 pub struct CountDownLatch {
     resource: Resource,
     count: u32,
 }
 
-/// What the register says.
+/// The value of the register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct LatchRound {
     number: u64,
@@ -57,40 +62,42 @@ struct LatchRound {
     remaining: u32,
 }
 
-/// What a wait has found.
 enum LatchWaitOutcome {
     Opened,
     Conflict(LatchConflict),
 }
 
-/// Why a register is not this latch's.
+/// The reason why a register does not match this latch.
 enum LatchConflict {
     Foreign,
     OtherCount(u32),
 }
 
 impl Coordinator {
-    /// The latch of that name, which counts down from `count`. It costs nothing; a name or a count that cannot be used is reported when
-    /// it is used.
+    /// Returns a handle to the latch `name`, which counts down from `count`. Performs no I/O; an
+    /// invalid name or count is reported on first use.
     pub fn latch(&self, name: impl AsRef<str>, count: u32) -> CountDownLatch {
         CountDownLatch { resource: Resource::new(self.clone(), Kind::Latch, name.as_ref()), count }
     }
 }
 
 impl CountDownLatch {
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// How much is left to count down. One that nobody has used yet has everything left, and is not created by this.
+    /// Reads the remaining count. An unused latch has the full count, and this call does not create
+    /// it.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidArgument`] if this latch has the count 0; [`ErrorKind::Mismatch`] if others use the name with
-    /// another count; as [`Register::read`](crate::Register::read).
+    /// Same as [`Register::read`](crate::Register::read), and:
+    ///
+    /// - [`ErrorKind::InvalidArgument`] if the initial count is 0.
+    /// - [`ErrorKind::Mismatch`] if the latch exists with a different initial count.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn count(&self) -> Result<u32, Error> {
         const OPERATION: &str = "count";
         self.check_count(OPERATION)?;
@@ -98,14 +105,15 @@ impl CountDownLatch {
         Ok(self.round(OPERATION, &record)?.remaining)
     }
 
-    /// Counts one down, and answers what is left. At zero it stays at zero.
+    /// Decrements the count and returns the remainder. A count of zero stays zero.
     ///
     /// # Errors
-    /// As [`CountDownLatch::count`] and [`Register::update`](crate::Register::update); with [`ErrorKind::Indeterminate`] it was counted
-    /// or not, with all others it was not.
+    /// Same as [`CountDownLatch::count`] and [`Register::update`](crate::Register::update). After
+    /// [`ErrorKind::Indeterminate`] or [`ErrorKind::DriverGone`], the call may have counted. After
+    /// any other error, it did not count.
     ///
     /// # Cancel safety
-    /// Once polled, it may be counted, whether or not the future is polled again; at most once.
+    /// Once polled, the call may count, at most once, even if the future is dropped.
     pub async fn count_down(&self) -> Result<u32, Error> {
         const OPERATION: &str = "count_down";
         self.check_count(OPERATION)?;
@@ -118,40 +126,45 @@ impl CountDownLatch {
             .await
     }
 
-    /// Waits until nothing is left; at once if nothing is. It creates the latch if it is the first to use the name.
+    /// Waits until the count is zero. Creates the latch if needed.
     ///
-    /// It outlasts disconnections, restarts of the service and the loss of the session.
+    /// The wait survives disconnections, service restarts and session loss.
     ///
     /// # Errors
-    /// As [`CountDownLatch::count`] for what the latch is, and as [`Register::changed`](crate::Register::changed).
+    /// Same as [`Register::changed`](crate::Register::changed), and the errors of
+    /// [`CountDownLatch::count`] for a wrong count.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing, but that the latch may have been created.
+    /// Dropping the future has no effect, but the latch may have been created.
     pub async fn wait(&self) -> Result<(), Error> {
         self.wait_until_open("wait", AcquireTimeout::Never).await.map(drop)
     }
 
-    /// As [`CountDownLatch::wait`], for at most `timeout`; whether nothing was left. A zero timeout is one look.
+    /// Waits like [`CountDownLatch::wait`], for at most `timeout`. Returns `true` if the count
+    /// reached zero. A zero timeout checks once.
     ///
     /// # Errors
-    /// As [`CountDownLatch::wait`], and [`ErrorKind::Unavailable`] if the service did not answer within `timeout`.
+    /// Same as [`CountDownLatch::wait`], and [`ErrorKind::Unavailable`] if the service did not
+    /// reply within `timeout`.
     ///
     /// # Cancel safety
-    /// As [`CountDownLatch::wait`].
+    /// Same as [`CountDownLatch::wait`].
     pub async fn wait_for(&self, timeout: Duration) -> Result<bool, Error> {
         self.wait_until_open("wait_for", timeout.into()).await
     }
 
-    /// Begins anew with the whole count, if nothing is left; whether it did.
+    /// Starts a new round with the full count if the count is zero. Returns `true` if a round was
+    /// started.
     ///
-    /// Everybody who waited for the round that is over goes on, also who has not looked yet. Who begins to wait, or counts, from now on does so in
-    /// the new round. That goes for a participant too many as well, who would have counted below zero in the old one.
+    /// All waiters of the old round continue, even if they have not yet read the zero. Later waits
+    /// and count-downs belong to the new round. This includes a surplus count-down meant for the
+    /// old round.
     ///
     /// # Errors
-    /// As [`CountDownLatch::count_down`].
+    /// Same as [`CountDownLatch::count_down`].
     ///
     /// # Cancel safety
-    /// Once polled, it may be done, whether or not the future is polled again.
+    /// Once polled, the write may be applied even if the future is dropped.
     pub async fn reset(&self) -> Result<bool, Error> {
         const OPERATION: &str = "reset";
         self.check_count(OPERATION)?;
@@ -196,7 +209,7 @@ impl CountDownLatch {
         if self.count > 0 {
             return Ok(());
         }
-        Err(self.resource.error(ErrorKind::InvalidArgument, operation, "a latch counts down from 1 at least"))
+        Err(self.resource.error(ErrorKind::InvalidArgument, operation, "a latch's count must be at least 1"))
     }
 
     fn round(&self, operation: &'static str, record: &RegisterRecord) -> Result<LatchRound, Error> {
@@ -207,7 +220,8 @@ impl CountDownLatch {
         match conflict {
             LatchConflict::Foreign => self.resource.corrupt_register(operation),
             LatchConflict::OtherCount(theirs) => {
-                let detail = format!("others count down from {theirs}, this one from {}", self.count);
+                let detail =
+                    format!("the existing latch counts down from {theirs}, this handle from {}", self.count);
                 self.resource.error(ErrorKind::Mismatch, operation, &detail)
             }
         }
@@ -219,7 +233,7 @@ impl LatchRound {
         Self { number: 1, count, remaining: count }
     }
 
-    /// What the register says of a latch with this count.
+    /// Decodes the register and checks its initial count.
     fn from_record(record: &RegisterRecord, count: u32) -> Result<Self, LatchConflict> {
         match &record.value {
             None => Ok(Self::first(count)),
@@ -238,7 +252,7 @@ impl LatchRound {
     fn decode(value: &[u8]) -> Option<Self> {
         let mut fields = std::str::from_utf8(value).ok()?.split('&');
         let mut field = |name: &str| fields.next()?.strip_prefix(name)?.strip_prefix('=');
-        // None of ours has a number that no other can follow.
+        // The next round number must not overflow.
         let number = field("round")?.parse().ok().filter(|number| *number < u64::MAX)?;
         let count = field("count")?.parse().ok()?;
         let remaining = field("left")?.parse().ok()?;
@@ -255,7 +269,7 @@ impl fmt::Debug for CountDownLatch {
     }
 }
 
-/// A round that is read is one that a latch can be in, and is written, and read again, as the same.
+/// Checks that a decoded round is valid and survives an encoding round trip.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_latch(bytes: &[u8]) -> bool {
     let Some(round) = LatchRound::decode(bytes) else { return false };

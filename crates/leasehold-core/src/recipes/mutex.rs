@@ -1,6 +1,6 @@
 //! The mutex.
 //!
-//! [`FifoRule`] decides which entries hold. Its file has the argument for safety and for wake-ups.
+//! [`FifoRule`] decides which entries hold. Its module explains safety and wake-ups.
 
 use std::fmt;
 use std::future::Future;
@@ -22,25 +22,28 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A fair distributed mutual-exclusion lock.
 ///
-/// Contenders, of this process or any other, are granted in the order in which the service received their requests
-/// (FIFO), among those that have neither given up nor lost their session. Every acquisition is an entry of its own: two
-/// tasks that lock the same name exclude each other like two machines.
+/// Contenders of all processes are granted in the order in which the service received their
+/// requests (FIFO), unless they give up or lose their session. Each acquisition has its own queue
+/// entry, so two tasks exclude each other like two machines.
 ///
-/// A `Mutex` is a name and a [`Coordinator`]; making one costs nothing and touches no service. It is not
-/// reentrant: a task that locks a name twice waits for itself.
+/// A `Mutex` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
+/// reentrant: a task that locks a name twice deadlocks.
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// No two guards of one name are held at once by the local deadline ([`Held::is_held`]), as far as the
-/// backend's capabilities say (see [`Capabilities`](crate::Capabilities)). No lease-based lock can promise that
-/// *code* never runs twice: a process may be paused right after it looked. Hand the
-/// [`fencing_token`](Held::fencing_token) to the resource and let it reject lower ones.
+/// At any time, at most one guard of a name is held according to its local deadline
+/// ([`Held::is_held`]), subject to the backend's [`Capabilities`](crate::Capabilities).
+///
+/// No lease-based lock can guarantee that *code* never runs concurrently: a process may be paused
+/// right after checking its lock. Send the [`fencing_token`](Held::fencing_token) to the resource,
+/// and make the resource reject lower tokens.
 ///
 /// # Losing the lock
 ///
-/// The lock goes away under its holder when the service does not hear of the process for a TTL, or when an administrator
-/// removes the entry. [`Mutex::with`] drops the work then; a guard tells by [`Held::lost`] and [`Held::is_held`].
-/// A session that is lost while *waiting* is replaced: the wait goes on at the queue's end.
+/// A holder loses the lock if its session is not renewed for a TTL, or if an administrator removes
+/// its entry. [`Mutex::with`] then drops the work. A guard reports the loss through [`Held::lost`]
+/// and [`Held::is_held`]. If a *waiter* loses its session, it rejoins the end of the queue with a
+/// new session.
 #[derive(Clone)]
 pub struct Mutex {
     resource: Resource,
@@ -48,18 +51,21 @@ pub struct Mutex {
 }
 
 impl Coordinator {
-    /// The mutex of that name. It costs nothing; a name that cannot be used is reported when it is locked.
+    /// Returns a handle to the mutex `name`. Performs no I/O; an invalid name is reported on first
+    /// use.
     pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
         Mutex::from_resource(Resource::new(self.clone(), Kind::Lock, name.as_ref()))
     }
 }
 
 impl ForeignPath {
-    /// The mutex of that path.
+    /// Returns the mutex at this path.
     ///
     /// # Errors
-    /// [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) if the backend does not support the client layout, or not for this recipe;
-    /// [`ErrorKind::InvalidName`](crate::ErrorKind::InvalidName) if the client layout has no such path, or the coordinator's own namespace is there.
+    /// - [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) if the backend does not support
+    ///   the client layout for this recipe.
+    /// - [`ErrorKind::InvalidName`](crate::ErrorKind::InvalidName) if the path is invalid in the
+    ///   client layout, or overlaps the coordinator's own namespace.
     pub fn mutex(&self) -> Result<Mutex, Error> {
         Ok(Mutex::from_resource(self.resource(Recipe::Mutex, None)?))
     }
@@ -70,88 +76,94 @@ impl Mutex {
         Self { resource, limits: HoldLimits::default() }
     }
 
-    /// The same mutex, held through this handle for at least `time`: an earlier release, or drop of the guard, ends the hold at
-    /// once, but its entry stays for the rest of the time, and [`MutexGuard::release`] waits for that.
+    /// Sets the minimum time for which this handle keeps the lock.
     ///
-    /// It keeps a job that is done in no time from being done once more by a peer whose clock is late. It is a matter of the living:
-    /// the lock of a process that dies is free after the TTL, and that of a session that is lost with it, whatever the minimum. A
-    /// [shutdown](Coordinator::shutdown) waits for the rest, but no longer than its grace; then the entry goes with the session, a
-    /// TTL later. To run something once for each occurrence, whoever dies, there is a recipe of its own.
+    /// An earlier release or drop ends the hold immediately, but the entry stays for the remaining
+    /// time. [`MutexGuard::release`] waits until then. This prevents a peer with a late clock from
+    /// repeating a short job.
     ///
-    /// The minimum is that of a guard: an acquisition that is dropped at the moment of its grant, so that nobody gets the guard, leaves nothing.
+    /// The minimum needs a live session. The lock is free after a session loss, or a TTL after a
+    /// crash. A [shutdown](Coordinator::shutdown) waits for the remaining time, at most for its
+    /// grace period. The entry then expires with the session, a TTL later. To run a job once per
+    /// occurrence despite crashes, use [`Coordinator::once`].
     ///
-    /// A minimum that is longer than the [maximum](Mutex::max_hold) is an [`InvalidArgument`](crate::ErrorKind::InvalidArgument) of every
-    /// acquisition.
+    /// The minimum applies only if the caller receives the guard. An acquisition dropped at the
+    /// moment of its grant leaves no entry.
+    ///
+    /// If the minimum exceeds the [maximum](Mutex::max_hold), every acquisition fails with
+    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
     #[must_use]
     pub fn min_hold(mut self, time: Duration) -> Self {
         self.limits.min = time;
         self
     }
 
-    /// The same mutex, held through this handle for at most `time`: then the hold is
-    /// [lost](crate::LossReason::MaxHoldPassed), and the lock goes on to the next.
+    /// Sets the maximum time for which this handle keeps the lock. The hold is then
+    /// [lost](crate::LossReason::MaxHoldPassed), and the next waiter is granted.
     ///
-    /// It is this process that keeps the time, by a clock that may stop while the machine sleeps; a holder that is dead or asleep loses
-    /// the lock with its session. Zero is an [`InvalidArgument`](crate::ErrorKind::InvalidArgument) of every acquisition.
+    /// This process measures the time, with a clock that may stop while the machine sleeps. A dead
+    /// or sleeping holder loses the lock with its session. With zero, every acquisition fails with
+    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
     #[must_use]
     pub fn max_hold(mut self, time: Duration) -> Self {
         self.limits.max = Some(time);
         self
     }
 
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// What became of the acquisitions through this handle and its clones, and how long they waited and held.
+    /// Returns the acquisition outcomes, wait times and hold times of this handle and its clones.
     pub fn stats(&self) -> Stats {
         self.resource.stats()
     }
 
-    /// Lists the holder and the waiters, in the order of the queue. See [`Admin::contenders`](crate::Admin::contenders).
+    /// Lists the holder and the waiters in queue order.
     ///
     /// # Errors
-    /// As there.
+    /// Same as [`Admin::contenders`](crate::Admin::contenders).
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub async fn contenders(&self) -> Result<Vec<ContenderInfo>, Error> {
         self.resource.contenders(Recipe::Mutex).await
     }
 
-    /// Asks the present holder to give up, in the words of `requester`; whether there was one. See
-    /// [`Admin::ask_to_release`](crate::Admin::ask_to_release).
+    /// Asks the current holder to release, on behalf of `requester`. Returns `true` if there was a
+    /// holder.
     ///
     /// # Errors
-    /// As there.
+    /// Same as [`Admin::ask_to_release`](crate::Admin::ask_to_release).
     ///
     /// # Cancel safety
-    /// Once polled, it goes on whether or not the future is.
+    /// Once polled, the operation continues even if the future is dropped.
     pub async fn ask_to_release(&self, requester: impl AsRef<str>) -> Result<bool, Error> {
         Ok(self.resource.ask_holders_to_release(Recipe::Mutex, requester.as_ref()).await? > 0)
     }
 
-    /// Asks the present holder to release the lock, and takes it 10 s later if the holder has not. See
-    /// [`Admin::force_release`](crate::Admin::force_release).
+    /// Asks the current holder to release the lock, and forces the release after 10 s.
     ///
     /// # Errors
-    /// As there.
+    /// Same as [`Admin::force_release`](crate::Admin::force_release), which also describes the
+    /// steps.
     ///
     /// # Cancel safety
-    /// Once polled, it goes on whether or not the future is.
+    /// Once polled, the operation continues even if the future is dropped.
     pub async fn force_release(&self, requester: impl AsRef<str>) -> Result<Released, Error> {
         self.resource.force_release_holders(Recipe::Mutex, requester.as_ref(), admin::DEFAULT_GRACE).await
     }
 
-    /// Locks, runs `work` for as long as the lock is held, and releases.
+    /// Acquires the lock, runs `work` while the lock is held, and releases.
     ///
-    /// `work` is given the [`Held`], which it may clone and hand to other tasks. If the lock is lost first, `work` is dropped at the
-    /// await it is at. If the coordinator is shut down, `work` goes on, and can see it by
-    /// [`Held::cancellation_token`]; the shutdown waits for it.
+    /// `work` receives the [`Held`] and may pass clones to other tasks. If the lock is lost first,
+    /// `work` is dropped at its current await point. A coordinator shutdown cancels
+    /// [`Held::cancellation_token`] and waits for `work`.
     ///
     /// ```
-    /// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+    /// # use leasehold_core::{Coordinator, Error};
+    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// let sum = coordinator.mutex("cache/users").with(|held| async move {
     ///     println!("under token {}", held.fencing_token());
     ///     1 + 1
@@ -161,11 +173,13 @@ impl Mutex {
     /// ```
     ///
     /// # Errors
-    /// As [`Mutex::lock`], and [`Lost`](crate::ErrorKind::Lost) if the lock went away before `work` had ended or before it was released.
-    /// A release that the service does not confirm in time is no error here: the removal goes on in the background.
+    /// Same as [`Mutex::lock`], and [`Lost`](crate::ErrorKind::Lost) if the lock was lost during
+    /// `work` or before the release. A release that is not confirmed in time is not an error, and
+    /// continues in the background.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, if it runs, and gives up the lock or the place in the queue, as in [`Mutex::lock`].
+    /// Dropping the future drops `work`, and releases the lock or leaves the queue as in
+    /// [`Mutex::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -174,28 +188,34 @@ impl Mutex {
         self.lock().await?.inner.with(work).await
     }
 
-    /// Locks, waiting as long as it takes.
+    /// Acquires the lock, waiting without a timeout.
     ///
     /// ```
-    /// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+    /// # use leasehold_core::{Coordinator, Error};
+    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// let guard = coordinator.mutex("cache/users").lock().await?;
     /// guard.while_held(async {
     ///     // Dropped if the lock is lost.
     /// }).await?;
-    /// guard.release().await?; // dropping the guard releases too, without a word
+    /// guard.release().await?; // dropping the guard releases too, but ignores errors
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName); [`InvalidArgument`](crate::ErrorKind::InvalidArgument) if the hold's limits cannot
-    /// work; [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down, also while waiting;
-    /// [`Unauthenticated`](crate::ErrorKind::Unauthenticated), [`PermissionDenied`](crate::ErrorKind::PermissionDenied),
-    /// [`TooLarge`](crate::ErrorKind::TooLarge), … if the service refuses for good. While the service cannot be reached it waits on.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName).
+    /// - [`InvalidArgument`](crate::ErrorKind::InvalidArgument) if the hold limits are invalid.
+    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down, even during the
+    ///   wait.
+    /// - [`Unauthenticated`](crate::ErrorKind::Unauthenticated),
+    ///   [`PermissionDenied`](crate::ErrorKind::PermissionDenied),
+    ///   [`TooLarge`](crate::ErrorKind::TooLarge), … if the service refuses permanently.
+    ///
+    /// While the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future at any point gives up the place in the queue. An entry that exists by then, or that a
-    /// request on its way creates later, is removed in the background within about a round trip, at the latest with the
-    /// session. Nothing of the lock is held afterwards.
+    /// Dropping the future gives up the position in the queue, and nothing stays held. The entry is
+    /// withdrawn in the background within about a round trip, at the latest when the session ends.
+    /// This includes an entry created later by a request in flight.
     pub async fn lock(&self) -> Result<MutexGuard, Error> {
         let inner = self
             .resource
@@ -204,28 +224,31 @@ impl Mutex {
         Ok(MutexGuard { inner })
     }
 
-    /// Locks if nobody holds or waits; `Ok(None)` if somebody does.
+    /// Acquires the lock if there is no holder or waiter. Returns `Ok(None)` otherwise.
     ///
-    /// It never overtakes a waiter and waits for no contender. It takes as long as the service's answer, at most
-    /// the request time-out. A busy lock is not written to; on ZooKeeper but for one that becomes busy at that very moment.
+    /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
+    /// timeout. A try on a busy lock writes nothing, except on ZooKeeper if the lock becomes busy
+    /// during the call.
     ///
     /// # Errors
-    /// As [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within the request time-out.
+    /// Same as [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
+    /// did not reply within the request timeout.
     ///
     /// # Cancel safety
-    /// As [`Mutex::lock`].
+    /// Same as [`Mutex::lock`].
     pub async fn try_lock(&self) -> Result<Option<MutexGuard>, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks, waiting at most `timeout` in all, for the service's answers as well as for other holders; `Ok(None)` if
-    /// others held the lock for that long. A zero timeout is [`Mutex::try_lock`].
+    /// Acquires the lock, waiting at most `timeout`, including the time for requests. Returns
+    /// `Ok(None)` if the lock stayed busy. A zero timeout acts like [`Mutex::try_lock`].
     ///
     /// # Errors
-    /// As [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within `timeout`.
+    /// Same as [`Mutex::lock`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service
+    /// did not reply within `timeout`.
     ///
     /// # Cancel safety
-    /// As [`Mutex::lock`].
+    /// Same as [`Mutex::lock`].
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<MutexGuard>, Error> {
         self.acquire("try_lock_for", AcquireTimeout::from(timeout)).await
     }
@@ -239,7 +262,7 @@ impl Mutex {
         Ok(acquired.map(|inner| MutexGuard { inner }))
     }
 
-    /// As one of several.
+    /// Acquires the mutex as a member of a multi-lock or quorum lock.
     pub(crate) async fn acquire_internal(
         &self,
         operation: &'static str,
@@ -268,12 +291,12 @@ impl fmt::Debug for Mutex {
     }
 }
 
-/// A held [`Mutex`]. Owned: it can be kept anywhere and moved to other tasks.
+/// A held [`Mutex`]. The guard is owned and can move between tasks.
 ///
-/// Dropping it gives the lock up in the background, without waiting and without a word whether it went well; dropping
-/// needs no runtime. [`MutexGuard::release`] waits and reports. The backstop of both is the TTL. What a holder knows of its hold
-/// are the methods of [`Held`].
-#[must_use = "a guard that is dropped at once gives the lock up at once"]
+/// Dropping the guard releases the lock in the background, ignores errors and needs no runtime.
+/// [`MutexGuard::release`] waits and reports errors. The TTL is the fallback for both. The guard
+/// dereferences to [`Held`].
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct MutexGuard {
     inner: HeldGuard,
 }

@@ -2,8 +2,9 @@
 //!
 //! # Implementation
 //!
-//! The value with its header of marks ([`crate::client::register_record`]); writes and changes are those of [`crate::client::register_write`], waits those of
-//! [`crate::client::requests`]. Nothing is kept here: a handle is a name. What happens when a future is dropped is said there.
+//! A handle has no state except its name. [`crate::client::register_record`] defines the value and
+//! its header of write ids. [`crate::client::register_write`] implements writes, and
+//! [`crate::client::requests`] implements waits. Both also handle dropped futures.
 
 use std::fmt;
 use std::time::Duration;
@@ -20,23 +21,24 @@ use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// A small value that all nodes share, with a version that grows with every write: optimistic locking.
+/// A small value shared by all nodes, with a version for optimistic locking.
 ///
-/// Whoever changes it says which version the change was made on, and loses the race if there is another one by then
-/// ([`Register::compare_and_set`], [`Register::update`]). A write can also depend on a lock that is still held
-/// ([`Register::write_held`]), decided by the service in the same transaction.
+/// The version grows with every write. [`Register::compare_and_set`] and [`Register::update`] write
+/// only if the version is unchanged. [`Register::write_held`] writes only if a lock is still held,
+/// which the service checks in the same transaction.
 ///
-/// A `Register` is a name and a [`Coordinator`]; making one costs nothing and touches no service. The value outlives
-/// sessions and processes. It is for small things such as settings, positions and numbers: a value is up to the service's limit
-/// ([`Capabilities::max_value_bytes`](crate::Capabilities::max_value_bytes)), less about 700 bytes for a header that this
-/// library keeps in front of it.
+/// A `Register` is a name and a [`Coordinator`]. Creating it performs no I/O. The value outlives
+/// sessions and processes. Use a register for small data such as settings, positions and numbers.
+/// The size limit is [`Capabilities::max_value_bytes`](crate::Capabilities::max_value_bytes), minus
+/// about 700 bytes for leasehold's header.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let settings = coordinator.register("settings");
 /// let version = settings.write("colour=red").await?;
 /// assert!(settings.compare_and_set(version, "colour=blue").await?.is_some());
-/// assert!(settings.compare_and_set(version, "colour=green").await?.is_none(), "that version is gone");
+/// assert!(settings.compare_and_set(version, "colour=green").await?.is_none(), "outdated version");
 /// settings.update(|seen| {
 ///     let mut text = seen.map(|seen| seen.value.to_vec()).unwrap_or_default();
 ///     text.extend_from_slice(b" size=5");
@@ -45,38 +47,47 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// Of all writes on condition of one version at most one is applied. A write whose reply was lost is looked for: each carries a number
-/// of its own in the header, which keeps the newest 16. If that does not tell whether it was applied, the error is
-/// [`ErrorKind::Indeterminate`], and never "failed" for a write that was applied or may still be. Writes that do
-/// not read what is there cut that history off: [`Register::write`], and [`Register::compare_and_set`] but for the writes on its own version.
-/// Where several write, prefer [`Register::update`].
+/// At most one conditional write is applied per version.
 ///
-/// A read is at least as new as all that anybody was answered before it began; on ZooKeeper but for the moment in which a leader that was deposed does
-/// not know it yet. What was computed from an old value is not written by the conditional writes.
+/// Each write has a unique id, and the header keeps the latest 16 ids. After a lost reply, the
+/// writer searches the header for its id. If the outcome stays unknown, the error is
+/// [`ErrorKind::Indeterminate`]. A write that was or may still be applied is never reported as
+/// failed.
 ///
-/// All this holds as long as nobody deletes the register by other means: versions may begin anew then. And it holds as long as the service
-/// keeps what it has answered. Redis may not, in a failover: it can show an older version afterwards, and take a write on condition of that.
+/// Writes that do not read the register erase this history. [`Register::write`] erases all of it,
+/// and [`Register::compare_and_set`] keeps only the outcome for its own version. With several
+/// writers, prefer [`Register::update`].
+///
+/// A read is at least as fresh as every reply to any client before the read began. The exception is
+/// ZooKeeper, while a deposed leader has not yet noticed its replacement. A conditional write based
+/// on a stale value is never applied.
+///
+/// These guarantees have two conditions:
+///
+/// - The register is never deleted by other means, which may restart the versions.
+/// - The service keeps confirmed writes. After a failover, Redis can show an older version and
+///   accept a conditional write on it.
 #[derive(Clone)]
 pub struct Register {
     resource: Resource,
 }
 
-/// What came of an [update](Register::update).
+/// The outcome of an [update](Register::update).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "an update may have ended without a write"]
 pub enum Updated {
     /// The closure's value was written.
     Written(VersionedValue),
-    /// The closure answered `None`, and nothing was written.
+    /// The closure returned `None`. Nothing was written.
     Declined,
-    /// Others were faster each time, until the timeout, and nothing was written.
+    /// Every try until the timeout conflicted with another writer. Nothing was written.
     TimedOut,
 }
 
 impl Updated {
-    /// What was written, if it was.
+    /// Returns the written value, if any.
     pub fn written(self) -> Option<VersionedValue> {
         match self {
             Updated::Written(written) => Some(written),
@@ -86,80 +97,91 @@ impl Updated {
 }
 
 impl Coordinator {
-    /// The versioned register of that name. It costs nothing; a name that cannot be used is reported when it is read or written.
+    /// Returns a handle to the register `name`. Performs no I/O; an invalid name is reported on
+    /// first use.
     pub fn register(&self, name: impl AsRef<str>) -> Register {
         Register { resource: Resource::new(self.clone(), Kind::Register, name.as_ref()) }
     }
 }
 
 impl Register {
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// The value and its version; `None` if nothing was ever written.
+    /// Reads the value and its version. Returns `None` if nothing was ever written.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`]; [`ErrorKind::Unavailable`] if the service did not answer within the request time-out;
-    /// [`ErrorKind::Corrupt`] if the value was written by something else than a register; [`ErrorKind::Closed`] if the coordinator is
-    /// shut down; [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], … if the service refuses for good.
+    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout.
+    /// - [`ErrorKind::Corrupt`] if the stored value is not in the register format.
+    /// - [`ErrorKind::Closed`] if the coordinator is shut down.
+    /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], … if the service refuses
+    ///   permanently.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn read(&self) -> Result<Option<VersionedValue>, Error> {
         Ok(self.resource.read_record("read").await?.versioned())
     }
 
-    /// Writes, whatever is there, and answers the new version.
+    /// Writes `value` unconditionally and returns the new version.
     ///
     /// # Errors
-    /// As [`Register::read`], but for [`ErrorKind::Corrupt`]: what is there is not looked at. With all of these nothing was written. And
-    /// [`ErrorKind::TooLarge`]; [`ErrorKind::Indeterminate`] if the service's answer was lost and the value is not found afterwards: it was overwritten,
-    /// or has not arrived, or still may. After [`ErrorKind::DriverGone`] nobody knows either.
+    /// - [`ErrorKind::TooLarge`], or an error of [`Register::read`]: nothing was written. An
+    ///   invalid old value causes no [`ErrorKind::Corrupt`], because it is not read.
+    /// - [`ErrorKind::Indeterminate`] if the reply was lost and the value is not found afterwards.
+    ///   The write was overwritten, was lost, or is still in flight.
+    /// - [`ErrorKind::DriverGone`] also leaves the outcome unknown.
     ///
     /// # Cancel safety
-    /// Once polled, the write may be applied, whether or not the future is polled again.
+    /// Once polled, the write may be applied even if the future is dropped.
     pub async fn write(&self, value: impl Into<Bytes>) -> Result<u64, Error> {
         self.put("write", value.into(), None).await
     }
 
-    /// As [`Register::write`], if `held` is still held.
+    /// Writes like [`Register::write`], but only if `held` is still held.
     ///
-    /// The service decides that in the same transaction: nothing is written when somebody else may hold the lock already, however long this
-    /// process was paused. That is the fence that a resource in the same service can have.
+    /// The service checks the hold in the same transaction. Nothing is written once another client
+    /// may hold the lock, however long this process was paused. This fences data stored in the
+    /// lock's own service.
     ///
     /// # Errors
-    /// As [`Register::write`]; [`ErrorKind::Lost`] if it is not held any more: nothing was written; [`ErrorKind::InvalidArgument`] if it
-    /// is held over another coordinator than this register's; [`ErrorKind::Unsupported`] if the service has no such writes
-    /// ([`Capabilities::conditional_writes`](crate::Capabilities::conditional_writes)).
+    /// Same as [`Register::write`], and:
+    ///
+    /// - [`ErrorKind::Lost`] if the hold has ended. Nothing was written.
+    /// - [`ErrorKind::InvalidArgument`] if `held` belongs to a different coordinator.
+    /// - [`ErrorKind::Unsupported`] if the service lacks
+    ///   [`Capabilities::conditional_writes`](crate::Capabilities::conditional_writes).
     ///
     /// # Cancel safety
-    /// As [`Register::write`].
+    /// Same as [`Register::write`].
     pub async fn write_held(&self, held: &Held, value: impl Into<Bytes>) -> Result<u64, Error> {
         self.put("write_held", value.into(), Some(held)).await
     }
 
-    /// Writes if the version is this one, and answers the new version; `None` if it is another. Version 0 means that nothing was ever
-    /// written.
+    /// Writes `value` if the register has `version`. Returns the new version, or `None` if the
+    /// version differs. Version 0 means an unwritten register.
     ///
     /// # Errors
-    /// As [`Register::write`]. [`ErrorKind::Indeterminate`] if the service's answer was lost and the header does not tell any more who wrote on this
-    /// version, because of what others have written since, or if the service does not answer at all.
+    /// Same as [`Register::write`]. [`ErrorKind::Indeterminate`] if the reply was lost, and either
+    /// later writes have removed the outcome from the header or the service stays unreachable.
     ///
     /// # Cancel safety
-    /// As [`Register::write`].
+    /// Same as [`Register::write`].
     pub async fn compare_and_set(&self, version: u64, value: impl Into<Bytes>) -> Result<Option<u64>, Error> {
         self.swap("compare_and_set", version, value.into(), None).await
     }
 
-    /// As [`Register::compare_and_set`], if `held` is still held.
+    /// Writes like [`Register::compare_and_set`], but only if `held` is still held.
     ///
     /// # Errors
-    /// As [`Register::compare_and_set`] and [`Register::write_held`]. If both conditions fail, it is [`ErrorKind::Lost`].
+    /// Same as [`Register::compare_and_set`] and [`Register::write_held`]. If both conditions fail,
+    /// the error is [`ErrorKind::Lost`].
     ///
     /// # Cancel safety
-    /// As [`Register::write`].
+    /// Same as [`Register::write`].
     pub async fn compare_and_set_held(
         &self,
         held: &Held,
@@ -169,17 +191,18 @@ impl Register {
         self.swap("compare_and_set_held", version, value.into(), Some(held)).await
     }
 
-    /// Replaces the value by what `compute` makes of it; `None` leaves it as it is.
+    /// Replaces the value with the result of `compute`. A result of `None` keeps the value.
     ///
-    /// It reads, computes, and writes if nobody has written meanwhile. If somebody has, it begins again after a short, jittered delay, so
-    /// **`compute` may run any number of times**, each time with the newest value, and only its last answer is written: it should do nothing but compute.
-    /// An update is applied once or not at all, also where answers of the service are lost.
+    /// Reads, computes, and writes if the version is unchanged. After a conflict, retries with a
+    /// short, jittered delay. So **`compute` may run any number of times** and should have no side
+    /// effects. Each run gets the latest value, and only the last result is written. An update is
+    /// applied at most once, even if replies are lost.
     ///
     /// # Errors
-    /// As [`Register::read`] and [`Register::compare_and_set`].
+    /// Same as [`Register::read`] and [`Register::compare_and_set`].
     ///
     /// # Cancel safety
-    /// As [`Register::write`].
+    /// Same as [`Register::write`].
     pub async fn update(
         &self,
         compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>,
@@ -187,15 +210,17 @@ impl Register {
         self.update_within("update", AcquireTimeout::Never, compute).await
     }
 
-    /// As [`Register::update`], but gives up when it has lost its races for `timeout`. With a zero timeout there is one try.
+    /// Updates like [`Register::update`], but stops retrying conflicts after `timeout`. A zero
+    /// timeout tries once.
     ///
-    /// A try that has begun is ended: the service's answers, each within the request time-outs, come on top of the timeout.
+    /// A started try always finishes, so its requests can exceed `timeout`, each by up to the
+    /// request timeout.
     ///
     /// # Errors
-    /// As [`Register::update`].
+    /// Same as [`Register::update`].
     ///
     /// # Cancel safety
-    /// As [`Register::write`].
+    /// Same as [`Register::write`].
     pub async fn update_for(
         &self,
         timeout: Duration,
@@ -204,29 +229,33 @@ impl Register {
         self.update_within("update_for", timeout.into(), compute).await
     }
 
-    /// Waits until the version is another one than `version` (0: until something is written), and answers what is there then.
+    /// Waits until the version differs from `version`, and returns the current value. With 0, waits
+    /// for the first write.
     ///
-    /// It outlasts disconnections, restarts of the service and the loss of the session.
+    /// The wait survives disconnections, service restarts and session loss.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`], [`ErrorKind::Corrupt`] as in [`Register::read`]; [`ErrorKind::Closed`] if the coordinator is shut down,
-    /// also while waiting; what the service refuses with for good. While the service cannot be reached it waits on.
+    /// - [`ErrorKind::InvalidName`] or [`ErrorKind::Corrupt`], as for [`Register::read`].
+    /// - [`ErrorKind::Closed`] if the coordinator is shut down, even during the wait.
+    /// - Any permanent refusal by the service.
+    ///
+    /// While the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn changed(&self, version: u64) -> Result<Option<VersionedValue>, Error> {
         self.wait_for_other_version("changed", Some(version)).await
     }
 
-    /// The value as it is now, and then each time that it has changed.
+    /// Returns a stream of the current value, then the value after each change.
     ///
-    /// It shows the newest value: what was overwritten before the stream was polled is left out.
+    /// Values overwritten before the stream is polled are skipped.
     ///
     /// # Errors
-    /// An item is an error of [`Register::changed`], and the last one then.
+    /// The stream yields any error of [`Register::changed`] and then ends.
     ///
     /// # Cancel safety
-    /// Dropping the stream, or the wait for its next item, changes nothing and loses nothing.
+    /// Dropping the stream, or the future of its next item, has no effect and loses no item.
     pub fn watch(&self) -> impl Stream<Item = Result<Option<VersionedValue>, Error>> + Send + 'static {
         let register = self.clone();
         futures_util::stream::unfold(Some((register, None)), |state| async {
@@ -240,7 +269,7 @@ impl Register {
         })
     }
 
-    /// Waits for a version that is not this one, if one is given.
+    /// Waits until the version differs from `version`. With `None`, returns the first read.
     async fn wait_for_other_version(
         &self,
         operation: &'static str,
@@ -261,7 +290,7 @@ impl Register {
         match self.resource.write_record(operation, Precondition::Any, &value, held).await? {
             WriteOutcome::Written { version } => Ok(version),
             WriteOutcome::VersionDiffers => {
-                let detail = "the service reports a condition that was not asked for";
+                let detail = "unexpected reply: a version conflict for a write without a version condition";
                 Err(self.resource.error(ErrorKind::Corrupt, operation, detail))
             }
         }

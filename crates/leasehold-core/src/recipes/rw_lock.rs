@@ -1,6 +1,6 @@
 //! The read/write lock.
 //!
-//! [`RwLockRule`] decides which entries hold. Its file has the argument for safety and for wake-ups.
+//! [`RwLockRule`] decides which entries hold. Its module explains safety and wake-ups.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -22,16 +22,18 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A fair distributed read/write lock: any number of readers, or one writer.
 ///
-/// Readers and writers, of this process or any other, stand in one queue in the order in which the service received
-/// their requests. A writer is granted when everybody who came before it is gone; a reader when every *writer* who came
-/// before it is. So a reader that comes while a writer waits is granted after that writer, even if other readers hold
-/// the lock at the time: neither side starves the other.
+/// Readers and writers of all processes share a queue, in the order in which the service received
+/// their requests. A writer waits for all earlier contenders. A reader waits for all earlier
+/// *writers*, including waiting writers, even while readers hold the lock. So neither readers nor
+/// writers starve.
 ///
-/// An `RwLock` is a name and a [`Coordinator`]; making one costs nothing and touches no service. It is not reentrant: a
-/// task that reads and then writes waits for itself, and so does one that reads twice if a writer came in between.
+/// An `RwLock` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
+/// reentrant. A task with a read lock deadlocks if it requests the write lock, or a second read
+/// lock behind a waiting writer.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let lock = coordinator.rw_lock("routes");
 /// let (one, other) = (lock.read().await?, lock.read().await?);
 /// assert!(lock.try_write().await?.is_none(), "there are readers");
@@ -44,49 +46,52 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// By the local deadline ([`Held::is_held`]) a writer's guard is never held at the same time as any other guard of the
-/// name, as far as the backend's capabilities say (see [`Capabilities`](crate::Capabilities)). Like every lock with a
-/// lease it cannot promise that of *code*: a process may be paused right after it looked. Only the tokens close that
-/// gap.
+/// A write guard is never held together with another guard of the name, according to the local
+/// deadlines ([`Held::is_held`]) and subject to the backend's
+/// [`Capabilities`](crate::Capabilities). No lease-based lock can guarantee this for *code*: a
+/// process may be paused right after checking its lock. Only fencing tokens close this gap.
 ///
 /// # Fencing with two marks
 ///
-/// Every guard has a [fencing token](Held::fencing_token). A writer's is greater than the token of everybody who held
-/// the lock before, a reader's is greater than that of every writer before. Readers that hold the lock side by side
-/// have different ones, though, in no order that matters: a resource that kept only the highest token it has seen would
-/// reject the reader with the lower one. So it keeps **two** marks, the highest token of a writer and the highest of a
-/// reader, and checks reads as well as writes:
+/// Every guard has a [fencing token](Held::fencing_token). A writer's token is higher than the
+/// tokens of all earlier holders. A reader's token is higher than the tokens of all earlier
+/// writers.
 ///
-/// * a reader's token `t` passes if it is at least the highest writer's mark;
-/// * a writer's token `t` passes if it is at least both marks.
+/// Concurrent readers have different tokens, so a resource storing only the highest token would
+/// reject valid readers. The resource must store **two** marks, the highest writer token and the
+/// highest reader token, and check both reads and writes:
 ///
-/// A guard that was downgraded keeps its token and comes as a reader from then on; its token passes, being the highest
-/// writer's mark itself.
+/// * Accept a reader's token unless lower than the writer mark.
+/// * Accept a writer's token unless lower than either mark.
+///
+/// A downgraded guard keeps its token and counts as a reader. Its token equals the writer mark, and
+/// so is accepted.
 ///
 /// # Losing the lock
 ///
-/// As with the [`Mutex`](crate::Mutex): the lock goes away under its holder when the service does not hear of the
-/// process for a TTL, or when an administrator removes the entry. A session that is lost while *waiting* is replaced,
-/// and the wait goes on at the queue's end.
+/// As with a [`Mutex`](crate::Mutex), a holder loses the lock if its session is not renewed for a
+/// TTL, or if an administrator removes its entry. If a *waiter* loses its session, it rejoins the
+/// end of the queue with a new session.
 #[derive(Clone)]
 pub struct RwLock {
     resource: Resource,
 }
 
 impl Coordinator {
-    /// The read/write lock of that name. It costs nothing; a name that cannot be used is reported when it is locked.
+    /// Returns a handle to the read/write lock `name`. Performs no I/O; an invalid name is reported
+    /// on first use.
     pub fn rw_lock(&self, name: impl AsRef<str>) -> RwLock {
         RwLock::from_resource(Resource::new(self.clone(), Kind::RwLock, name.as_ref()))
     }
 }
 
 impl ForeignPath {
-    /// The read/write lock of that path.
+    /// Returns the read/write lock at this path.
     ///
     /// # Errors
-    /// As [`ForeignPath::mutex`].
+    /// Same as [`ForeignPath::mutex`].
     pub fn rw_lock(&self) -> Result<RwLock, Error> {
         Ok(RwLock::from_resource(self.resource(Recipe::RwLock, None)?))
     }
@@ -97,28 +102,29 @@ impl RwLock {
         Self { resource }
     }
 
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// What became of the acquisitions through this handle and its clones, of readers and writers together, and how long they waited and held.
+    /// Returns the acquisition outcomes, wait times and hold times of this handle and its clones,
+    /// for readers and writers together.
     pub fn stats(&self) -> Stats {
         self.resource.stats()
     }
 
-    /// Locks for reading, runs `work` for as long as the lock is held, and releases.
+    /// Acquires a read lock, runs `work` while the lock is held, and releases.
     ///
-    /// `work` is given the [`Held`], which it may clone and hand to other tasks. If the lock is lost first, `work` is
-    /// dropped at the await it is at.
+    /// `work` receives the [`Held`] and may pass clones to other tasks. If the lock is lost first,
+    /// `work` is dropped at its current await point.
     ///
     /// # Errors
-    /// As [`RwLock::read`], and [`Lost`](ErrorKind::Lost) if the lock went away before `work` had ended or before it
-    /// was released. A release that the service does not confirm in time is no error here: the removal goes on in the
-    /// background.
+    /// Same as [`RwLock::read`], and [`Lost`](ErrorKind::Lost) if the lock was lost during `work`
+    /// or before the release. A release that is not confirmed in time is not an error, and
+    /// continues in the background.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, if it runs, and gives up the lock or the place in the queue, as in
+    /// Dropping the future drops `work`, and releases the lock or leaves the queue as in
     /// [`RwLock::read`].
     pub async fn with_read<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
@@ -128,10 +134,12 @@ impl RwLock {
         self.read().await?.inner.with(work).await
     }
 
-    /// Locks for writing, runs `work` for as long as the lock is held, and releases. See [`RwLock::with_read`].
+    /// Acquires the write lock, runs `work` while the lock is held, and releases. See
+    /// [`RwLock::with_read`].
     ///
     /// ```
-    /// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+    /// # use leasehold_core::{Coordinator, Error};
+    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// let sum = coordinator.rw_lock("routes").with_write(|held| async move {
     ///     println!("alone, under token {}", held.fencing_token());
     ///     1 + 1
@@ -141,10 +149,10 @@ impl RwLock {
     /// ```
     ///
     /// # Errors
-    /// As [`RwLock::with_read`].
+    /// Same as [`RwLock::with_read`].
     ///
     /// # Cancel safety
-    /// As [`RwLock::with_read`].
+    /// Same as [`RwLock::with_read`].
     pub async fn with_write<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -153,82 +161,87 @@ impl RwLock {
         self.write().await?.inner.with(work).await
     }
 
-    /// Locks for reading, waiting as long as it takes.
+    /// Acquires a read lock, waiting without a timeout.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`]; [`ErrorKind::Closed`] if the coordinator is shut down, also while waiting;
-    /// [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], [`ErrorKind::TooLarge`], … if the service
-    /// refuses for good. While the service cannot be reached it waits on.
+    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::Closed`] if the coordinator is shut down, even during the wait.
+    /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], [`ErrorKind::TooLarge`],
+    ///   … if the service refuses permanently.
+    ///
+    /// While the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future at any point gives up the place in the queue. An entry that exists by then, or that a
-    /// request on its way creates later, is removed in the background within about a round trip, at the latest with the
-    /// session. Nothing of the lock is held afterwards.
+    /// Dropping the future gives up the position in the queue, and nothing stays held. The entry is
+    /// withdrawn in the background within about a round trip, at the latest when the session ends.
+    /// This includes an entry created later by a request in flight.
     pub async fn read(&self) -> Result<RwLockReadGuard, Error> {
         let options = AcquireOptions::new("read", &RwLockRule, Mode::Shared, AcquireTimeout::Never);
         Ok(RwLockReadGuard { inner: self.resource.acquire_without_timeout(options).await? })
     }
 
-    /// Locks for reading if no writer holds the lock or waits for it; `Ok(None)` if one does.
+    /// Acquires a read lock if no writer holds or waits. Returns `Ok(None)` otherwise.
     ///
-    /// It never overtakes a waiter and waits for no contender. It takes as long as the service's answer, at most
-    /// the request time-out.
+    /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
+    /// timeout.
     ///
     /// # Errors
-    /// As [`RwLock::read`], and [`ErrorKind::Unavailable`] if the service did not answer within the request time-out.
+    /// Same as [`RwLock::read`], and [`ErrorKind::Unavailable`] if the service did not reply within
+    /// the request timeout.
     ///
     /// # Cancel safety
-    /// As [`RwLock::read`].
+    /// Same as [`RwLock::read`].
     pub async fn try_read(&self) -> Result<Option<RwLockReadGuard>, Error> {
         self.try_to_read("try_read", AcquireTimeout::Immediate).await
     }
 
-    /// Locks for reading, waiting at most `timeout` in all, for the service's answers as well as for writers;
-    /// `Ok(None)` if writers were ahead for that long. A zero timeout is [`RwLock::try_read`].
+    /// Acquires a read lock, waiting at most `timeout`, including the time for requests. Returns
+    /// `Ok(None)` if a writer is still ahead. A zero timeout acts like [`RwLock::try_read`].
     ///
     /// # Errors
-    /// As [`RwLock::read`], and [`ErrorKind::Unavailable`] if the service did not answer within `timeout`.
+    /// Same as [`RwLock::read`], and [`ErrorKind::Unavailable`] if the service did not reply within
+    /// `timeout`.
     ///
     /// # Cancel safety
-    /// As [`RwLock::read`].
+    /// Same as [`RwLock::read`].
     pub async fn try_read_for(&self, timeout: Duration) -> Result<Option<RwLockReadGuard>, Error> {
         self.try_to_read("try_read_for", timeout.into()).await
     }
 
-    /// Locks for writing, waiting as long as it takes.
+    /// Acquires the write lock, waiting without a timeout.
     ///
     /// # Errors
-    /// As [`RwLock::read`].
+    /// Same as [`RwLock::read`].
     ///
     /// # Cancel safety
-    /// As [`RwLock::read`]; readers that queued behind go on as if the writer had never come.
+    /// Same as [`RwLock::read`]. Later readers proceed as if the writer had never queued.
     pub async fn write(&self) -> Result<RwLockWriteGuard, Error> {
         let options = AcquireOptions::new("write", &RwLockRule, Mode::Exclusive, AcquireTimeout::Never);
         Ok(RwLockWriteGuard { inner: self.resource.acquire_without_timeout(options).await? })
     }
 
-    /// Locks for writing if nobody holds the lock or waits for it; `Ok(None)` if somebody does.
+    /// Acquires the write lock if there is no holder or waiter. Returns `Ok(None)` otherwise.
     ///
-    /// It never overtakes a waiter and waits for no contender. It takes as long as the service's answer, at most
-    /// the request time-out.
+    /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
+    /// timeout.
     ///
     /// # Errors
-    /// As [`RwLock::try_read`].
+    /// Same as [`RwLock::try_read`].
     ///
     /// # Cancel safety
-    /// As [`RwLock::read`].
+    /// Same as [`RwLock::read`].
     pub async fn try_write(&self) -> Result<Option<RwLockWriteGuard>, Error> {
         self.try_to_write("try_write", AcquireTimeout::Immediate).await
     }
 
-    /// Locks for writing, waiting at most `timeout` in all, for the service's answers as well as for other holders;
-    /// `Ok(None)` if others held the lock for that long. A zero timeout is [`RwLock::try_write`].
+    /// Acquires the write lock, waiting at most `timeout`, including the time for requests. Returns
+    /// `Ok(None)` if the lock stayed busy. A zero timeout acts like [`RwLock::try_write`].
     ///
     /// # Errors
-    /// As [`RwLock::try_read_for`].
+    /// Same as [`RwLock::try_read_for`].
     ///
     /// # Cancel safety
-    /// As [`RwLock::write`].
+    /// Same as [`RwLock::write`].
     pub async fn try_write_for(&self, timeout: Duration) -> Result<Option<RwLockWriteGuard>, Error> {
         self.try_to_write("try_write_for", timeout.into()).await
     }
@@ -258,13 +271,13 @@ impl fmt::Debug for RwLock {
     }
 }
 
-/// A [`RwLock`] held for reading, beside any number of other readers. Owned: it can be kept anywhere and moved to other
-/// tasks.
+/// An [`RwLock`] held for reading, shared with any number of readers. The guard is owned and can
+/// move between tasks.
 ///
-/// Dropping it gives the lock up in the background, without waiting and without a word whether it went well; dropping
-/// needs no runtime. [`RwLockReadGuard::release`] waits and reports. The backstop of both is the TTL. What a holder
-/// knows of its hold are the methods of [`Held`]; how a resource checks its token, see [`RwLock`].
-#[must_use = "a guard that is dropped at once gives the lock up at once"]
+/// Dropping the guard releases the lock in the background, ignores errors and needs no runtime.
+/// [`RwLockReadGuard::release`] waits and reports errors. The TTL is the fallback for both. The
+/// guard dereferences to [`Held`]. See [`RwLock`] for how to check its token.
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct RwLockReadGuard {
     inner: HeldGuard,
 }
@@ -272,12 +285,12 @@ pub struct RwLockReadGuard {
 guard_methods!(RwLockReadGuard);
 
 impl RwLockReadGuard {
-    /// Is always refused; the lock stays held for reading as it was, and the service is not asked.
+    /// Always fails. Keeps the read lock and sends no request.
     ///
-    /// Each of two readers that became writers without letting go would wait until the other had let go: for ever.
-    /// Release the guard, take [`RwLock::write`], and then *read again* what the decision to write rested on: another
-    /// writer may have come in between. Where that must not happen, take [`RwLock::write`] from the start, and
-    /// [`RwLockWriteGuard::downgrade`] when nothing is left to be written.
+    /// Two readers upgrading at the same time would deadlock. Instead, release the guard, call
+    /// [`RwLock::write`], and *read the data again*, because another writer may have changed it. If
+    /// no writer may come in between, start with [`RwLock::write`] and call
+    /// [`RwLockWriteGuard::downgrade`] after the last write.
     ///
     /// # Errors
     /// [`ErrorKind::Unsupported`], always.
@@ -288,12 +301,12 @@ impl RwLockReadGuard {
     }
 }
 
-/// A [`RwLock`] held for writing, by nobody else in any way. Owned: it can be kept anywhere and moved to other tasks.
+/// An [`RwLock`] held exclusively, for writing. The guard is owned and can move between tasks.
 ///
-/// Dropping it gives the lock up in the background, without waiting and without a word whether it went well; dropping
-/// needs no runtime. [`RwLockWriteGuard::release`] waits and reports. The backstop of both is the TTL. What a holder
-/// knows of its hold are the methods of [`Held`]; how a resource checks its token, see [`RwLock`].
-#[must_use = "a guard that is dropped at once gives the lock up at once"]
+/// Dropping the guard releases the lock in the background, ignores errors and needs no runtime.
+/// [`RwLockWriteGuard::release`] waits and reports errors. The TTL is the fallback for both. The
+/// guard dereferences to [`Held`]. See [`RwLock`] for how to check its token.
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct RwLockWriteGuard {
     inner: HeldGuard,
 }
@@ -301,20 +314,23 @@ pub struct RwLockWriteGuard {
 guard_methods!(RwLockWriteGuard);
 
 impl RwLockWriteGuard {
-    /// Turns the hold into one for reading: readers that wait come in, and no writer has come in between.
+    /// Converts the write lock into a read lock, without admitting a writer in between.
     ///
-    /// The hold stays the same, with its [`Held`] and its token; it counts as a reader's from when this returns.
-    /// Readers behind a writer that waits go on waiting for that writer.
+    /// The [`Held`] and the token stay the same, and count as a reader's once this call returns.
+    /// Waiting readers are granted, unless they are behind a waiting writer.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`] if the lock was lost before the service had confirmed the change, which may have been made all the same;
-    /// [`ErrorKind::Unsupported`] at a path in [another client's layout](crate::Coordinator::at); [`ErrorKind::PermissionDenied`], … if the service
-    /// refuses it for good. In any case the lock is given up. While the service cannot be reached it waits on, until
-    /// the lock is lost.
+    /// - [`ErrorKind::Lost`] if the lock was lost before the service confirmed the change. The
+    ///   change may still have been applied.
+    /// - [`ErrorKind::Unsupported`] at a path in [another client's layout](crate::Coordinator::at).
+    /// - [`ErrorKind::PermissionDenied`], … if the service refuses permanently.
+    ///
+    /// Any error releases the lock. While the service is unreachable, the call waits until the lock
+    /// is lost.
     ///
     /// # Cancel safety
-    /// Dropping the future gives the lock up: in the background within about a round trip, at the latest with the
-    /// session.
+    /// Dropping the future releases the lock in the background within about a round trip, at the
+    /// latest when the session ends.
     pub async fn downgrade(self) -> Result<RwLockReadGuard, Error> {
         let change = EntryPatch { mode: Some(Mode::Shared), ..EntryPatch::default() };
         self.inner.change("downgrade", change).await?;

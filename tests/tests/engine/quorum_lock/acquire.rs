@@ -25,8 +25,8 @@ async fn bad_sets_are_refused() {
         (QuorumLock::new([("a", a.clone()), ("b", b.clone())], "x"), "at least 3"),
         (QuorumLock::new(Vec::<(&str, Coordinator)>::new(), "x"), "0 members"),
         (set(["a", "b", "a"], [a, b, c]), "two members have the label \"a\""),
-        (set(["a", "b", "c"], [a, b, a]), "members \"a\" and \"c\" are one service"),
-        (set(["a", "b", "c"], [a, b, &sibling]), "members \"a\" and \"c\" are one service"),
+        (set(["a", "b", "c"], [a, b, a]), "members \"a\" and \"c\" use the same service"),
+        (set(["a", "b", "c"], [a, b, &sibling]), "members \"a\" and \"c\" use the same service"),
     ];
     for (set, says) in bad {
         let error = set.unwrap_err();

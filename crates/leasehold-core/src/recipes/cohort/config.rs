@@ -1,14 +1,15 @@
-//! How long a lock may stay with one process.
+//! Limits on how long a process keeps a lock.
 
 use std::time::Duration;
 
 use crate::engine::hold_task::HoldLimits;
 
-/// How a lock is shared by the tasks of one process; for [`Mutex::cohort`](crate::Mutex::cohort).
+/// Settings for sharing a lock among the tasks of a process. See
+/// [`Mutex::cohort`](crate::Mutex::cohort).
 ///
-/// What is not set is as [`Cohort::new`] has it: 100 turns within 100 ms, and no lingering.
+/// The defaults of [`Cohort::new`] are 100 turns within 100 ms, and no lingering.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[must_use = "it is for `Mutex::cohort`"]
+#[must_use = "pass the settings to `Mutex::cohort`"]
 pub struct Cohort {
     pub(super) max_turns: u32,
     pub(super) max_time: Duration,
@@ -16,50 +17,58 @@ pub struct Cohort {
 }
 
 impl Cohort {
-    /// With the limits that are said above.
+    /// Returns the default settings.
     pub const fn new() -> Self {
         Self { max_turns: 100, max_time: Duration::from_millis(100), linger: Duration::ZERO }
     }
 
-    /// How many tasks at most have the lock, one after the other, before the process gives it up and asks for it anew, behind the others
-    /// who wait for it by then. With one turn nothing is passed on. Zero is an [`InvalidArgument`](crate::ErrorKind::InvalidArgument) of
-    /// every acquisition.
+    /// Sets the maximum number of consecutive turns. The process then releases the lock and rejoins
+    /// the end of the queue.
+    ///
+    /// With 1, the lock is never passed between tasks. With zero, every acquisition fails with
+    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
     pub const fn max_turns(mut self, turns: u32) -> Self {
         self.max_turns = turns;
         self
     }
 
-    /// How long others are kept waiting: after this time no other turn begins. The one that has begun by then is not cut, so others
-    /// wait for this time and one turn. Zero is an [`InvalidArgument`](crate::ErrorKind::InvalidArgument) of every acquisition.
+    /// Sets the time after which no new turn begins.
+    ///
+    /// A running turn is not interrupted, so outside contenders wait for this time plus one turn.
+    /// With zero, every acquisition fails with
+    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
     pub const fn max_time(mut self, time: Duration) -> Self {
         self.max_time = time;
         self
     }
 
-    /// How long the lock stays with the process when nobody there has it or wants it. It is given up at once when somebody else comes for it,
-    /// or [asks the holder to release](crate::Mutex::ask_to_release).
+    /// Sets how long the process keeps the lock while no task holds or wants it.
     ///
-    /// Meanwhile the queue is watched. Where the lock lingers for longer than half of what is left of [`max_time`](Cohort::max_time), the service is
-    /// asked once whether somebody else is there, by a write; where it does not answer before that time has passed, the lock is given up.
+    /// The process watches the queue meanwhile. It releases the lock as soon as an outside
+    /// contender enqueues or [asks for a release](crate::Mutex::ask_to_release).
+    ///
+    /// After lingering for half of the remaining [`max_time`](Cohort::max_time), the process checks
+    /// the service for contenders once, which costs a write. Without a reply before `max_time`
+    /// ends, the lock is released.
     pub const fn linger(mut self, time: Duration) -> Self {
         self.linger = time;
         self
     }
 
-    /// Why nothing can be locked like this.
+    /// Returns the reason why the settings are invalid, if any.
     pub(super) fn invalid_reason(&self, limits: HoldLimits) -> Option<&'static str> {
         if self.max_turns == 0 {
-            return Some("a cohort without a turn");
+            return Some("a cohort's max_turns must be at least 1");
         }
         if self.max_time.is_zero() {
-            return Some("a cohort without time");
+            return Some("a cohort's max_time must not be zero");
         }
         if !limits.min.is_zero() {
-            return Some("a minimum hold, which the next task of the cohort would not wait for");
+            return Some("a cohort does not support a minimum hold: the next task would not wait for it");
         }
         match limits.max {
             Some(max) if max <= self.max_time => Some(
-                "a maximum hold that is not longer than the cohort's time: a turn could begin when it ends",
+                "the maximum hold must exceed the cohort's max_time, or a turn could begin as the hold ends",
             ),
             _ => None,
         }

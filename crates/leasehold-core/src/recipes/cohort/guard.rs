@@ -1,4 +1,4 @@
-//! One turn of a cohort's entry, as its guard has it.
+//! The guard of a turn on a cohort's entry.
 
 use std::fmt;
 use std::future::Future;
@@ -10,12 +10,12 @@ use crate::contract::session_deadline::LossReason;
 use crate::engine::held::Held;
 use crate::error::{Error, ReleaseError};
 
-/// A held [`CohortMutex`](crate::CohortMutex). Owned: it can be kept anywhere and moved to other tasks.
+/// A held [`CohortMutex`](crate::CohortMutex). The guard is owned and can move between tasks.
 ///
-/// Dropping it passes the lock on, to the next task of the cohort or back to the service, without waiting and without a word
-/// whether it went well; dropping needs no runtime. [`CohortMutexGuard::release`] does the same, and where the process gives the lock up
-/// with it, waits for the service to confirm that. What a holder knows of its hold are the methods of [`Held`].
-#[must_use = "a guard that is dropped at once gives the lock up at once"]
+/// Dropping the guard passes the lock to the cohort's next task or back to the service. The drop
+/// does not wait, ignores errors and needs no runtime. [`CohortMutexGuard::release`] also waits for
+/// confirmation if the lock goes back to the service. The guard dereferences to [`Held`].
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct CohortMutexGuard {
     pub(super) inner: Turn,
 }
@@ -38,7 +38,7 @@ impl Turn {
         &self.held
     }
 
-    /// Nobody has ever had it: its hold, which somebody else is to end.
+    /// Returns the hold of an undelivered turn. The caller must end the turn.
     pub(super) fn into_unused_hold(mut self) -> Held {
         self.shared = None;
         self.held.clone()
@@ -54,7 +54,7 @@ impl Turn {
         }
     }
 
-    /// Runs `work` for as long as the turn lasts, and releases. A release that nobody confirms in time is no error.
+    /// Runs `work` while the turn lasts, then releases. An unconfirmed release is not an error.
     pub(super) async fn with<F, W>(self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -67,7 +67,7 @@ impl Turn {
         }
     }
 
-    /// Ends the hold: before anybody else gets it. A loss that nobody has noticed yet stays one.
+    /// Ends the hold, which must happen before the next turn. An unnoticed loss stays a loss.
     fn end(&self) -> LossReason {
         let state = self.held.state();
         state.end_reason().unwrap_or_else(|| state.end(LossReason::Released))

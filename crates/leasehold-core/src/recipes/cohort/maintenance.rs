@@ -1,10 +1,12 @@
-//! The task that sees to the entry of a cohort.
+//! The task that acquires and releases a cohort's entry.
 //!
 //! # Implementation
 //!
-//! See [`crate::recipes::cohort`]. It runs on the driver from the first who waits for an entry until there is neither an entry nor anybody who
-//! waits. It is woken by the end of the entry's hold, whoever has ended it, and by the bell; then it looks at the state, and concludes
-//! nothing from the waking itself.
+//! See [`crate::recipes::cohort`].
+//!
+//! 1. The task runs on the driver, from the first waiter until no entry and no waiter is left.
+//! 2. The end of the entry's hold wakes the task, and so does `wake_maintenance`.
+//! 3. A wake-up carries no information: the task always reads the state again.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// Starts the maintenance task.
 pub(super) fn start(shared: &Arc<CohortShared>) {
     let maintenance = CohortMaintenance { shared: Arc::downgrade(shared), has_ended: false };
-    // On a runtime that is gone it is dropped at once, which tells those who wait.
+    // If the runtime has shut down, the task is dropped immediately, which notifies the waiters.
     shared.mutex.resource().coordinator().engine().driver.spawn(maintenance.run());
 }
 
@@ -32,7 +34,7 @@ struct CohortMaintenance {
 
 impl CohortMaintenance {
     async fn run(mut self) {
-        // Whether those who wait were told of the shutdown.
+        // `true` once the waiters were notified of the shutdown.
         let mut shutdown_handled = false;
         while let Some(shared) = self.shared.upgrade() {
             let task = shared.state.lock().next_maintenance_action();
@@ -40,16 +42,17 @@ impl CohortMaintenance {
                 MaintenanceAction::Acquire { only_if_free } => acquire(&shared, only_if_free).await,
                 MaintenanceAction::Release(entry, turn) => {
                     if let Some(turn) = turn {
-                        // It takes over the reason, and is counted.
+                        // Makes the turn adopt the entry's loss reason and record its statistics.
                         turn.is_held();
                     }
-                    // Awaited, so that who tries to lock next does not meet it. A release that nobody confirms goes on.
+                    // Wait, so the next try does not find this entry. An unconfirmed release
+                    // continues in the background.
                     let _ = entry.release().await;
                 }
                 MaintenanceAction::Hold { entry, rest } => {
                     let engine = shared.mutex.resource().coordinator().engine().clone();
                     let wake_maintenance = shared.wake_maintenance.clone();
-                    // From here on the members may go, and the entry with them.
+                    // Dropping the last handle and guard must release the entry during the wait.
                     drop(shared);
                     tokio::select! {
                         biased;
@@ -75,7 +78,7 @@ impl CohortMaintenance {
         self.has_ended = true;
     }
 
-    /// The coordinator drains: nobody gets a turn any more.
+    /// Fails all waiters, because the coordinator is draining.
     fn shut_down(&self) {
         let Some(shared) = self.shared.upgrade() else { return };
         let waiters = shared.state.lock().take_waiters(false);
@@ -102,7 +105,7 @@ impl Drop for CohortMaintenance {
     }
 }
 
-/// Acquires an entry for those who wait, as long as somebody does.
+/// Acquires an entry. Stops early if no waiter wants the entry any more.
 async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
     let (operation, timeout) =
         if only_if_free { ("try_lock", AcquireTimeout::Immediate) } else { ("lock", AcquireTimeout::Never) };
@@ -116,7 +119,7 @@ async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
             acquired = &mut acquired => break acquired,
             () = shared.wake_maintenance.notified() => {
                 if !shared.state.lock().is_wanted(only_if_free) {
-                    // Dropped, it leaves nothing. Who came since is asked for anew.
+                    // The dropped acquisition cleans up. Later waiters get a new acquisition.
                     return;
                 }
             }
@@ -125,12 +128,12 @@ async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
     let (dismissed, answer) = match acquired {
         Ok(Some(entry)) => {
             if let Some(entry) = shared.on_granted(entry, only_if_free) {
-                // Awaited for those who came since.
+                // Wait, so later waiters do not find this entry.
                 let _ = entry.release().await;
             }
             return;
         }
-        // Only who does not wait is told that others are there.
+        // Only `try_lock` callers give up on a busy lock.
         Ok(None) => (shared.state.lock().take_waiters(true), Ok(())),
         Err(error) => (shared.state.lock().take_waiters(only_if_free), Err(error)),
     };

@@ -1,43 +1,49 @@
-//! A mutex for the many tasks of one process.
+//! A mutex shared by the tasks of a process.
 //!
 //! # Implementation
 //!
-//! One entry at the service stands for all tasks that lock through the clones of one handle: a *cohort*, as in lock cohorting (Dice, Marathe
-//! and Shavit, 2012). The time from the grant of an entry to its end is a *tenure*; within it the tasks have *turns*, one after the other.
+//! A *cohort* is all tasks that lock through clones of the same handle, as in lock cohorting (Dice,
+//! Marathe and Shavit, 2012). A single entry represents the cohort at the service. A *tenure* lasts
+//! from the entry's grant to its end. Within a tenure, the tasks take *turns*.
 //!
-//! **Who owns what.** [`shared::CohortShared`] is shared by the handles, the guards and, weakly, the maintenance task. Its state ([`state`]) owns the entry,
-//! as the guard that an ordinary acquisition gives, and the channels of those who wait. So the entry is given up by whoever takes it out of the
-//! state and drops it, and at the latest when the last handle and the last guard are gone. A guard owns its turn. The *maintenance task* ([`maintenance`]) is
-//! a task on the driver, one a cohort, that acquires entries and looks after them; there is one as long as there is an entry or somebody waits.
-//!
-//! **Who wakes whom.** A turn that ends hands the entry to the first who waits, and wakes that one. Only when the entry is lost, given up, or
-//! has nobody who wants it, is the maintenance task woken: by the end of the entry's hold, which needs no other signal, or by its bell. Somebody who
-//! locks an entry that nobody has at the moment takes it by himself. While the maintenance task watches the queue, turns come and go without it; it
-//! finds out when its time is up.
-//!
-//! **Exclusion.** Against others: by the entry, as for any mutex. Within the cohort: a turn begins only under the lock of the state, when there is
-//! none, and [`Held`] of the one before has ended by then. Its token is the entry's with the number of the turn as sub-order, so tokens rise within a
-//! tenure by their number and from one to the next by the service's order. There are at most `max_turns` numbers, so they do not wrap.
-//!
-//! **A hold that is over.** Each turn ends with the hold of the entry, by itself ([`crate::engine::held`]): a session that is lost, an entry that was
-//! removed, a maximum hold, a shutdown. Nobody is granted a turn then: it is asked for before each one, with the local deadline. What is lost
-//! on the way to a waiter he gives back, and waits on in his place. The maintenance task clears such a tenure, whatever becomes of its last guard, and
-//! acquires a new entry for those who wait.
-//!
-//! **Guarded writes** are decided by the service, which knows the entry and not the turn. The entry is not passed on if there is one of which it
-//! is not known what came of it; it is given up then. To wait for it would need a limit, since the application may never poll it again.
-//! Given up is safe at once: a write that arrives later finds no entry.
-//!
-//! **Others** wait for at most `max_turns` turns, or those that begin within `max_time`, counted from an instant at which it is known that nobody
-//! else was there ([`tenure`]). Then the entry is given up, whoever is there: what a process has been told of a queue is always a little old, so
-//! "nobody else waits" would be a guess, on which the bound must not depend. While nobody has a turn, the queue is watched ([`queue_watch`]), and the
-//! entry given up as soon as somebody else is there; a rest that lasts is used to ask the service, after which the count begins anew. Whoever asks the
-//! holder to release by name ends the tenure with the turn.
-//!
-//! **At each await.** A task that waits owns its place and the receiving end of a channel. Dropped, it takes its place away, and nothing else; a turn
-//! that was on its way comes back, or is dropped with the channel, and either passes the entry on. The last one to leave rings for the maintenance task, which drops an
-//! acquisition that nobody waits for; that cleans up after itself. A release is done at its first poll; what it awaits is the service's word. The
-//! maintenance task is dropped only with its runtime: then those who wait are told so, and the holder by the entry.
+//! 1. **Ownership.** Handles, guards and (weakly) the maintenance task share
+//!    [`shared::CohortShared`]. Its [`state`] owns the entry's guard and the waiters' channels. The
+//!    entry is released when taken out of the state and dropped, at the latest with the last handle
+//!    and guard. A cohort guard owns its turn. Each cohort has a [`maintenance`] task on the driver
+//!    while an entry or a waiter exists. This task acquires and watches the entries.
+//! 2. **Wake-ups.** An ending turn passes the entry to the first waiter and wakes it. A caller
+//!    takes an idle entry directly. The maintenance task wakes only when the entry is lost,
+//!    released or idle: through the end of the entry's hold, or through `wake_maintenance`. While
+//!    watching the queue, the task notices new turns only at its next deadline.
+//! 3. **Exclusion.** The entry excludes outside contenders, as in any mutex. Within the cohort, a
+//!    turn begins only under the state's lock, after the previous turn and its [`Held`] have ended.
+//! 4. **Tokens.** A turn's token is the entry's token with the turn number as sub-order. Tokens
+//!    rise by turn number within a tenure, and by the service's order between tenures. A tenure
+//!    ends before the turn number could wrap.
+//! 5. **Loss.** A turn ends automatically with the entry's hold ([`crate::engine::held`]): on
+//!    session loss, entry removal, maximum hold or shutdown. The hold and its local deadline are
+//!    checked before each turn. A waiter that receives a lost turn drops the turn and keeps its
+//!    position. The maintenance task clears a lost tenure without waiting for its last guard, and
+//!    acquires a new entry for the waiters.
+//! 6. **Guarded writes.** The service checks the entry, not the turn. So if a write's outcome is
+//!    unknown, the entry is released instead of passed on. This is safe immediately, because a late
+//!    write finds no entry. Waiting for the write would need a timeout, since the application may
+//!    never poll it again.
+//! 7. **Fairness.** Outside contenders wait for at most `max_turns` turns, all begun within
+//!    `max_time`. Both limits count from the grant or from a confirmed absence of contenders
+//!    ([`tenure`]). At a limit, the entry is released even if no contender is visible, because the
+//!    local view of the queue always lags. A release request ends the tenure after the current
+//!    turn.
+//! 8. **Lingering.** While the entry is idle, the queue is watched ([`queue_watch`]), and any
+//!    contender causes a release. During a long idle period, the task checks the service for
+//!    contenders. If there are none, both limits restart.
+//! 9. **Cancellation.** A waiter owns its position and a channel receiver. Dropping the waiter
+//!    removes only its own position. A turn in transit returns to the sender or is dropped with the
+//!    channel; both pass the entry on. The last waiter to leave wakes the maintenance task, which
+//!    drops the acquisition. The acquisition then withdraws its entry. A release takes effect at
+//!    its first poll, and only awaits the confirmation.
+//! 10. **Runtime shutdown.** The maintenance task is dropped only with its runtime. The drop
+//!     notifies the waiters, and the entry notifies the holder.
 
 mod config;
 mod guard;
@@ -63,11 +69,12 @@ use crate::util::acquire_timeout::AcquireTimeout;
 pub use self::config::Cohort;
 pub use self::guard::CohortMutexGuard;
 
-/// A [`Mutex`] that the tasks of one process pass on among themselves, without a request to the service.
+/// A [`Mutex`] that the tasks of a process pass among themselves without requests to the service.
 ///
-/// The tasks that lock through the clones of one handle are its cohort. They get the lock in the order in which they ask for it, in turns on
-/// one entry at the service. After so many turns, or so much time, the entry is given up and the process asks anew, behind the others who wait by
-/// then ([`Cohort`]). A lock that was unlocked can [linger](Cohort::linger): the next task of the cohort takes it again without a request.
+/// All tasks locking through clones of the same handle form a *cohort*. They take turns, in FIFO
+/// order, on a single entry at the service. At the turn or time limit ([`Cohort`]), the process
+/// releases the entry and rejoins the end of the queue. An unlocked entry can
+/// [linger](Cohort::linger), so the cohort's next task needs no request.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -75,8 +82,11 @@ pub use self::guard::CohortMutexGuard;
 /// use leasehold::{Cohort, Coordinator, Error};
 ///
 /// async fn example(coordinator: Coordinator) -> Result<(), Error> {
-///     let cohort = Cohort::new().max_time(Duration::from_secs(1)).linger(Duration::from_millis(200));
-///     let stock = coordinator.mutex("stock").cohort(cohort); // one for the process; its tasks get clones
+///     let cohort = Cohort::new()
+///         .max_time(Duration::from_secs(1))
+///         .linger(Duration::from_millis(200));
+///     // Create the handle once per process, and give each task a clone.
+///     let stock = coordinator.mutex("stock").cohort(cohort);
 ///     for order in 0..100 {
 ///         let stock = stock.clone();
 ///         tokio::spawn(async move {
@@ -89,32 +99,36 @@ pub use self::guard::CohortMutexGuard;
 /// }
 /// ```
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// What a [`Mutex`] promises, to the tasks of the cohort as to everybody else: one holder at a time, a [`Held`] for each that ends with its
-/// guard, and a fencing token that is higher than all before it. The tokens of one tenure differ in their
-/// [sub-order](crate::FencingToken::sub_order), so [`as_i64`](crate::FencingToken::as_i64) does not answer for them: the resource needs a column
-/// for the whole token.
+/// The guarantees of a [`Mutex`] apply inside and outside the cohort. There is a single holder at a
+/// time, each [`Held`] ends with its guard, and fencing tokens always rise. Tokens of the same
+/// entry differ only in their [sub-order](crate::FencingToken::sub_order), which
+/// [`as_i64`](crate::FencingToken::as_i64) cannot represent. The resource must store the whole
+/// token.
 ///
-/// The order is first come, first served within the cohort, and among the entries of the service; not among the tasks of all processes. Others wait
-/// longer than behind a [`Mutex`]: for as long as [`Cohort`] says. A [`try_lock`](Mutex::try_lock) elsewhere finds a lingering lock taken, and does not
-/// end the lingering, since it does not wait.
+/// The order is FIFO within the cohort and among the service's entries, but not among the tasks of
+/// all processes. Outside contenders wait longer than behind a [`Mutex`], up to the limits in
+/// [`Cohort`]. An outside [`try_lock`](Mutex::try_lock) finds a lingering lock busy. It does not
+/// wait, and so does not end the lingering.
 ///
-/// It is worth its while where many tasks of one process want a lock that is held for less than a request takes: a turn costs about a microsecond.
+/// Use a cohort if many tasks of a process each hold the lock for less than a round trip. A turn
+/// costs about a microsecond.
 ///
 /// # Losing the lock
 ///
-/// Whoever has it is told, as with a [`Mutex`]. Those who wait go on to do so, for a new entry, on their places.
+/// The holder is notified, as with a [`Mutex`]. Waiters keep their positions and wait for a new
+/// entry.
 #[derive(Clone)]
 pub struct CohortMutex {
     shared: Arc<CohortShared>,
 }
 
 impl Mutex {
-    /// The same mutex for the many tasks of one process: they pass it on among themselves, and it can stay with the process when they
-    /// have unlocked it, without a request to the service. See [`CohortMutex`].
+    /// Returns a [`CohortMutex`], which passes this lock among the tasks of a process without
+    /// requests to the service.
     ///
-    /// Each call makes a cohort of its own; its members are the clones of what is returned.
+    /// Each call creates a separate cohort. Clone the result to share the cohort.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -122,7 +136,7 @@ impl Mutex {
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// let hot = coordinator.mutex("hot").cohort(Cohort::new().linger(Duration::from_secs(1)));
     /// hot.lock().await?.release().await?;
-    /// hot.lock().await?; // no request, unless somebody else came for it
+    /// hot.lock().await?; // no request, unless another contender has enqueued
     /// # Ok(()) }
     /// ```
     pub fn cohort(&self, cohort: Cohort) -> CohortMutex {
@@ -135,34 +149,37 @@ impl CohortMutex {
         Self { shared: Arc::new(CohortShared::new(mutex, cohort)) }
     }
 
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.shared.mutex.name()
     }
 
-    /// The mutex that the cohort's entries are of: to see who [holds and waits](Mutex::contenders), to ask for the lock, and to count
-    /// the entries, by its [`stats`](Mutex::stats). To lock it is to be somebody else.
+    /// Returns the underlying mutex.
     ///
-    /// A [maximum hold](Mutex::max_hold) of it is that of an entry, with all turns, and must be longer than
-    /// [`max_time`](Cohort::max_time). A minimum hold is refused.
+    /// Use it to list [contenders](Mutex::contenders), ask for a release, or count entries with
+    /// [`stats`](Mutex::stats). A task that locks this mutex directly is outside the cohort.
+    ///
+    /// Its [maximum hold](Mutex::max_hold) covers all turns of an entry together, and must exceed
+    /// [`max_time`](Cohort::max_time). A minimum hold is rejected.
     pub fn mutex(&self) -> &Mutex {
         &self.shared.mutex
     }
 
-    /// What became of the calls to this handle and its clones, and how long the turns were waited for and held. Spans, events and metrics
-    /// tell of the entries alone.
+    /// Returns the outcomes, wait times and hold times of the turns of this handle and its clones.
+    /// Spans, events and metrics report only entries.
     pub fn stats(&self) -> Stats {
         self.shared.stats.snapshot()
     }
 
-    /// Locks, runs `work` for as long as the lock is held, and releases; as [`Mutex::with`].
+    /// Acquires the lock, runs `work` while the lock is held, and releases. See [`Mutex::with`].
     ///
     /// # Errors
-    /// As [`CohortMutex::lock`], and [`Lost`](ErrorKind::Lost) if the lock went away before `work` had ended or before it was
-    /// released.
+    /// Same as [`CohortMutex::lock`], and [`Lost`](ErrorKind::Lost) if the lock was lost during
+    /// `work` or before the release.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, if it runs, and gives up the lock or the place, as in [`CohortMutex::lock`].
+    /// Dropping the future drops `work`, and releases the lock or stops waiting as in
+    /// [`CohortMutex::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -171,19 +188,19 @@ impl CohortMutex {
         self.lock().await?.inner.with(work).await
     }
 
-    /// Locks, waiting as long as it takes.
+    /// Acquires the lock, waiting without a timeout.
     ///
     /// # Errors
-    /// As [`Mutex::lock`]. [`InvalidArgument`](ErrorKind::InvalidArgument) also for a [`Cohort`] that cannot work, by itself or with the limits
-    /// of the mutex.
+    /// Same as [`Mutex::lock`], and [`InvalidArgument`](ErrorKind::InvalidArgument) if the
+    /// [`Cohort`] is invalid or conflicts with the mutex's hold limits.
     ///
     /// # Cancel safety
-    /// Dropping the future at any point gives up its own place and no one else's. The last who waits takes the entry of the cohort with him,
-    /// as in [`Mutex::lock`].
+    /// Dropping the future gives up only the caller's position. Dropping the last waiter also
+    /// withdraws the cohort's waiting entry, as in [`Mutex::lock`].
     pub async fn lock(&self) -> Result<CohortMutexGuard, Error> {
         match self.acquire("lock", AcquireTimeout::Never).await? {
             Some(guard) => Ok(guard),
-            // Only a try or a time-out ends without a guard.
+            // Only a try or a timeout ends without a guard.
             None => Err(self.shared.mutex.resource().error(
                 ErrorKind::Closed,
                 "lock",
@@ -192,26 +209,28 @@ impl CohortMutex {
         }
     }
 
-    /// Locks if nobody holds or waits, in the cohort or elsewhere; `Ok(None)` if somebody does.
+    /// Acquires the lock if there is no holder or waiter, inside or outside the cohort. Returns
+    /// `Ok(None)` otherwise.
     ///
     /// # Errors
-    /// As [`CohortMutex::lock`], and [`Unavailable`](ErrorKind::Unavailable) if the service had to be asked and did not answer within the
-    /// request time-out.
+    /// Same as [`CohortMutex::lock`], and [`Unavailable`](ErrorKind::Unavailable) if a request was
+    /// needed and got no reply within the request timeout.
     ///
     /// # Cancel safety
-    /// As [`CohortMutex::lock`].
+    /// Same as [`CohortMutex::lock`].
     pub async fn try_lock(&self) -> Result<Option<CohortMutexGuard>, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks, waiting at most `timeout` in all; `Ok(None)` if others had the lock for that long. A zero timeout is
-    /// [`CohortMutex::try_lock`].
+    /// Acquires the lock, waiting at most `timeout` in total. Returns `Ok(None)` if the lock stayed
+    /// busy. A zero timeout acts like [`CohortMutex::try_lock`].
     ///
     /// # Errors
-    /// As [`CohortMutex::lock`], and [`Unavailable`](ErrorKind::Unavailable) if the service had to be asked and did not answer within `timeout`.
+    /// Same as [`CohortMutex::lock`], and [`Unavailable`](ErrorKind::Unavailable) if a request was
+    /// needed and got no reply within `timeout`.
     ///
     /// # Cancel safety
-    /// As [`CohortMutex::lock`].
+    /// Same as [`CohortMutex::lock`].
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<CohortMutexGuard>, Error> {
         self.acquire("try_lock_for", timeout.into()).await
     }

@@ -1,12 +1,13 @@
-//! Who else wants an entry that nobody in the cohort has at the moment.
+//! Detection of outside contenders while a cohort's entry is idle.
 //!
 //! # Implementation
 //!
-//! Two ways to know. *To be told*: the queue is watched as waiters watch theirs, which costs the service an event for each change, and comes
-//! somewhat later than it. *To ask*: the entry is written once more as it is, and then the queue is looked at. A look is at least as new as what
-//! the same session has written (contract, `Queue` 3), so it shows everybody who was there before the write.
-//!
-//! Dropped at an await, a write may still arrive. It changes the version of the entry and nothing else, for which its holder looks at it again.
+//! 1. *Watching* the queue costs the service an event per change. Events arrive with a delay.
+//! 2. *Confirming* rewrites the entry unchanged and then reads the queue. A read is at least as
+//!    fresh as the session's own writes (contract, `Queue` 3). So the read shows every contender
+//!    from before the write.
+//! 3. After a cancellation, the write may still arrive. It changes only the entry's version, which
+//!    makes the holder read the entry again.
 
 use tokio::time::sleep;
 
@@ -19,7 +20,8 @@ use crate::engine::held::Held;
 use crate::engine::queue_entry::transient_backoff;
 use crate::util::environment::sleep_until_deadline;
 
-/// Resolves when something is known of others; with `None` when it is time to look at the state again. Never while somebody has a turn.
+/// Waits until the contention is known. Returns `None` if the caller must check the state again.
+/// Never resolves without `idle`.
 pub(super) async fn watch_contention(
     engine: &Engine,
     entry: &Held,
@@ -30,14 +32,14 @@ pub(super) async fn watch_contention(
     };
     let live = match engine.live_session().await {
         Ok(live) if entry.state().is_in_session(&live) => live,
-        // The hold is over, which is heard elsewhere.
+        // The hold has ended, which the caller detects separately.
         _ => return std::future::pending().await,
     };
     let (path, attempt) = entry.state().entry();
     let queue = live.session.queue(path);
     tokio::select! {
         () = wait_for_contender(engine, &*queue, attempt) => Some(Contention::Contended),
-        // Without an answer it is as if somebody were there.
+        // A failed check counts as contention.
         alone = confirm_uncontended(&*queue, attempt), if ask => match alone {
             Ok(true) => Some(Contention::Uncontended { turns }),
             Ok(false) | Err(_) => Some(Contention::Contended),
@@ -47,7 +49,7 @@ pub(super) async fn watch_contention(
     }
 }
 
-/// Resolves when somebody else is seen in the queue.
+/// Waits until another contender appears in the queue.
 async fn wait_for_contender(engine: &Engine, queue: &dyn Queue, own: AttemptId) {
     let mut backoff = transient_backoff(&engine.random_source);
     loop {
@@ -63,19 +65,19 @@ async fn wait_for_contender(engine: &Engine, queue: &dyn Queue, own: AttemptId) 
     }
 }
 
-/// Asks the service whether nobody else is in the queue.
+/// Returns `true` if the service confirms there is no other contender.
 async fn confirm_uncontended(queue: &dyn Queue, own: AttemptId) -> Result<bool, BackendError> {
     let Some(entry) = queue.entry(own).await? else { return Ok(false) };
     let same =
         UpdateEntry { attempt: own, mode: entry.mode, value: entry.value, if_version: Some(entry.version) };
     match queue.update_entry(same).await? {
         UpdateEntryOutcome::Done { .. } => read_contention(queue, own).await.map(|(others, _)| !others),
-        // Somebody has something to say to the holder.
+        // Another client has changed the entry, for example to request a release.
         UpdateEntryOutcome::VersionDiffers => Ok(false),
     }
 }
 
-/// Whether there are others, and the revision of the queue.
+/// Returns `true` if another contender exists, together with the queue's revision.
 async fn read_contention(queue: &dyn Queue, own: AttemptId) -> Result<(bool, u64), BackendError> {
     let mut seen = (true, 0);
     let visit = &mut |contenders: &Contenders| {

@@ -1,8 +1,8 @@
-//! The tasks of one cohort: how one of them gets a turn, and passes it on.
+//! Acquiring turns and passing them between the tasks of a cohort.
 //!
 //! # Implementation
 //!
-//! The argument stands in [`crate::recipes::cohort`]. Nothing is woken, dropped or sent under the lock of the state.
+//! See [`crate::recipes::cohort`]. Nothing is woken, dropped or sent under the state's lock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -24,16 +24,16 @@ use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::sync::Mutex as Lock;
 
-/// What the members of a cohort share.
+/// The data shared by a cohort's handles and guards.
 pub(super) struct CohortShared {
     pub(super) mutex: Mutex,
-    /// Why nothing can be locked.
+    /// The reason why the settings are invalid, if any.
     invalid_reason: Option<&'static str>,
     pub(super) stats: Arc<StatsRecorder>,
     pub(super) state: Lock<CohortState>,
     /// Wakes the maintenance task.
     pub(super) wake_maintenance: Arc<Notify>,
-    /// Whether others are ahead of the entry that is asked for.
+    /// `true` if the entry being acquired has a predecessor.
     pub(super) others_ahead: Arc<AtomicBool>,
 }
 
@@ -50,7 +50,7 @@ impl CohortShared {
         }
     }
 
-    /// Waits for a turn; `None` if others had the lock until the timeout.
+    /// Waits for a turn. Returns `None` if the lock stayed busy until the timeout.
     pub(super) async fn acquire(
         self: &Arc<Self>,
         operation: &'static str,
@@ -111,7 +111,7 @@ impl CohortShared {
                 () = wait_for_timer(&mut timer) => return self.timeout_result(operation),
             };
             match answered {
-                // It was lost on its way: then again, on the same place.
+                // The turn was lost in transit. Wait again at the same position.
                 Ok(Ok(Some(turn))) if !turn.held().is_held() => {}
                 Ok(answer) => {
                     place.ticket = None;
@@ -122,7 +122,7 @@ impl CohortShared {
         }
     }
 
-    /// Passes when the timeout is over, by the driver's clock: the caller may have no runtime.
+    /// Starts the timer on the driver, because the caller may have no runtime.
     fn start_timer(&self, since: Instant, timeout: AcquireTimeout) -> Option<AbortOnDrop<()>> {
         let AcquireTimeout::After(timeout) = timeout else { return None };
         let deadline = since.checked_add(timeout)?;
@@ -141,14 +141,14 @@ impl CohortShared {
         })
     }
 
-    /// A turn is over: passes the entry on. Answers the entry if it is to be given up, which its drop does.
+    /// Passes the entry on after a turn. Returns the entry if the caller must release or drop it.
     pub(super) fn on_turn_ended(self: &Arc<Self>, turn: &Held) -> Option<HeldGuard> {
         let settled = turn.state().end_writes();
         let next = self.state.lock().on_turn_ended(turn.fencing_token(), settled);
         self.run_action(next)
     }
 
-    /// The service has granted an entry. Answers it if nobody wants it.
+    /// Handles a grant by the service. Returns the entry if no waiter wants it.
     pub(super) fn on_granted(self: &Arc<Self>, entry: HeldGuard, only_if_free: bool) -> Option<HeldGuard> {
         let next = self.state.lock().on_granted(entry, only_if_free);
         self.run_action(next)
@@ -166,7 +166,7 @@ impl CohortShared {
                 HandoffAction::GrantTurn(waiter, held) => {
                     let turn = Turn::new(held, self.clone());
                     match waiter.reply.send(Ok(Some(turn))) {
-                        // Gone at this moment. In a loop, since many may go at once.
+                        // The waiter was just dropped. Loop, since many may be dropped at once.
                         Err(Ok(Some(turn))) => {
                             let held = turn.into_unused_hold();
                             next = self.state.lock().on_turn_ended(held.fencing_token(), true);
@@ -178,28 +178,28 @@ impl CohortShared {
         }
     }
 
-    /// Tells them something else than a turn.
+    /// Sends the waiters a result without a turn.
     pub(super) fn notify_waiters(waiters: Vec<Waiter>, answer: impl Fn() -> TurnResult) {
         for waiter in waiters {
-            // Whoever has asked may be gone.
+            // The waiter may have been dropped.
             let _ = waiter.reply.send(answer());
         }
     }
 }
 
-/// Resolves when the time has passed, if there is an end of it.
+/// Waits until the timer expires. Never resolves without a timer.
 async fn wait_for_timer(timer: &mut Option<AbortOnDrop<()>>) {
     if let Some(running) = timer {
         if running.await.is_some() {
             return;
         }
-        // The driver is gone, of which whoever waits is told.
+        // The driver has stopped. The waiter learns this through its channel.
         *timer = None;
     }
     std::future::pending().await
 }
 
-/// A place among those who wait, until it is dropped.
+/// A waiter's position, removed on drop.
 struct WaiterGuard<'a> {
     shared: &'a CohortShared,
     ticket: Option<u64>,
@@ -216,7 +216,7 @@ impl Drop for WaiterGuard<'_> {
     }
 }
 
-/// Counts a call when it ends, however it does.
+/// A guard that records a call's outcome on drop.
 struct CallRecorder<'a> {
     stats: &'a StatsRecorder,
     since: Instant,
@@ -229,5 +229,6 @@ impl Drop for CallRecorder<'_> {
     }
 }
 
-/// As the maintenance task knows them: so that it keeps neither the entry nor the coordinator for members that are gone.
+/// The maintenance task's reference. Weak, so the task keeps neither the entry nor the coordinator
+/// alive after the last handle is dropped.
 pub(super) type WeakShared = Weak<CohortShared>;

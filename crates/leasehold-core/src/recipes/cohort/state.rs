@@ -1,20 +1,20 @@
-//! What a cohort decides by: the entry it has, whose turn it is, and who waits.
+//! The state of a cohort: its entry, the current turn and the waiters.
 //!
 //! # Implementation
 //!
-//! Everything here happens under the lock of [`CohortShared`](super::shared::CohortShared), and neither waits nor wakes anybody: what is to be done
-//! comes back as a [`HandoffAction`] or a [`MaintenanceAction`], for after the lock. A hold that is over is seen here, and told by whoever is outside. The states:
-//!
 //! ```text
-//!              ┌──────────────── turn ended, somebody waits ───────────────┐
+//!              ┌──────────────── turn ended, a task waits ─────────────────┐
 //!              ↓                                                           │
-//! no tenure → turn ── turn ended, nobody waits ──→ idle ── somebody locks ─┘
+//! no tenure → turn ── turn ended, no waiter ─────→ idle ── a task locks ───┘
 //!      ↑        └─ turn ended at a limit ─┐         │
-//!      └──────────────────────────────────┴─────────┴─ linger over, wanted elsewhere, lost
+//!      └──────────────────────────────────┴─────────┴─ linger over, contended, lost
 //! ```
 //!
-//! Nobody waits for a turn on a tenure that is idle, but while it is about to end: whoever comes takes it, unless it may not go on, and then it
-//! never may again.
+//! 1. All methods run under the lock in [`CohortShared`](super::shared::CohortShared), and never
+//!    wait or wake a task. They return a [`HandoffAction`] or [`MaintenanceAction`] to run after
+//!    unlocking. Likewise, they only detect an ended hold, and the caller sends the notifications.
+//! 2. An idle tenure has waiters only when about to end. A new caller takes a turn directly unless
+//!    the tenure allows no more turns, which is permanent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,13 +31,12 @@ use crate::engine::held::Held;
 use crate::error::Error;
 use crate::observability::stats::StatsRecorder;
 
-/// What somebody who waits is told: his turn, that others were there, or why there will be none.
+/// The reply to a waiter: a turn, `None` if the lock is busy, or an error.
 pub(super) type TurnResult = Result<Option<Turn>, Error>;
 
-/// Somebody who waits.
 pub(super) struct Waiter {
     pub(super) reply: oneshot::Sender<TurnResult>,
-    /// Not for anybody else.
+    /// `true` for `try_lock`, which waits for no contender.
     pub(super) only_if_free: bool,
 }
 
@@ -45,64 +44,64 @@ pub(super) struct CohortState {
     cohort: Cohort,
     stats: Arc<StatsRecorder>,
     tenure: Option<Tenure>,
-    /// In the order of their arrival.
+    /// The waiters in arrival order.
     waiting: BTreeMap<u64, Waiter>,
     arrivals: u64,
-    /// There is a maintenance task, which sees to it that somebody who waits gets an answer.
+    /// `true` while a maintenance task exists. The task ensures every waiter gets a reply.
     maintenance_running: bool,
 }
 
-/// What becomes of somebody who arrives.
+/// The result of requesting a turn.
 pub(super) enum Arrival {
-    /// It is his turn.
+    /// The caller gets a turn immediately.
     Turn(Held),
-    /// Others are there, and he does not wait.
+    /// The lock is busy and the caller does not wait.
     Busy,
-    /// He waits on this place. Without a maintenance task one is to be started, else it is to be woken if it does not know of him.
+    /// The caller waits at `place`, and must `start` or `wake` the maintenance task as indicated.
     Queued { place: u64, start: bool, wake: bool },
     /// The coordinator is shut down.
     Closed,
 }
 
-/// What follows from the end of a turn, or from a grant of the service.
+/// The action to take after a turn ends or the service grants an entry.
 pub(super) enum HandoffAction {
     Nothing,
-    /// It is this one's turn.
+    /// Send the turn to this waiter.
     GrantTurn(Waiter, Held),
-    /// The entry is to be given up.
+    /// Release the entry.
     Release(HeldGuard),
-    /// The maintenance task is to watch the queue.
+    /// Wake the maintenance task to watch the queue.
     WatchQueue,
 }
 
-/// Nobody has a turn: others are to be looked for in the queue.
+/// Parameters for watching the queue while no task has a turn.
 pub(super) struct Idle {
-    /// When to look at the state again.
+    /// The time at which to check the state again.
     pub(super) until: Option<Instant>,
-    /// The service is to be asked whether somebody else is there.
+    /// `true` if the service must confirm the absence of contenders.
     pub(super) query_service: bool,
-    /// How many turns there have been.
+    /// The number of turns so far.
     pub(super) turns: u32,
 }
 
-/// What is known of others.
+/// The result of checking for outside contenders.
 pub(super) enum Contention {
     Contended,
-    /// The service was asked when there had been so many turns.
+    /// The service confirmed the absence of contenders after `turns` turns.
     Uncontended {
         turns: u32,
     },
 }
 
-/// What the maintenance task has to do.
+/// The maintenance task's next step.
 pub(super) enum MaintenanceAction {
-    /// Somebody waits, and there is no entry.
+    /// Acquire an entry for the waiters.
     Acquire { only_if_free: bool },
     /// Wait for the end of this hold.
     Hold { entry: Held, rest: Option<Idle> },
-    /// Give up the entry, and tell the one whose turn it is, if the hold is over.
+    /// Release the entry, and notify the current turn, if any, of the loss.
     Release(HeldGuard, Option<Held>),
-    /// There is nothing to keep.
+    /// No entry and no waiter is left.
     Exit,
 }
 
@@ -118,7 +117,8 @@ impl CohortState {
         }
     }
 
-    /// Somebody wants a turn; `answer` is asked for if he has to wait. On his `place`, if he has been here before.
+    /// Requests a turn. Calls `answer` if the caller must wait. A returning waiter passes its
+    /// previous `place`.
     pub(super) fn arrive(
         &mut self,
         place: Option<u64>,
@@ -131,14 +131,14 @@ impl CohortState {
             if is_free && tenure.allows_next_turn(&self.cohort, Instant::now()) {
                 return Arrival::Turn(tenure.begin_turn(&self.cohort, &self.stats));
             }
-            // Those who wait are told of a shutdown once.
+            // Waiters are notified of a shutdown only once, so reject later callers here.
             if tenure.is_shut_down() {
                 return Arrival::Closed;
             }
             if only_if_free && tenure.turn.is_some() && tenure.is_held() {
                 return Arrival::Busy;
             }
-            // The maintenance task may not know yet that it is about to end.
+            // The maintenance task may not know yet that the tenure must end.
             wake = tenure.turn.is_none();
         }
         if only_if_free && !self.waiting.is_empty() {
@@ -152,23 +152,25 @@ impl CohortState {
         Arrival::Queued { place, start: !std::mem::replace(&mut self.maintenance_running, true), wake }
     }
 
-    /// Somebody does not wait any more; himself, to be dropped after the lock, and whether the maintenance task is to hear of it.
+    /// Removes a waiter and returns it, to be dropped after unlocking. The flag is `true` if the
+    /// maintenance task must be woken.
     pub(super) fn remove_waiter(&mut self, place: u64) -> (Option<Waiter>, bool) {
         let waiter = self.waiting.remove(&place);
         (waiter, self.waiting.is_empty() && self.tenure.is_none())
     }
 
-    /// Whether the first who waits can have an entry that was acquired so. Who does not wait for others gets none that did.
+    /// Returns `true` if the first waiter can use an acquisition with this `only_if_free`. A
+    /// `try_lock` never inherits a waiting acquisition.
     pub(super) fn is_wanted(&self, only_if_free: bool) -> bool {
         self.waiting.first_key_value().is_some_and(|(_, first)| only_if_free || !first.only_if_free)
     }
 
-    /// Whether the service has granted the lock, which others of the cohort have now.
+    /// Returns `true` if the cohort has a granted entry.
     pub(super) fn is_held(&self) -> bool {
         self.tenure.is_some()
     }
 
-    /// The service has granted an entry.
+    /// Begins a tenure on a granted entry.
     pub(super) fn on_granted(&mut self, entry: HeldGuard, only_if_free: bool) -> HandoffAction {
         if !self.is_wanted(only_if_free) {
             return HandoffAction::Release(entry);
@@ -182,11 +184,12 @@ impl CohortState {
         }
     }
 
-    /// The turn with this token has ended. `writes_resolved`: nothing of it is on its way to the service any more.
+    /// Handles the end of the turn with `token`. `writes_resolved` is `true` if none of the turn's
+    /// writes can still be in flight.
     pub(super) fn on_turn_ended(&mut self, token: FencingToken, writes_resolved: bool) -> HandoffAction {
         let Some(tenure) = &mut self.tenure else { return HandoffAction::Nothing };
         if tenure.turn.as_ref().is_none_or(|turn| turn.fencing_token() != token) {
-            // Its entry is gone.
+            // The turn belongs to an earlier tenure.
             return HandoffAction::Nothing;
         }
         tenure.turn = None;
@@ -208,7 +211,7 @@ impl CohortState {
         self.tenure.take().map_or(HandoffAction::Nothing, |tenure| HandoffAction::Release(tenure.entry))
     }
 
-    /// The maintenance task has looked at the queue of this entry.
+    /// Records the result of checking the queue of `entry`.
     pub(super) fn record_contention(&mut self, entry: &Held, contention: &Contention) {
         let Some(tenure) = &mut self.tenure else { return };
         if tenure.entry.held().fencing_token() == entry.fencing_token() {
@@ -219,7 +222,6 @@ impl CohortState {
         }
     }
 
-    /// What the maintenance task has to do now.
     pub(super) fn next_maintenance_action(&mut self) -> MaintenanceAction {
         let Some(tenure) = &mut self.tenure else {
             return match self.waiting.first_key_value() {
@@ -244,7 +246,7 @@ impl CohortState {
             };
         }
         tenure.watched = is_idle;
-        // Not before the rest has lasted for so long: somebody may have had a turn since it was looked at last.
+        // Check the idle time again: a task may have had a turn since the last check.
         let query_service = query_at.is_some_and(|query_at| query_at <= now);
         let rest = Idle {
             until: if query_service { until } else { query_at.or(until) },
@@ -254,7 +256,7 @@ impl CohortState {
         MaintenanceAction::Hold { entry, rest: is_idle.then_some(rest) }
     }
 
-    /// Those who wait are to be told something else than a turn: all, or only who does not wait for others.
+    /// Removes and returns all waiters, or only the `try_lock` callers.
     pub(super) fn take_waiters(&mut self, only_tries: bool) -> Vec<Waiter> {
         let waiting = std::mem::take(&mut self.waiting);
         let (dismissed, staying) =
@@ -264,7 +266,7 @@ impl CohortState {
         dismissed.into_values().collect()
     }
 
-    /// The maintenance task is gone with its runtime.
+    /// Removes and returns all waiters after the maintenance task was dropped with its runtime.
     pub(super) fn on_maintenance_dropped(&mut self) -> Vec<Waiter> {
         self.maintenance_running = false;
         self.take_waiters(false)

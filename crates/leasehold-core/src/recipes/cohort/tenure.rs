@@ -1,16 +1,17 @@
-//! An entry at the service that a cohort holds, and the turns on it.
+//! A cohort's granted entry and its turns.
 //!
 //! # Implementation
 //!
 //! Part of the [state](super::state), and used under its lock.
 //!
-//! **The bound for others.** Whoever else enqueues waits for `max_turns` turns at most, and for those that begin within `max_time`. So both
-//! are counted from an instant at which it is known that nobody else was in the queue: the grant, before which others had their turn; or a look
-//! at the queue that is as new as the service, if there was no turn since ([`Tenure::uncontended`]). What a process is merely told of the queue comes
-//! later than it happens, and in that time there can be any number of turns: it ends a tenure and never prolongs it.
-//!
-//! A tenure that may not go on ([`Tenure::allows_next_turn`]) while nobody has a turn never may again: turns and time only grow, a hold that is over stays
-//! so, and nobody takes back that he asked for the lock.
+//! 1. An outside contender must wait for at most `max_turns` turns, all begun within `max_time`.
+//! 2. Both limits count from the grant, when all earlier contenders have had their turn. They
+//!    restart if a fresh read of the queue shows no contender, and no turn began since
+//!    ([`Tenure::uncontended`]).
+//! 3. Watch events are delayed, and any number of turns can happen during the delay. So a watch can
+//!    end a tenure but never extend it.
+//! 4. Once [`Tenure::allows_next_turn`] is false for an idle tenure, it stays false. Turns and time
+//!    only grow, an ended hold stays ended, and a release request is never withdrawn.
 
 use std::sync::Arc;
 
@@ -23,21 +24,21 @@ use crate::observability::stats::StatsRecorder;
 
 pub(super) struct Tenure {
     pub(super) entry: HeldGuard,
-    /// Whose turn it is.
+    /// The hold of the current turn.
     pub(super) turn: Option<Held>,
-    /// How many turns have begun.
+    /// The number of turns begun.
     pub(super) turns: u32,
-    /// How many of them do not count any more.
+    /// The number of turns before the limits last restarted.
     uncounted: u32,
-    /// From when on none begins any more; a time that no clock reaches is no limit.
+    /// The time from which no turn begins, or `None` if the time overflows the clock.
     deadline: Option<Instant>,
-    /// When the newest turn has ended.
+    /// The end of the latest turn.
     idle_since: Instant,
-    /// Since then the service was asked, and nobody else was in the queue.
+    /// `true` if the service confirmed the absence of contenders since the latest turn.
     uncontended: bool,
-    /// The maintenance task watches the queue for others.
+    /// `true` if the maintenance task watches the queue.
     pub(super) watched: bool,
-    /// It has seen somebody there.
+    /// `true` if the maintenance task has seen an outside contender.
     pub(super) contended: bool,
 }
 
@@ -57,7 +58,6 @@ impl Tenure {
         }
     }
 
-    /// Whether another turn may begin.
     pub(super) fn allows_next_turn(&self, cohort: &Cohort, now: Instant) -> bool {
         let entry = self.entry.held();
         let in_time = self.deadline.is_none_or(|until| now < until);
@@ -69,7 +69,6 @@ impl Tenure {
             && self.is_held()
     }
 
-    /// Whether the hold of the entry is not over.
     pub(super) fn is_held(&self) -> bool {
         self.entry.held().state().is_held_unchecked()
     }
@@ -78,12 +77,11 @@ impl Tenure {
         self.entry.coordinator().engine().draining.is_cancelled()
     }
 
-    /// The next turn.
     pub(super) fn begin_turn(&mut self, cohort: &Cohort, stats: &Arc<StatsRecorder>) -> Held {
         if std::mem::take(&mut self.uncontended) {
             self.uncounted = self.turns;
             self.deadline = Instant::now().checked_add(cohort.max_time);
-            // The maintenance task reckons with a longer rest, and is to be woken when the next one begins.
+            // The maintenance task's timer is now too long. Wake the task at the next idle period.
             self.watched = false;
         }
         let turn = self.entry.held().new_turn(self.turns, stats);
@@ -92,29 +90,29 @@ impl Tenure {
         turn
     }
 
-    /// The turn has ended, and nobody waits for another.
+    /// Records the end of a turn with no waiter left.
     pub(super) fn mark_idle(&mut self, now: Instant) {
         self.idle_since = now;
     }
 
-    /// Somebody else is in the queue.
     pub(super) fn mark_contended(&mut self) {
         (self.contended, self.uncontended) = (true, false);
     }
 
-    /// The service was asked when there had been so many turns: nobody else was in the queue.
+    /// Records the absence of contenders, as confirmed by the service after `turns` turns.
     pub(super) fn mark_uncontended(&mut self, turns: u32) {
         self.uncontended = self.turn.is_none() && self.turns == turns;
     }
 
-    /// When the entry is to be given up if nobody wants it, and when to ask the service before that, so that it may stay for longer.
+    /// Returns when to release the idle entry, and when to query the service so the entry can
+    /// linger longer.
     pub(super) fn linger_deadlines(&self, cohort: &Cohort) -> (Option<Instant>, Option<Instant>) {
         let end = self.idle_since.checked_add(cohort.linger);
         let Some(until) = self.deadline.filter(|_| !self.uncontended) else { return (end, None) };
         if end.is_some_and(|end| end <= until) {
             return (end, None);
         }
-        // Soon enough for an answer, and not for every short rest.
+        // Halfway leaves time for a reply, and avoids a query for every short idle period.
         let remaining = until.saturating_duration_since(self.idle_since);
         (Some(until), Some(self.idle_since + remaining / 2))
     }

@@ -42,7 +42,7 @@ async fn turns_share_an_entry_until_there_are_too_many() {
     assert_eq!(mutex.stats().holds.count(), 7);
     drop(mutex);
     run_until_idle().await;
-    assert!(fake.first_entry().is_none(), "it does not linger for members that are gone");
+    assert!(fake.first_entry().is_none(), "the entry does not linger without a handle");
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,15 +102,15 @@ async fn an_entry_with_an_open_write_is_not_passed_on() {
     let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let held = first.held();
-    // One that is known to be done, and one that is not when the turn is over.
+    // The first write is resolved. The second is still open when the turn ends.
     held.state().begin_write().unwrap().resolve();
     let open = held.state().begin_write().unwrap();
     first.release().await.unwrap();
-    assert!(held.state().begin_write().is_none(), "nor does another one begin");
+    assert!(held.state().begin_write().is_none(), "no write begins after the turn");
     let second = mutex.lock().await.unwrap();
     assert!(second.fencing_token().order() > held.fencing_token().order());
     open.resolve();
-    // Dropped, nobody will ever know.
+    // The outcome of a dropped write stays unknown.
     drop(second.state().begin_write().unwrap());
     let before = second.fencing_token();
     drop(second);
@@ -126,7 +126,7 @@ async fn an_entry_with_an_open_write_is_not_passed_on() {
 async fn uncontended_entry_lingers_for_the_configured_time() {
     let (fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap().fencing_token();
-    // Far beyond the time of the turns.
+    // Far beyond `max_time`.
     sleep(Duration::from_secs(9)).await;
     let again = mutex.lock().await.unwrap().fencing_token();
     assert_eq!((again.order(), again.sub_order()), (first.order(), 1));
@@ -148,10 +148,10 @@ async fn turns_end_when_their_time_is_over() {
         async move { mutex.lock().await.unwrap().fencing_token() }
     });
     sleep(MAX_TIME).await;
-    assert!(first.is_held(), "the turn itself is not cut");
+    assert!(first.is_held(), "the running turn is not interrupted");
     let before = first.fencing_token();
     drop(first);
-    assert!(second.await.unwrap().order() > before.order(), "somebody else may have waited");
+    assert!(second.await.unwrap().order() > before.order(), "an outside contender may have waited");
 }
 
 #[tokio::test(start_paused = true)]
@@ -211,9 +211,9 @@ async fn try_lock_does_not_inherit_a_cancelled_wait() {
     let (_fake, coordinator, mutex) = setup(Cohort::new()).await;
     let held = coordinator.mutex("one").lock().await.unwrap();
     assert!(timeout(Duration::from_secs(1), mutex.lock()).await.is_err());
-    // The maintenance task has not heard yet that he is gone.
+    // The maintenance task has not yet noticed the dropped waiter.
     let tried = timeout(Duration::from_secs(1), mutex.try_lock()).await;
-    assert!(tried.expect("it waits for nobody").unwrap().is_none());
+    assert!(tried.expect("try_lock does not wait").unwrap().is_none());
     held.release().await.unwrap();
     run_until_idle().await;
     assert!(mutex.try_lock().await.unwrap().is_some());

@@ -1,6 +1,4 @@
-//! The two passages of a party, in and out, as steps that look, decide and wait. The argument for them is at the
-//! head of
-//! [`crate::recipes::double_barrier`].
+//! The steps of entering and leaving. See [`crate::recipes::double_barrier`] for the argument.
 
 use std::collections::BTreeSet;
 
@@ -14,38 +12,38 @@ use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::KeyPath;
 use crate::engine::LiveSession;
 
-/// Why a passage failed.
+/// The reason why entering or leaving failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BarrierFailure {
     PeerLost,
-    /// Others count this many parties.
+    /// The first entry uses this different number of parties.
     Mismatch(u32),
-    /// The party's own entry is gone.
+    /// The party's own entry no longer exists.
     Lost,
 }
 
-/// The mode of a party that has come.
+/// Returns the mode of a party before leaving.
 pub(super) fn entering_mode(parties: u32) -> Mode {
     Mode::Permits { count: 1, limit: parties, granted: false }
 }
 
-/// The mode of a party that has left: the flag is its word for it.
+/// Returns the mode of a party after leaving. The `granted` flag means "left".
 pub(super) fn leaving_mode(parties: u32) -> Mode {
     Mode::Permits { count: 1, limit: parties, granted: true }
 }
 
-/// The barrier as one party sees it.
+/// A party's view of the barrier.
 #[derive(Clone)]
 pub(super) struct PartyView {
     pub(super) queue: KeyPath,
     pub(super) register: KeyPath,
     pub(super) attempt: AttemptId,
     pub(super) parties: u32,
-    /// The register and its version, until it is known to have changed.
+    /// The register's version and value, cached until a change is known.
     cached_round: Option<(u64, Round)>,
 }
 
-/// The queue as it was looked at.
+/// A snapshot of the queue.
 struct PartySnapshot {
     revision: u64,
     entries: Vec<(AttemptId, Mode)>,
@@ -63,7 +61,7 @@ impl PartySnapshot {
         Ok(snapshot)
     }
 
-    /// A reading that is newer than anything this session was told before.
+    /// Reads a snapshot newer than every earlier reply to this session.
     async fn read_fresh(queue: &dyn Queue) -> Result<Self, BackendError> {
         let entries = queue.entries().await?;
         Ok(Self { revision: 0, entries: entries.iter().map(|entry| (entry.attempt, entry.mode)).collect() })
@@ -73,7 +71,7 @@ impl PartySnapshot {
         self.entries.iter().any(|(present, _)| *present == attempt)
     }
 
-    /// Where those stand that come after the last of the round.
+    /// Returns the index after the last entry of `round`, or 0 if none is left.
     fn index_after_round(&self, round: &Round) -> usize {
         self.entries.iter().rposition(|(party, _)| round.includes(*party)).map_or(0, |last| last + 1)
     }
@@ -83,12 +81,12 @@ impl PartySnapshot {
     }
 }
 
-/// What came of a conditional write of the register.
+/// The outcome of a conditional write of the register.
 enum RoundWriteOutcome {
     Done,
-    /// The register is another by now.
+    /// The register has changed.
     Outdated,
-    /// The party's entry is gone.
+    /// The party's entry no longer exists.
     NotHeld,
 }
 
@@ -97,7 +95,7 @@ impl PartyView {
         Self { queue, register, attempt, parties, cached_round: None }
     }
 
-    /// The round; read before the queue is looked at.
+    /// Returns the round and its version. Must be called before reading the queue.
     async fn round(&mut self, live: &LiveSession) -> Result<(u64, Round), BackendError> {
         if let Some(known) = &self.cached_round {
             return Ok(known.clone());
@@ -109,7 +107,7 @@ impl PartyView {
         Ok(known)
     }
 
-    /// Replaces the round, if it is still the one of `version` and the party's entry exists.
+    /// Replaces the round if the register still has `version` and the party's entry exists.
     async fn write(
         &mut self,
         live: &LiveSession,
@@ -132,7 +130,7 @@ impl PartyView {
         })
     }
 
-    /// Waits until queue or register have changed.
+    /// Waits until the queue or the register changes.
     async fn changed(
         &mut self,
         live: &LiveSession,
@@ -150,10 +148,10 @@ impl PartyView {
     }
 }
 
-/// The way in. Its output is the round that the party is inside of.
+/// The wait to enter. Its output is the entered round.
 pub(super) struct Enter {
     view: PartyView,
-    /// Who was seen to wait beside this party, while the round of that number was the newest.
+    /// A round number, and the parties seen waiting while this round was the latest.
     seen_waiting: (u64, BTreeSet<AttemptId>),
 }
 
@@ -190,7 +188,7 @@ impl Condition for Enter {
             self.seen_waiting = (round.number, BTreeSet::new());
         }
         let mode = entering_mode(view.parties);
-        // Whoever waits stands behind those of the round that is not over.
+        // Waiters are behind the entries of the latest round.
         let first_waiting = snapshot.index_after_round(&round);
         self.seen_waiting.1.extend(
             snapshot.entries[first_waiting..].iter().filter(|(_, has)| *has == mode).map(|(party, _)| *party),
@@ -214,7 +212,7 @@ impl Condition for Enter {
             if parties.len() == view.parties as usize {
                 let open = Round { number: round.number + 1, phase: RoundPhase::Open, parties };
                 return Ok(match view.write(live, version, open).await? {
-                    // The next step reads whether this party is one of them.
+                    // The next step checks if the round includes this party.
                     RoundWriteOutcome::Done | RoundWriteOutcome::Outdated => None,
                     RoundWriteOutcome::NotHeld => Some(Err(BarrierFailure::Lost)),
                 });
@@ -225,11 +223,11 @@ impl Condition for Enter {
     }
 }
 
-/// The way out, of a party that has said that it leaves.
+/// The wait to leave, after the party has published its leaving mode.
 pub(super) struct Leave {
     view: PartyView,
     round: Round,
-    /// Who has been seen to have left.
+    /// The parties seen in leaving mode.
     left: BTreeSet<AttemptId>,
 }
 
@@ -238,7 +236,7 @@ impl Leave {
         Self { view, round, left: BTreeSet::new() }
     }
 
-    /// Notes who has left, and answers whether somebody has gone without.
+    /// Records the parties in leaving mode. Returns `true` if a party disappeared without leaving.
     fn record_departures(&mut self, snapshot: &PartySnapshot) -> bool {
         let parties = &self.round.parties;
         self.left.extend(
@@ -262,8 +260,8 @@ impl Condition for Leave {
         let snapshot = PartySnapshot::read_cached(&*queue).await?;
         let mut peer_lost = self.record_departures(&snapshot);
         if peer_lost {
-            // What shows the queue may be late. The register is older than this reading, so who is not in it has
-            // come and gone.
+            // The replica may lag. A fresh read is newer than the register, so a party missing
+            // there has really disappeared.
             peer_lost = self.record_departures(&PartySnapshot::read_fresh(&*queue).await?);
         }
         let all_left = self.left.len() == self.round.parties.len();

@@ -2,72 +2,101 @@
 //!
 //! # Implementation
 //!
-//! **What there is.** A queue with an entry for each party, whose mode says for how many parties it counts
-//! (`p1of<n>`) and, once it leaves, that it has left (`p1of<n>g`); and a register with the newest *round*: its
-//! number, its phase, and the parties that it concerns. Every decision is a compare-and-set of the register; it
-//! is also conditional on the decider's own entry, so that one that is gone decides nothing. A party decides on what
-//! it saw of the queue *after* it had read that version of the register.
+//! The queue has an entry per party. The entry's mode contains the number of parties (`p1of<n>`),
+//! and a flag once the party has left (`p1of<n>g`). A register stores the latest *round*: its
+//! number, phase and parties. A party has *disappeared* when its entry no longer exists.
 //!
 //! ```text
-//!                n have come                    all have left
+//!                n have arrived                 all have left
 //! done, broken ───────────────→ open (the n) ──────────────────→ done (the n)
-//!      │  ↑                          └── one of the n is gone and had not left ──→ broken (the n)
-//!      └──┘ one of those that waited is gone: broken (all that wait)
+//!      │  ↑                          └── a party disappeared without leaving ──→ broken (the n)
+//!      └──┘ a waiter disappeared: broken (all waiters)
 //! ```
 //!
-//! *Rule of the last one out*: a round is followed by another only when none of the parties that it concerns has an
-//! entry any more. So each living party sees the outcome of its round before the register forgets it: it withdraws
-//! its entry only afterwards. Therefore outcomes need not be kept, the n that pass next are simply the first n of
-//! the queue, and a quick party that has left leaves a slow one nothing to miss: `open` names the slow one, whatever
-//! the queue looks like by then. `open` whose parties are all gone without a word (all died) counts as over.
+//! ## Entering
 //!
-//! **Entering**: (1) create the entry; (2) read the round; (3) if it concerns me: `open` lets me in, otherwise I was
-//! told too late, `PeerLost`; (4) look at the queue; if the first entry counts other parties, `Mismatch`; remember who
-//! waits beside me, behind those of the round; (5) while one of those is there, wait; (6) if one that I saw wait
-//! beside me under the number of this round is gone, break the next one, for all that wait now; (7) if n wait, open the
-//! next one for the first n; (8) wait for a change of queue or register, and begin at (2).
+//! 1. Create the entry.
+//! 2. Read the round.
+//! 3. If the round includes this party: enter if `open`, otherwise fail with `PeerLost`.
+//! 4. Read the queue. Fail with `Mismatch` if the first entry has a different number of parties.
+//!    Remember the waiters behind the round's entries.
+//! 5. Wait while any entry of the round exists.
+//! 6. If a waiter seen under this round number has disappeared, write the next round as `broken`,
+//!    for all current waiters.
+//! 7. If n parties wait, write the next round as `open`, for the first n.
+//! 8. Wait for a change of the queue or register, and go to step 2.
 //!
-//! **Leaving**: (1) publish in the entry that I have left; (2) read the round; `done` and `broken` are answers; (3)
-//! look at the queue and remember who has left; (4) all have: the round is done; (5) one is gone and was never seen
-//! to have left: read the queue anew, and if that is confirmed the round is broken; (6) wait for a change, and begin
-//! at (2); (7) after the answer, withdraw the entry. So *left* is published before the entry is withdrawn, which is
-//! how leaving differs from dying.
+//! ## Leaving
 //!
-//! **Exactly n, no one twice.** The n of a round stand in the register, by compare-and-set. More than n that come at
-//! once pass in the order of the queue; the others wait for the round after it. A party's entry is one attempt, and
-//! an attempt is in one round only: its entry is gone before the next.
+//! 1. Publish the leaving flag in the entry.
+//! 2. Read the round. `done` and `broken` are results.
+//! 3. Read the queue and remember the parties with the flag.
+//! 4. If all have the flag, write `done`.
+//! 5. If a party is missing and was never seen with the flag, confirm with a fresh read and write
+//!    `broken`.
+//! 6. Wait for a change, and go to step 2.
+//! 7. After the result, withdraw the entry. The earlier flag distinguishes leaving from a crash.
 //!
-//! **Why a look that is late does no harm.** A look may be older than the register (a replica of the queue that
-//! lags), but it is never older than my own enqueue. A round that does not concern me concerns only entries that
-//! came before mine: it is made of the first in a look that shows me behind them or not at all, or of all in a
-//! reading that does not show me. So my look shows every one of them that still exists; if it shows none (5), they
-//! are gone for good. Those of all rounds before came before them, so whoever stands behind them, or behind nobody
-//! when they are gone, waits for the next one, and has no reason to go as long as the number stays (6). What has
-//! been seen to be gone, or to have left, stays so; and if the round has moved on meanwhile, the compare-and-set
-//! fails. When I leave, a party that my replica does not show *yet* is told from one that is gone by the new reading
-//! (5), which is newer than the register that names it.
+//! ## Invariants
 //!
-//! **Crashes**, at every step of a party *x*; the entry of one that dies goes with its session:
-//! - before its entry exists: nothing has happened.
-//! - waiting: those that saw it wait break the round (6), and all that wait are told. One that came after *x* had
-//!   gone and before the round was broken may be told too. Whoever enters again meets none of this: it is not one of
-//!   those concerned, and the withdrawal of those is no loss (5).
-//! - opening the round, before the write: each of the others writes it as well. After it: *x* was one of the n, and
-//!   died inside.
-//! - inside, or leaving before its word is published: the others find it gone without (5).
-//! - leaving, its word published: who has seen that counts it as left. Who has not counts it as lost, and is told
-//!   that a party died before all had left, which is true. If the two kinds differ, the first write decides for all
-//!   that have not answered yet.
-//! - having written an outcome: the others read it. Its entry keeps the next round waiting until its session ends.
+//! 1. Every decision is a compare-and-set of the register, based on a queue read made *after*
+//!    reading the register. The write also requires the party's own entry, so a lost party decides
+//!    nothing.
+//! 2. A round is replaced only after all its parties have disappeared. This includes an `open`
+//!    round in which all parties crashed.
+//! 3. A live party withdraws only after seeing its round's outcome. By 2, no party misses an
+//!    outcome, so old outcomes need not be stored. A slow party also cannot miss a fast party:
+//!    `open` lists both, whatever the queue contains by then.
+//! 4. An open round has exactly n parties: the first n of the queue. Further parties wait for the
+//!    next round.
+//! 5. An entry is a single attempt. By 2, an attempt belongs to at most one round.
 //!
-//! **Who wakes whom.** The queue's changes (an entry, a departure, a word of leaving) wake all parties, and so do
-//! the register's. That is O(n²) wake-ups for n parties a round, and in the worst case O(n²) looks; n
-//! compare-and-sets are tried for each decision, of which one succeeds. It is made for tens or hundreds of parties,
-//! not for thousands.
+//! ## Stale reads are harmless
 //!
-//! **At each await.** The steps run in a task of the driver that ends with the caller's future. A write that is
-//! dropped on its way was decided on facts that still hold if its condition does. The entry is the guard's, whose
-//! drop withdraws it. A party that leaves does so in a task of its own, which nobody's drop ends.
+//! 1. The replica of a party *p* may be older than the register, but never older than *p*'s
+//!    enqueue.
+//! 2. A round without *p* contains only entries ahead of *p*. The round consists either of the
+//!    first entries of a read with *p* behind them or absent, or of all waiters of a read without
+//!    *p*.
+//! 3. So *p*'s replica shows every remaining entry of such a round. If it shows none (entering,
+//!    step 5), all have disappeared permanently.
+//! 4. Entries of earlier rounds are even further ahead. So every entry behind the round waits for
+//!    the next round, and has no reason to withdraw while the number is unchanged (entering, step
+//!    6).
+//! 5. Disappearing and leaving are permanent. If the round has changed meanwhile, the
+//!    compare-and-set fails.
+//! 6. The fresh read (leaving, step 5) is newer than the register. So it distinguishes a party not
+//!    *yet* in the replica from a party that has disappeared.
+//!
+//! ## Crashes
+//!
+//! The entry of a crashed party *x* expires with its session. The effect depends on when *x*
+//! crashes:
+//!
+//! 1. Before its entry exists: no effect.
+//! 2. While waiting: the parties that saw *x* break the round (entering, step 6), and all waiters
+//!    fail. This may include a waiter that arrived after *x* disappeared. A party entering again is
+//!    unaffected: its new entry is outside the broken round, and the round's withdrawals do not
+//!    count as losses (step 5).
+//! 3. While opening the round: before the write, every peer attempts the same write. After the
+//!    write, *x* has crashed inside.
+//! 4. Inside, or before its leaving flag is published: the peers find *x* missing (leaving, step
+//!    5).
+//! 5. After its flag is published: peers that saw the flag count *x* as left. The rest report a
+//!    crash before all had left, which is also true. The first write decides for all parties
+//!    without a result.
+//! 6. After writing an outcome: the peers read the outcome. The entry blocks the next round until
+//!    the session ends.
+//!
+//! ## Wake-ups and cancellation
+//!
+//! 1. Every change of the queue or register wakes all parties. A round costs O(n²) wake-ups and up
+//!    to O(n²) reads. Each decision costs n compare-and-sets, of which one succeeds. This suits
+//!    tens or hundreds of parties, not thousands.
+//! 2. The steps run in a driver task, which ends with the caller's future. A write dropped in
+//!    flight is still correct as long as its condition holds.
+//! 3. Dropping the guard withdraws the entry. Leaving runs in a separate task, which no drop
+//!    cancels.
 
 mod enter_leave;
 mod round;
@@ -89,29 +118,33 @@ use crate::error::{Error, ErrorKind};
 use crate::rules::AlwaysGranted;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// A barrier that a fixed number of parties enter together and leave together: the first to come wait until all have
-/// come, the first to be done wait until all are. It can be passed any number of times.
+/// A reusable barrier that a fixed number of parties enter together and leave together.
 ///
-/// A `DoubleBarrier` is a name, a number of parties and a [`Coordinator`]; making one costs nothing and touches no
-/// service.
+/// Entering waits until all parties have arrived. Leaving waits until all have finished.
 ///
-/// # What it promises, and what it cannot
+/// A `DoubleBarrier` is a name, a number of parties and a [`Coordinator`]. Creating it performs no
+/// I/O.
 ///
-/// Exactly as many parties as the number says are let in for each round, in the order in which they came; more than
-/// that wait for the next round, which begins when all of the one before are out. Nobody waits for a party that is
-/// gone: one that dies, gives up waiting, or drops its [`DoubleBarrierGuard`] without leaving breaks the round, and all others
-/// of the round are told by [`PeerLost`](ErrorKind::PeerLost), at the latest when the session of the lost one has
-/// ended. They may enter again at once.
+/// # Guarantees and limits
 ///
-/// It cannot tell that the *work* of a party failed: that is for the parties to say. Nor does it keep a party from
-/// working on after its session was lost; see [`Held::lost`].
+/// Each round admits exactly the given number of parties, in arrival order. Further parties wait
+/// for the next round, which begins when the previous round is empty.
 ///
-/// What it leaves at the service is one small register for each name, which says how it stands with the newest round.
+/// A party breaks the round if it crashes, stops waiting, or drops its [`DoubleBarrierGuard`]
+/// without leaving. Its peers then get [`PeerLost`](ErrorKind::PeerLost), at the latest when the
+/// lost party's session ends. They may enter again immediately.
 ///
-/// A round costs the service of the order of *n*² requests for *n* parties, since each observes all.
+/// The barrier cannot detect a failure of a party's *work*; the parties must report this
+/// themselves. It also cannot stop a party from working after a session loss; see [`Held::lost`].
+///
+/// The service keeps a small register per name, with the state of the latest round.
+///
+/// A round of *n* parties costs on the order of *n*² requests, since each party watches all
+/// parties.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let barrier = coordinator.double_barrier("step", 3);
 /// let inside = barrier.enter().await?;
 /// // All three are here.
@@ -127,7 +160,8 @@ pub struct DoubleBarrier {
 }
 
 impl Coordinator {
-    /// The double barrier of that name, for so many parties. It costs nothing; what cannot be used is reported when it is entered.
+    /// Returns a handle to the double barrier `name` for `parties` parties. Performs no I/O;
+    /// invalid arguments are reported by `enter`.
     pub fn double_barrier(&self, name: impl AsRef<str>, parties: u32) -> DoubleBarrier {
         let name = name.as_ref();
         let rounds = Resource::new(self.clone(), Kind::DoubleBarrierRound, name);
@@ -136,39 +170,44 @@ impl Coordinator {
 }
 
 impl DoubleBarrier {
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// How many parties it takes.
+    /// Returns the number of parties per round.
     pub fn parties(&self) -> u32 {
         self.parties
     }
 
-    /// Enters, waiting until all parties have come.
+    /// Enters the barrier, waiting until all parties have arrived.
     ///
     /// # Errors
-    /// - [`PeerLost`](ErrorKind::PeerLost): a party that had come is gone. Nobody of those that waited was let in.
-    /// - [`Lost`](ErrorKind::Lost): this party's own session, or its entry, went away while it waited; the others
-    ///   are told of it.
-    /// - [`Mismatch`](ErrorKind::Mismatch): the first in line counts another number of parties.
-    /// - [`InvalidArgument`](ErrorKind::InvalidArgument) for no parties at all,
+    /// - [`PeerLost`](ErrorKind::PeerLost) if a party disappeared after arriving. No waiter was
+    ///   admitted.
+    /// - [`Lost`](ErrorKind::Lost) if this party lost its session or entry while waiting. The peers
+    ///   are notified.
+    /// - [`Mismatch`](ErrorKind::Mismatch) if the first entry in the queue has a different number
+    ///   of parties.
+    /// - [`InvalidArgument`](ErrorKind::InvalidArgument) for zero parties, or
     ///   [`InvalidName`](ErrorKind::InvalidName).
-    /// - [`Closed`](ErrorKind::Closed) if the coordinator is shut down, [`TooLarge`](ErrorKind::TooLarge) if there
-    ///   are more parties than a value of the service can list (33 bytes each), and what the service refuses with
-    ///   for good. While the service cannot be reached it waits on.
+    /// - [`Closed`](ErrorKind::Closed) if the coordinator is shut down.
+    /// - [`TooLarge`](ErrorKind::TooLarge) if the list of parties (33 bytes each) exceeds the
+    ///   service's value limit.
+    /// - Any permanent refusal by the service.
+    ///
+    /// While the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future takes this party out: its entry is removed in the background within about a round trip,
-    /// at the latest with the session. To the others it is a party that is gone, so their round is broken.
+    /// Dropping the future withdraws the entry in the background within about a round trip, at the
+    /// latest when the session ends. This breaks the round for the peers.
     pub async fn enter(&self) -> Result<DoubleBarrierGuard, Error> {
         const ENTER: &str = "enter";
         if self.parties == 0 {
             return Err(self.resource.error(
                 ErrorKind::InvalidArgument,
                 ENTER,
-                "there must be a party at least",
+                "the number of parties must be at least 1",
             ));
         }
         let (queue, register) = (self.resource.path(ENTER)?, self.rounds.path(ENTER)?);
@@ -198,10 +237,13 @@ impl DoubleBarrier {
     fn error(&self, operation: &'static str, held: &Held, failure: BarrierFailure) -> Error {
         match failure {
             BarrierFailure::PeerLost => {
-                self.resource.error(ErrorKind::PeerLost, operation, "a party is gone without having left")
+                self.resource.error(ErrorKind::PeerLost, operation, "a party disappeared without leaving")
             }
             BarrierFailure::Mismatch(others) => {
-                let detail = format!("this one counts {} parties, another {others}", self.parties);
+                let detail = format!(
+                    "this barrier expects {} parties, but another client expects {others}",
+                    self.parties
+                );
                 self.resource.error(ErrorKind::Mismatch, operation, &detail)
             }
             BarrierFailure::Lost => {
@@ -224,11 +266,11 @@ impl fmt::Debug for DoubleBarrier {
     }
 }
 
-/// To be inside of a [`DoubleBarrier`]: all parties have come.
+/// The guard of a party inside a [`DoubleBarrier`], after all parties have arrived.
 ///
-/// Dropping it without [leaving](DoubleBarrierGuard::leave) breaks the round for the others, as dying does. What a party knows
-/// of its session while it is inside are the methods of [`Held`].
-#[must_use = "dropping it without leaving breaks the round for the others"]
+/// Dropping the guard without [leaving](DoubleBarrierGuard::leave) breaks the round, like a crash.
+/// The guard dereferences to [`Held`].
+#[must_use = "dropping the guard without leaving breaks the round for all parties"]
 pub struct DoubleBarrierGuard {
     barrier: DoubleBarrier,
     guard: HeldGuard,
@@ -237,31 +279,35 @@ pub struct DoubleBarrierGuard {
 }
 
 impl DoubleBarrierGuard {
-    /// The number of the round, the same for all parties of it; it rises from round to round, not always by one.
+    /// Returns the round number, which all parties of the round share. Numbers rise, but may have
+    /// gaps.
     pub fn round(&self) -> u64 {
         self.round.number
     }
 
-    /// The owned, cloneable fact of being inside, for tasks that work there.
+    /// Returns an owned, cloneable handle to the hold, for tasks working inside the barrier.
     pub fn held(&self) -> Held {
         self.guard.held().clone()
     }
 
-    /// Leaves, waiting until all parties do.
+    /// Leaves the barrier, waiting until all parties have left.
     ///
     /// # Errors
-    /// [`PeerLost`](ErrorKind::PeerLost) if a party is gone that was not known to have left,
-    /// [`Lost`](ErrorKind::Lost) if this party's own session or entry went away before it knew that all had left,
-    /// [`Closed`](ErrorKind::Closed) if the coordinator is shut down meanwhile, and what the service refuses with
-    /// for good. In each case this party is out.
+    /// - [`PeerLost`](ErrorKind::PeerLost) if a party disappeared and was not seen to leave.
+    /// - [`Lost`](ErrorKind::Lost) if this party lost its session or entry before seeing all
+    ///   parties leave.
+    /// - [`Closed`](ErrorKind::Closed) if the coordinator is shut down, even during the wait.
+    /// - Any permanent refusal by the service.
+    ///
+    /// This party is outside the barrier after any error.
     ///
     /// # Cancel safety
-    /// Once polled, the party has left and goes on to wait for the others, whether or not the future does; a
-    /// shutdown of the coordinator ends that.
+    /// Once polled, the party leaves and waits for its peers even if the future is dropped. A
+    /// coordinator shutdown ends the wait.
     pub async fn leave(self) -> Result<(), Error> {
         let barrier = self.barrier.clone();
         let driver = barrier.resource.coordinator().engine().driver.clone();
-        // An error is that the task is gone with its runtime.
+        // A join error means the task was dropped with its runtime.
         driver.spawn(self.leave_now()).await.unwrap_or_else(|_| Err(barrier.driver_gone_error(LEAVE)))
     }
 
@@ -275,7 +321,7 @@ impl DoubleBarrierGuard {
             _ = guard.held().lost() => Err(BarrierFailure::Lost),
         };
         let outcome = outcome.map_err(|failure| barrier.error(LEAVE, guard.held(), failure));
-        // The round is over for this party, whatever the service says of the entry.
+        // The round is over for this party, even if the release fails.
         let _released = guard.release().await;
         outcome
     }

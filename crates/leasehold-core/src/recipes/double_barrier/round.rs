@@ -1,4 +1,4 @@
-//! What the register of a double barrier says: how it stands with the newest round.
+//! The register value of a double barrier: the state of the latest round.
 
 use bytes::Bytes;
 
@@ -12,18 +12,18 @@ pub(super) struct Round {
     /// Counts from 1; 0 is the round before the first.
     pub(super) number: u64,
     pub(super) phase: RoundPhase,
-    /// Whom it concerns.
+    /// The parties included in the round.
     pub(super) parties: Vec<AttemptId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum RoundPhase {
-    /// All parties have come, and may be inside.
+    /// All parties have arrived, and may be inside.
     Open,
     /// All parties have left.
     #[default]
     Done,
-    /// A party was lost, before all had come or before all had left.
+    /// A party was lost before all had arrived, or before all had left.
     Broken,
 }
 
@@ -42,18 +42,18 @@ impl Round {
         self.parties.contains(&attempt)
     }
 
-    /// A text that people can read with any tool of the service.
+    /// Encodes the round as text, readable with the service's own tools.
     pub(super) fn encode(&self) -> Bytes {
         let parties: Vec<_> = self.parties.iter().map(AttemptId::to_string).collect();
         format!("round={}&phase={}&parties={}", self.number, self.phase.text(), parties.join(",")).into()
     }
 
-    /// Reads the register; one that is absent is that of a barrier which nobody has passed.
+    /// Decodes the register. A missing register means round 0.
     pub(super) fn read(register: Option<&VersionedValue>) -> Result<Self, BackendError> {
         match register {
             None => Ok(Self::default()),
             Some(register) => Self::decode(&register.value).ok_or_else(|| {
-                let message = "the register of the double barrier holds something else";
+                let message = "the register of the double barrier has an invalid value";
                 BackendError::new(BackendErrorKind::Corrupt, message)
             }),
         }
@@ -71,13 +71,13 @@ impl Round {
             "" => Vec::new(),
             parties => parties.split(',').map(|party| party.parse().ok()).collect::<Option<_>>()?,
         };
-        // None of ours has a number that no other can follow.
+        // The next round number must not overflow.
         let number = field("round")?.parse().ok().filter(|number| *number < u64::MAX)?;
         Some(Self { number, phase, parties })
     }
 }
 
-/// A round that is read can be followed by another, and is written, and read again, as the same.
+/// Checks that a decoded round can have a successor and survives an encoding round trip.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_double_barrier(bytes: &[u8]) -> bool {
     let Some(round) = Round::decode(bytes) else { return false };

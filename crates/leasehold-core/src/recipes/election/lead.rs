@@ -1,4 +1,4 @@
-//! Campaign, work, campaign again.
+//! The loop of campaigning and working.
 
 use std::future::Future;
 use std::pin::pin;
@@ -8,18 +8,21 @@ use crate::engine::held::Held;
 use crate::error::Error;
 
 impl Election {
-    /// Stands for election with the handle's [value](Election::proclaiming), runs `work` while leading, and stands again whenever
-    /// the leadership was lost, until `work` has returned or `shutdown` has resolved.
+    /// Campaigns with the handle's [value](Election::proclaiming) and runs `work` while leading.
+    /// Campaigns again after each loss, until `work` returns or `shutdown` resolves.
     ///
-    /// * When the leadership is **lost**, `work` is dropped at the await it is at (what it had sent away by then still
-    ///   happens: fence it), and made anew for the next leadership. A return in the very moment of the loss counts as lost as well.
-    /// * When `work` **returns** by itself, the leadership is resigned and the output answered.
-    /// * When `shutdown` **resolves** while standing, the candidacy is withdrawn and the answer is `None`. While leading, `work` sees
-    ///   it by [`Held::cancellation_token`] and brings itself to its end; the leadership is kept, and renewed, until it has
-    ///   returned, and only then resigned. `work` that does not look at the token is waited for without end.
+    /// * If the leadership is **lost**, `work` is dropped at its current await point and called
+    ///   again for the next leadership. Requests already sent can still take effect, so fence them.
+    ///   A return at the moment of the loss also counts as a loss.
+    /// * If `work` **returns**, the call resigns and returns the output.
+    /// * If `shutdown` **resolves** during a campaign, the call withdraws the candidacy and returns
+    ///   `None`.
+    /// * If `shutdown` resolves while leading, [`Held::cancellation_token`] is cancelled. The
+    ///   leadership is renewed until `work` returns, and then resigned. This wait has no timeout,
+    ///   so `work` should check the token.
     ///
-    /// A session that is lost, a service that cannot be reached and an entry that was removed by hand are waited out. A
-    /// [shutdown of the coordinator](crate::Coordinator::shutdown) is seen by `work` in the same way.
+    /// The call survives session loss, an unreachable service and manual removal of the entry. A
+    /// [coordinator shutdown](crate::Coordinator::shutdown) also cancels the token.
     ///
     /// ```
     /// # async fn example(
@@ -38,12 +41,12 @@ impl Election {
     /// ```
     ///
     /// # Errors
-    /// As [`Election::campaign`], each time it stands. [`Lost`](crate::ErrorKind::Lost) if the leadership was lost after `shutdown` had
-    /// resolved and before `work` had returned. A resignation that the service does not confirm in time, or that finds the leadership
-    /// gone, is no error here.
+    /// Same as [`Election::campaign`], for each campaign. [`Lost`](crate::ErrorKind::Lost) if the
+    /// leadership was lost after `shutdown` resolved and before `work` returned. A resignation that
+    /// is not confirmed in time, or finds the leadership lost, is not an error.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, if it runs, and withdraws the candidacy or resigns in the background.
+    /// Dropping the future drops `work`, and withdraws the candidacy or resigns in the background.
     pub async fn lead<F, W>(&self, shutdown: impl Future, mut work: F) -> Result<Option<W::Output>, Error>
     where
         F: FnMut(Held) -> W,
@@ -70,7 +73,7 @@ impl Election {
             };
             match outcome {
                 Ok(output) => {
-                    // The work was done under the leadership. What becomes of the rest of it concerns nobody any more.
+                    // The work finished while leading, so a failed resignation does not matter.
                     let _ = leadership.resign().await;
                     return Ok(Some(output));
                 }

@@ -2,12 +2,13 @@
 //!
 //! # Implementation
 //!
-//! The rule is the mutex's: the first entry of the queue leads, and every candidate waits for the one next ahead. What an
-//! election has beyond a mutex is that entries have values which others read: [`observe`] reads and follows them,
-//! [`leadership`] changes the leader's own. [`lead`] is the loop around campaign and work.
-//!
-//! Handles own nothing at the service. All that has an effect there runs in tasks on the driver: acquisitions (see
-//! [`crate::engine::acquisition`] for what happens when a campaign's future is dropped) and holds ([`crate::engine::hold_task`]).
+//! 1. The election uses the mutex's rule: the first entry leads, and each candidate waits for its
+//!    predecessor.
+//! 2. In addition, entries have public values. [`observe`] reads and watches them, and
+//!    [`leadership`] changes the leader's value. [`lead`] is the loop of campaigning and working.
+//! 3. Handles own nothing at the service. All writes run in driver tasks: acquisitions
+//!    ([`crate::engine::acquisition`], which also handles dropped campaigns) and holds
+//!    ([`crate::engine::hold_task`]).
 
 mod lead;
 mod leadership;
@@ -33,31 +34,36 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A leader election.
 ///
-/// Candidates stand in a queue in the order in which the service received them; the first leads until it resigns or its
-/// session ends, and then the next does. Each candidate proclaims a value (its address, say), which everybody can read
-/// with [`Election::leader`] or follow with [`Election::observe`], without being a candidate.
+/// Candidates queue in the order in which the service received their requests. The first candidate
+/// leads until it resigns or its session ends. Each candidate proclaims a value, such as its
+/// address. Any client can read the leader's value with [`Election::leader`] or watch it with
+/// [`Election::observe`].
 ///
-/// An `Election` is a name and a [`Coordinator`]; making one costs nothing and touches no service. Every campaign is a candidacy of its
-/// own: two tasks that campaign in the same election exclude each other like two machines.
+/// An `Election` is a name and a [`Coordinator`]. Creating it performs no I/O. Each campaign is a
+/// separate candidacy, so two tasks exclude each other like two machines.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let election = coordinator.election("scheduler");
 /// let leadership = election.campaign("10.0.0.7:4000").await?;
 /// println!("leading under token {}", leadership.fencing_token());
 /// leadership.proclaim("10.0.0.7:4001").await?;
-/// let leader = election.leader().await?.expect("somebody leads");
+/// let leader = election.leader().await?.expect("there is a leader");
 /// assert_eq!(leader.value(), b"10.0.0.7:4001");
 /// leadership.resign().await?;
 /// # Ok(()) }
 /// ```
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// At most one believes that it leads at any time, by the local deadline ([`Held::is_held`](crate::Held::is_held)), as far as the
-/// backend's [capabilities](crate::Capabilities) say. Observers may lag: who is seen to lead may have ceased to, and a new leader
-/// may lead before it is seen. Nor can *code* be kept from running a little longer than its leadership; hand the
-/// [fencing token](crate::FencingToken) to whatever the leader writes to, and let that reject lower ones.
+/// At any time, at most one candidate considers itself the leader by its local deadline
+/// ([`Held::is_held`](crate::Held::is_held)), subject to the backend's
+/// [capabilities](crate::Capabilities). Observers may lag: they can see a former leader, or not yet
+/// see the new leader.
+///
+/// *Code* can keep running after its leadership has ended. Send the [fencing
+/// token](crate::FencingToken) with each write, and make the resource reject lower tokens.
 #[derive(Clone)]
 pub struct Election {
     resource: Resource,
@@ -65,17 +71,19 @@ pub struct Election {
 }
 
 impl Coordinator {
-    /// The election of that name. It costs nothing; a name that cannot be used is reported when it is used.
+    /// Returns a handle to the election `name`. Performs no I/O; an invalid name is reported on
+    /// first use.
     pub fn election(&self, name: impl AsRef<str>) -> Election {
         Election::from_resource(Resource::new(self.clone(), Kind::Election, name.as_ref()))
     }
 }
 
 impl ForeignPath {
-    /// The election of that path. What is proclaimed is the entry's value, as the other client has it.
+    /// Returns the election at this path. The proclaimed value is the entry's whole value, as the
+    /// other client expects.
     ///
     /// # Errors
-    /// As [`ForeignPath::mutex`].
+    /// Same as [`ForeignPath::mutex`].
     pub fn election(&self) -> Result<Election, Error> {
         Ok(Election::from_resource(self.resource(Recipe::Election, None)?))
     }
@@ -86,66 +94,74 @@ impl Election {
         Self { resource, value: Bytes::new() }
     }
 
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// The same election, in which [`Election::lead`] through this handle proclaims `value`; empty if not set.
+    /// Sets the value proclaimed by [`Election::lead`] on this handle. The default is empty.
     #[must_use]
     pub fn proclaiming(mut self, value: impl Into<Bytes>) -> Self {
         self.value = value.into();
         self
     }
 
-    /// Returns the outcomes of the candidacies through this handle and its clones, and how long they waited and led.
+    /// Returns the outcomes, wait times and leadership durations of this handle and its clones.
     pub fn stats(&self) -> Stats {
         self.resource.stats()
     }
 
-    /// Stands for election with `value`, and waits as long as it takes to lead.
+    /// Campaigns with `value`, and waits without a timeout until elected.
     ///
-    /// Others see the value as soon as this candidate leads, and before that among the [candidates](Election::candidates). A
-    /// session that is lost while waiting is replaced: the candidacy goes on at the queue's end.
+    /// Before the election, the value is visible among the [candidates](Election::candidates). If a
+    /// *waiter* loses its session, it rejoins the end of the queue with a new session.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName); [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down, also while
-    /// waiting; [`TooLarge`](crate::ErrorKind::TooLarge) if the service does not take the value (its encoding is up to three times as long);
-    /// [`Unauthenticated`](crate::ErrorKind::Unauthenticated), [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service
-    /// refuses for good. None leaves a candidacy behind. While the service cannot be reached it waits on.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName).
+    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down, even during the
+    ///   wait.
+    /// - [`TooLarge`](crate::ErrorKind::TooLarge) if the value exceeds the service's limit.
+    ///   Encoding can triple its size.
+    /// - [`Unauthenticated`](crate::ErrorKind::Unauthenticated),
+    ///   [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service refuses
+    ///   permanently.
+    ///
+    /// No error leaves a candidacy behind. While the service is unreachable, the call keeps
+    /// waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future at any point withdraws the candidacy. An entry that exists by then, or that a request on its way
-    /// creates later, is removed in the background within about a round trip, at the latest with the session. The place in
-    /// the queue is lost.
+    /// Dropping the future gives up the candidacy and its position in the queue. The entry is
+    /// withdrawn in the background within about a round trip, at the latest when the session ends.
+    /// This includes an entry created later by a request in flight.
     pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, Error> {
         let options = self.candidacy("campaign", value.into(), AcquireTimeout::Never);
         Ok(Leadership::new(self.resource.acquire_without_timeout(options).await?))
     }
 
-    /// Leads if nobody leads or stands; `Ok(None)` if somebody does.
+    /// Becomes the leader if there is no leader or candidate. Returns `Ok(None)` otherwise.
     ///
-    /// It takes as long as the service's answer, at most the request time-out.
+    /// Waits only for the service's reply, at most for the request timeout.
     ///
     /// # Errors
-    /// As [`Election::campaign`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within the request
-    /// time-out.
+    /// Same as [`Election::campaign`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the
+    /// service did not reply within the request timeout.
     ///
     /// # Cancel safety
-    /// As [`Election::campaign`].
+    /// Same as [`Election::campaign`].
     pub async fn try_campaign(&self, value: impl Into<Bytes>) -> Result<Option<Leadership>, Error> {
         let options = self.candidacy("try_campaign", value.into(), AcquireTimeout::Immediate);
         Ok(self.resource.acquire_within(options).await?.map(Leadership::new))
     }
 
-    /// Stands for election for at most `timeout` in all, the service's answers included; `Ok(None)` if others led for that long.
-    /// A zero timeout is [`Election::try_campaign`].
+    /// Campaigns for at most `timeout`, including the time for requests. Returns `Ok(None)` if not
+    /// elected by then. A zero timeout acts like [`Election::try_campaign`].
     ///
     /// # Errors
-    /// As [`Election::campaign`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within `timeout`.
+    /// Same as [`Election::campaign`], and [`Unavailable`](crate::ErrorKind::Unavailable) if the
+    /// service did not reply within `timeout`.
     ///
     /// # Cancel safety
-    /// As [`Election::campaign`].
+    /// Same as [`Election::campaign`].
     pub async fn try_campaign_for(
         &self,
         value: impl Into<Bytes>,

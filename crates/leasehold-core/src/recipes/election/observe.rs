@@ -1,11 +1,13 @@
-//! Who leads and who stands, as anybody can see it.
+//! Reading and watching the leader and the candidates.
 //!
 //! # Implementation
 //!
-//! [`Election::leader`] and [`Election::candidates`] are single requests. A [`LeaderStream`] is the receiving end of a
-//! queue watcher (see [`crate::client::queue_watcher`]), whose task reads and waits; the stream takes the newest state from its channel
-//! and leaves out what would show the same leader again. Dropping the stream ends the task; the end of the task, by a shutdown or with
-//! its runtime, ends the stream. The stream keeps the coordinator, so that the session lives as long as somebody watches.
+//! 1. [`Election::leader`] and [`Election::candidates`] are plain reads.
+//! 2. A [`LeaderStream`] receives the latest state from a queue watcher's task (see
+//!    [`crate::client::queue_watcher`]), and skips states with an unchanged leader.
+//! 3. Dropping the stream stops the task. When the task ends, on shutdown or with its runtime, the
+//!    stream ends.
+//! 4. The stream owns a coordinator handle, which keeps the session alive.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -26,7 +28,7 @@ use crate::contract::holder_info::HolderInfo;
 use crate::engine::queue_entry::{EntryValue, ValueFormat};
 use crate::error::Error;
 
-/// Somebody who stands for election.
+/// A candidate in an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     value: Bytes,
@@ -35,54 +37,56 @@ pub struct Candidate {
     since: SystemTime,
 }
 
-/// The candidate that is first, and so leads.
+/// The first candidate in the queue.
 pub type Leader = Candidate;
 
 impl Candidate {
     fn new(value_format: ValueFormat, epoch: u32, entry: &Entry) -> Self {
         let value = value_format.decode(&entry.value).unwrap_or_else(|| {
-            // Another program's: all that is known of it is what it wrote.
-            let nobody = HolderInfo { host: String::new(), pid: 0, purpose: String::new() };
-            EntryValue::new(Arc::new(nobody), UNIX_EPOCH, entry.value.clone())
+            // A foreign entry: only its raw value is known.
+            let unknown = HolderInfo { host: String::new(), pid: 0, purpose: String::new() };
+            EntryValue::new(Arc::new(unknown), UNIX_EPOCH, entry.value.clone())
         });
         let token = FencingToken::new(epoch, entry.order, 0);
         Self { value: value.payload, token, holder: value.holder, since: value.since }
     }
 
-    /// The value that it proclaims.
+    /// Returns the proclaimed value.
     pub fn value(&self) -> &[u8] {
         &self.value
     }
 
-    /// The fencing token that it has when it leads, with the epoch of the coordinator that looks.
+    /// Returns the candidate's fencing token as leader, with the observing coordinator's epoch.
     pub fn fencing_token(&self) -> FencingToken {
         self.token
     }
 
-    /// What process it is; without host and process id if the entry was written by another program, or for one.
+    /// Returns the candidate's process. Host and process id are missing if the entry has another
+    /// program's format.
     pub fn holder(&self) -> &HolderInfo {
         &self.holder
     }
 
-    /// Since when it has stood for election, by the wall clock of its host: for people, not for deadlines. The Unix epoch if the entry was
-    /// written by another program, or for one.
+    /// Returns the start of the candidacy by the candidate's wall clock, for display and not for
+    /// deadlines. Returns the Unix epoch if the entry has another program's format.
     pub fn since(&self) -> SystemTime {
         self.since
     }
 }
 
 impl Election {
-    /// Who leads, in one look; `None` if nobody stands for election.
+    /// Reads the current leader. Returns `None` if there is no candidate.
     ///
-    /// It is at least as new as everything that this coordinator has done. Of others it may lag.
+    /// The result reflects all operations of this coordinator, but may lag behind other clients.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName); [`Closed`](crate::ErrorKind::Closed);
-    /// [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within the request time-out;
-    /// [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if it refuses.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) or [`Closed`](crate::ErrorKind::Closed).
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
+    ///   request timeout.
+    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service refuses.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
         const OPERATION: &str = "leader";
         let path = self.resource.path(OPERATION)?;
@@ -95,7 +99,7 @@ impl Election {
                 let Some(first) = first else { return Ok(None) };
                 match queue.entry(first.attempt).await? {
                     Some(entry) => Ok(Some(entry)),
-                    // It went between the two looks, and the first one may be old; the list comes from the service.
+                    // The leader has left, and the replica may be stale. Read from the service.
                     None => Ok(queue.entries().await?.into_iter().next()),
                 }
             }
@@ -104,15 +108,15 @@ impl Election {
         Ok(first.await?.map(|entry| Leader::new(value_format, epoch, &entry)))
     }
 
-    /// Everybody who stands for election, in order: the first leads.
+    /// Lists all candidates in queue order. The first is the leader.
     ///
-    /// It may cost a request a candidate.
+    /// May cost a request per candidate.
     ///
     /// # Errors
-    /// As [`Election::leader`].
+    /// Same as [`Election::leader`].
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub async fn candidates(&self) -> Result<Vec<Candidate>, Error> {
         const OPERATION: &str = "candidates";
         let path = self.resource.path(OPERATION)?;
@@ -125,13 +129,14 @@ impl Election {
         Ok(entries.await?.iter().map(|entry| Candidate::new(value_format, epoch, entry)).collect())
     }
 
-    /// Follows who leads and with which value: the state of now first, then every change; `None` while nobody leads, so that an
-    /// election that nobody has entered begins with a `None`.
+    /// Returns a stream of the leader and its value: the current state, then each change. An item,
+    /// including the first, is `None` if there is no leader.
     ///
-    /// The newest state is always delivered in the end. States in between may be skipped, if they follow each other faster
-    /// than they are read here or taken from the stream; two equal ones never follow each other. Lost connections, lost
-    /// sessions and histories that the service has compacted are waited out, and while the service refuses, it is asked
-    /// again; nothing is delivered meanwhile. The stream ends when the coordinator is shut down.
+    /// The latest state is always delivered eventually. Intermediate states may be skipped if they
+    /// change faster than they are read or consumed. Consecutive items always differ.
+    ///
+    /// The stream pauses and retries after a lost connection, a lost session, a history compaction
+    /// or a refusal by the service. It ends when the coordinator is shut down.
     ///
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName).
@@ -145,27 +150,28 @@ impl Election {
     }
 }
 
-/// Who leads, from now on; see [`Election::observe`].
+/// A stream of an election's leaders. See [`Election::observe`].
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct LeaderStream {
     name: Arc<str>,
     value_format: ValueFormat,
     coordinator: Coordinator,
     states: QueueStates,
-    /// What was delivered last.
+    /// The last delivered item.
     last: Option<Option<Leader>>,
 }
 
 impl LeaderStream {
-    /// The name of the election, as it was given.
+    /// Returns the election's name as given.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The next state, as [`Election::observe`] describes it; `None` when the coordinator has been shut down.
+    /// Waits for the next state (see [`Election::observe`]). Returns `None` after the coordinator
+    /// is shut down.
     ///
     /// # Cancel safety
-    /// Dropping it loses nothing: what it would have answered is the next one's.
+    /// No item is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Option<Leader>> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }

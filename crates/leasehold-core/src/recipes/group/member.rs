@@ -1,4 +1,4 @@
-//! The members of a group, as everybody sees them.
+//! The public description of a group member.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,8 +12,7 @@ use crate::contract::fencing_token::FencingToken;
 use crate::contract::holder_info::HolderInfo;
 use crate::engine::queue_entry::EntryValue;
 
-/// Identifies one membership, in every process alike. Whoever leaves and joins again, or joins twice, is another
-/// member each time.
+/// The id of a membership, equal in all processes. Every join creates a new id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MemberId(AttemptId);
 
@@ -35,30 +34,30 @@ impl fmt::Debug for MemberId {
     }
 }
 
-/// One member of a group.
+/// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Member {
-    /// Which membership.
+    /// The id of the membership.
     pub id: MemberId,
-    /// What the member publishes.
+    /// The value published by the member.
     pub value: Bytes,
-    /// Who it is, for people and tools.
+    /// The member's process, for people and tools.
     pub holder: HolderInfo,
-    /// When it joined, by the wall clock of its host: for people, not for deadlines.
+    /// The join time by the member's wall clock, for display and not for deadlines.
     pub since: SystemTime,
-    /// The token of the membership: it rises from member to member, in the order in which they joined.
+    /// The token of the membership. Tokens rise in join order.
     pub token: FencingToken,
-    /// Whether it takes a share of the items that the group divides.
+    /// `true` if the member takes a share of the partition's items.
     pub(crate) takes_items: bool,
 }
 
-/// What the entry of a member that takes items asks for.
+/// The entry mode of a member that takes items.
 pub(crate) const PARTITION_MEMBER_MODE: Mode = Mode::Exclusive;
-/// And that of one that is a member and no more.
+/// The entry mode of a member that takes no items.
 pub(super) const PLAIN_MEMBER_MODE: Mode = Mode::Shared;
 
-/// The members, in the order in which they joined. An entry that no member has written is none.
+/// Returns the members in join order. Skips entries with a foreign value.
 pub(crate) fn members(entries: &[Entry], epoch: u32) -> Vec<Member> {
     let member = |entry: &Entry| {
         let value = EntryValue::decode(&entry.value)?;

@@ -2,14 +2,12 @@
 //!
 //! # Implementation
 //!
-//! A queue that nobody waits in: whoever has an entry is a member, the entry's payload is the member's value, the
-//! order of the queue that of joining. The rule grants every entry that is there; so `join` is an enqueue and no
-//! more, and what the engine does for a holder
-//! (loss, release, drop, changes of the entry) it does for a member.
-//!
-//! *Who is a member* is decided by the service alone: the entry is created with the session and goes with it. What
-//! two observers see at one time may differ, by as much as their watches are late; what both see in the end is the
-//! same.
+//! 1. A group is a queue without waiters. Each entry is a member, its payload is the member's
+//!    value, and the queue order is the join order.
+//! 2. The rule grants every entry, so `join` is only an enqueue. The engine treats a member as a
+//!    holder for loss, release, drop and entry changes.
+//! 3. Only the service decides membership: an entry belongs to a session and expires with it.
+//!    Observers may disagree while their watches lag, but agree eventually.
 
 mod member;
 mod persistent;
@@ -35,21 +33,23 @@ pub(crate) use persistent::MembershipState;
 pub use persistent::PersistentMembership;
 pub use streams::{GroupEvent, MemberEvents, MemberStream};
 
-/// A group: who is there, with a value each, seen by everybody.
+/// A group of live members, each with a public value.
 ///
-/// A `Group` is a name and a [`Coordinator`]; making one costs nothing and touches no service. Members join with
-/// [`Group::join`] and [`Group::join_persistent`]; anybody, member or not, lists and follows them.
+/// A `Group` is a name and a [`Coordinator`]. Creating it performs no I/O. Members join with
+/// [`Group::join`] or [`Group::join_persistent`]. Any client can list and watch the members.
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// A member that leaves is gone at once, one that dies when its session ends, within the backend's bound after a
-/// TTL. All observers end up with the same members in the same order. They do not get there at the same moment: two
-/// processes may disagree about the members for as long as a message takes, and a process that is cut off from the
-/// service sees the group as it was. What must not be done twice needs a lock; see [`Group::partition`] for dividing
-/// work.
+/// A leaving member is removed immediately. A crashed member is removed when its session expires,
+/// within the backend's bound after a TTL.
+///
+/// All observers eventually see the same members in the same order. Two processes may disagree for
+/// the duration of a message, and a disconnected process sees an old state. Work that must not run
+/// twice needs a lock; see [`Group::partition`] for dividing work.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let workers = coordinator.group("workers");
 /// let membership = workers.join("10.0.0.7:8080").await?;
 /// for member in workers.members().await? {
@@ -64,66 +64,75 @@ pub struct Group {
 }
 
 impl Coordinator {
-    /// The group of that name. It costs nothing; a name that cannot be used is reported by the first operation.
+    /// Returns a handle to the group `name`. Performs no I/O; an invalid name is reported on first
+    /// use.
     pub fn group(&self, name: impl AsRef<str>) -> Group {
         Group { resource: Resource::new(self.clone(), Kind::Group, name.as_ref()) }
     }
 }
 
 impl Group {
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// What became of the memberships through this handle and its clones: how long the service took, and how long they
-    /// lasted. One that is [stayed](Group::join_persistent) in counts each time that it is taken.
+    /// Returns the outcomes, join times and durations of the memberships of this handle and its
+    /// clones. A [persistent](Group::join_persistent) membership counts once per join.
     pub fn stats(&self) -> Stats {
         self.resource.stats()
     }
 
-    /// Joins, with a value that everybody sees. It waits for the service and for nobody else.
+    /// Joins the group with a public value. Waits only for the service.
     ///
-    /// Each call is a membership of its own. It ends with the session; [`Group::join_persistent`] takes it again.
+    /// Each call creates a separate membership, which ends with the session.
+    /// [`Group::join_persistent`] rejoins automatically.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName), [`Closed`](crate::ErrorKind::Closed) if the coordinator is
-    /// shut down,
-    /// [`TooLarge`](crate::ErrorKind::TooLarge) if the service does not take the value (its encoding is up to three
-    /// times as long),
-    /// [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service refuses for good. While the
-    /// service cannot be reached it waits on.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName).
+    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down.
+    /// - [`TooLarge`](crate::ErrorKind::TooLarge) if the value exceeds the service's limit.
+    ///   Encoding can triple its size.
+    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service refuses
+    ///   permanently.
+    ///
+    /// While the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future at any point joins nothing: an entry that exists by then, or that a request on its way
-    /// creates later, is removed in the background within about a round trip, at the latest with the session. Others
-    /// may have seen it.
+    /// Dropping the future cancels the join. The entry is withdrawn in the background within about
+    /// a round trip, at the latest when the session ends. This includes an entry created later by a
+    /// request in flight. Observers may see the member until then.
     pub async fn join(&self, value: impl Into<Bytes>) -> Result<Membership, Error> {
         self.join_as("join", member::PLAIN_MEMBER_MODE, value.into()).await
     }
 
-    /// Joins, and joins again whenever the membership is lost, until what is answered is dropped or
-    /// [left](PersistentMembership::leave), or the coordinator is shut down, which need not wait for it.
+    /// Joins the group, and rejoins whenever the membership is lost.
+    ///
+    /// The membership ends on drop, on [`leave`](PersistentMembership::leave) or on coordinator
+    /// shutdown. A shutdown need not wait for the handle.
     ///
     /// # Errors
-    /// As [`Group::join`].
+    /// Same as [`Group::join`].
     ///
     /// # Cancel safety
-    /// As [`Group::join`].
+    /// Same as [`Group::join`].
     pub async fn join_persistent(&self, value: impl Into<Bytes>) -> Result<PersistentMembership, Error> {
         PersistentMembership::join(self, "join_persistent", member::PLAIN_MEMBER_MODE, value.into()).await
     }
 
-    /// The members, in the order in which they joined: as the service shows them to this coordinator's session,
-    /// which sees its own joins and leaves; those of others it may see a moment later (see the backend).
+    /// Lists the members in join order.
+    ///
+    /// The list reflects this session's own joins and leaves. Changes by other sessions may appear
+    /// slightly later, depending on the backend.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName), [`Closed`](crate::ErrorKind::Closed),
-    /// [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not answer within the request time-out, and
-    /// what it refuses with.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) or [`Closed`](crate::ErrorKind::Closed).
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
+    ///   request timeout.
+    /// - Any refusal by the service.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let path = self.resource.path("members")?;
         let entries = self.resource.read_with_retry("members", move |live| {
@@ -133,9 +142,10 @@ impl Group {
         Ok(member::members(&entries.await?, self.resource.coordinator().engine().epoch))
     }
 
-    /// Follows the members: the first item is the members as they are, each further one as they are after something
-    /// has changed. States in between may be skipped, the newest one never is. It goes on over broken connections
-    /// and lost sessions.
+    /// Returns a stream of member lists: the current list, then the list after each change.
+    ///
+    /// Intermediate states may be skipped, but never the latest state. The stream survives lost
+    /// connections and sessions.
     ///
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName)
@@ -143,11 +153,12 @@ impl Group {
         MemberStream::new(self.resource.clone(), "watch")
     }
 
-    /// Follows what happens: the differences between the states that [`Group::watch`] goes through, beginning with a
-    /// [`Joined`](GroupEvent::Joined) for each member that is there.
+    /// Returns a stream of the differences between the states of [`Group::watch`]. The stream
+    /// starts with a [`Joined`](GroupEvent::Joined) for each current member.
     ///
-    /// The sum of the events is at any time a state that the group had, and in the end the one that it has. Who came
-    /// and went between two states does not show.
+    /// After each complete difference, the events add up to a real state of the group, and
+    /// eventually to the current state. A member that joined and left between two states produces
+    /// no event.
     ///
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName)
@@ -159,7 +170,7 @@ impl Group {
         &self.resource
     }
 
-    /// Joins, and takes items.
+    /// Joins as a member that takes items.
     pub(crate) async fn join_for_partition(
         &self,
         operation: &'static str,
@@ -186,12 +197,12 @@ impl fmt::Debug for Group {
     }
 }
 
-/// A place in a [`Group`]. Owned: it can be kept anywhere and moved to other tasks.
+/// A membership in a [`Group`]. The guard is owned and can move between tasks.
 ///
-/// Dropping it leaves the group in the background, [`Membership::release`] leaves and waits for the service's word.
-/// What a member knows of its membership are the methods of [`Held`](crate::Held): it is [lost](crate::Held::lost)
-/// with the session.
-#[must_use = "a membership that is dropped at once is left at once"]
+/// Dropping the guard leaves the group in the background. [`Membership::release`] leaves and waits
+/// for confirmation. The guard dereferences to [`Held`](crate::Held). The membership is
+/// [lost](crate::Held::lost) with the session.
+#[must_use = "dropping the membership leaves the group immediately"]
 pub struct Membership {
     inner: HeldGuard,
 }
@@ -199,20 +210,22 @@ pub struct Membership {
 guard_methods!(Membership);
 
 impl Membership {
-    /// What everybody knows this membership by.
+    /// Returns the id of this membership.
     pub fn id(&self) -> MemberId {
         MemberId::from_attempt(self.inner.held().state().entry().1)
     }
 
-    /// Publishes another value in the place of the one before. The order of the members stays.
+    /// Replaces the published value. The order of the members is unchanged.
     ///
     /// # Errors
-    /// [`Lost`](crate::ErrorKind::Lost) if the membership is over, [`TooLarge`](crate::ErrorKind::TooLarge) if the
-    /// service does not take the value, and what else it refuses with for good; then the value before stays. While
-    /// the service cannot be reached it waits on.
+    /// - [`Lost`](crate::ErrorKind::Lost) if the membership has ended.
+    /// - [`TooLarge`](crate::ErrorKind::TooLarge) if the value exceeds the service's limit, or any
+    ///   other permanent refusal. The old value then remains.
+    ///
+    /// While the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Once polled, the change goes on whether or not the future is.
+    /// Once polled, the operation continues even if the future is dropped.
     pub async fn set_value(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         let change = EntryPatch { payload: Some(value.into()), ..EntryPatch::default() };
         self.inner.change("set_value", change).await

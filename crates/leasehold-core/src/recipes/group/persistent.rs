@@ -1,24 +1,24 @@
-//! Staying a member, whatever happens to the session.
+//! A membership that survives session loss.
 //!
 //! # Implementation
 //!
-//! One task, on the driver, owns the membership of the moment. States:
+//! A task on the driver owns the current membership. States:
 //!
 //! ```text
-//! member → (lost) → between → (joined again) → member …
-//!    └────────────────┴→ ended: left, coordinator draining, or refused for good
+//! member → (lost) → rejoining → (joined again) → member …
+//!    └────────────────┴→ ended: left, coordinator draining, or refused permanently
 //! ```
 //!
-//! It publishes them in a `watch` channel and is its only writer. It is woken by the loss of the membership, by a
-//! new value, by the drain, and by its [`PersistentMembership`]: a request to leave travels in a channel, whose closing is the
-//! drop of the handle. In every state it listens to that one first, so a handle that is dropped while it joins again
-//! drops the join, which leaves nothing.
-//!
-//! *Values.* The newest value stands in a `watch` channel; each new membership begins with it, and a change is
-//! marked as seen before it is published, so that one that comes meanwhile is published after it.
-//!
-//! The task is dropped only with its runtime, and with it the membership; the service removes the entry with the
-//! session.
+//! 1. The task publishes the state in a `watch` channel, as the only writer.
+//! 2. The task wakes on a loss, a new value, the drain, or a leave request from its
+//!    [`PersistentMembership`]. Dropping the handle closes the channel for leave requests.
+//! 3. The task always polls this channel first. So dropping the handle during a rejoin cancels the
+//!    join, which leaves no entry.
+//! 4. Another `watch` channel stores the latest value, which each new membership starts with. A
+//!    change is marked as seen before being published, so a concurrent change is published
+//!    afterwards.
+//! 5. The task and its membership are dropped only with the runtime. The entry then expires with
+//!    the session.
 
 use std::fmt;
 use std::future::Future;
@@ -32,10 +32,10 @@ use crate::contract::contenders::Mode;
 use crate::contract::session_deadline::LossReason;
 use crate::error::{Error, ErrorKind, ReleaseError};
 
-/// A place in a group that is taken again whenever it is lost; see [`Group::join_persistent`].
+/// A group membership that rejoins after each loss. See [`Group::join_persistent`].
 ///
-/// Dropping it leaves the group, in the background. Each time the place is taken again it is another
-/// [membership](MemberId), at the end of the order, and in between it is none: the group sees that it was away.
+/// Dropping the handle leaves the group in the background. Each rejoin creates a new
+/// [membership](MemberId) at the end of the order. In between, the group sees the member as absent.
 #[must_use = "dropping it leaves the group"]
 pub struct PersistentMembership {
     group: Group,
@@ -46,7 +46,6 @@ pub struct PersistentMembership {
 
 type LeaveReply = oneshot::Sender<Result<(), ReleaseError>>;
 
-/// How it stands with the membership.
 #[derive(Clone)]
 pub(crate) enum MembershipState {
     Member(MemberId),
@@ -64,7 +63,7 @@ impl MembershipState {
 }
 
 impl PersistentMembership {
-    /// Joins, and stays from then on.
+    /// Joins the group and starts the rejoin task.
     pub(super) async fn join(
         group: &Group,
         operation: &'static str,
@@ -80,23 +79,26 @@ impl PersistentMembership {
         Ok(Self { group: group.clone(), value, state, leave })
     }
 
-    /// The membership of the moment; `None` while it is lost and not yet taken again.
+    /// Returns the id of the current membership, or `None` while not a member.
     pub fn id(&self) -> Option<MemberId> {
         self.state.borrow().id()
     }
 
-    /// Publishes another value, as soon as the service is reached; also in every later membership. One that the service
-    /// refuses, since it is too large, [ends](PersistentMembership::ended) the stay.
+    /// Publishes a new value as soon as the service is reachable. Later memberships use the value
+    /// too. A value too large for the service [ends](PersistentMembership::ended) the membership
+    /// permanently.
     pub fn set_value(&self, value: impl Into<Bytes>) {
         self.value.send_replace(value.into());
     }
 
-    /// Resolves when the place is given up for good: it was left or dropped ([`ErrorKind::Lost`] by
-    /// [`Released`](LossReason::Released)), the coordinator was shut down ([`ErrorKind::Closed`]), or the service refuses the
-    /// value or the place.
+    /// Waits until the membership ends permanently, and returns the cause.
+    ///
+    /// - [`ErrorKind::Lost`] with [`Released`](LossReason::Released) after `leave` or a drop.
+    /// - [`ErrorKind::Closed`] after a coordinator shutdown.
+    /// - The service's error if it refuses the value or the join.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub fn ended(&self) -> impl Future<Output = Error> + Send + 'static {
         let (group, mut state) = (self.group.clone(), self.state.clone());
         async move {
@@ -107,19 +109,19 @@ impl PersistentMembership {
         }
     }
 
-    /// Leaves the group, and waits for the service to confirm that. To have been away at that moment is no error.
+    /// Leaves the group and waits for the service to confirm. Also succeeds during a rejoin.
     ///
     /// # Errors
-    /// As [`Membership::release`].
+    /// Same as [`Membership::release`].
     ///
     /// # Cancel safety
-    /// Once polled, it goes on whether or not the future is.
+    /// Once polled, the operation continues even if the future is dropped.
     pub async fn leave(self) -> Result<(), ReleaseError> {
         let (reply, outcome) = oneshot::channel();
         let left = if self.leave.send(reply).is_ok() { outcome.await.ok() } else { None };
         match left {
             Some(left) => left,
-            // It was given up before, which the standing told.
+            // The membership had already ended, as reported through the state.
             None if matches!(*self.state.borrow(), MembershipState::Ended(_)) => Ok(()),
             None => Err(ReleaseError::Unknown(driver_gone_error(&self.group))),
         }
@@ -136,12 +138,11 @@ impl fmt::Debug for PersistentMembership {
     }
 }
 
-/// The error of one whose task is gone with its runtime.
+/// Returns the error for a task dropped with its runtime.
 fn driver_gone_error(group: &Group) -> Error {
     group.resource.error(ErrorKind::DriverGone, "join_persistent", &LossReason::DriverGone.to_string())
 }
 
-/// The task's side.
 struct RejoinTask {
     group: Group,
     operation: &'static str,
@@ -153,7 +154,7 @@ struct RejoinTask {
 /// How a membership ended.
 enum MembershipEnd {
     Lost,
-    /// Asked to leave, or nobody is left to ask.
+    /// `leave` was called, or the handle was dropped (`None`).
     Leave(Option<LeaveReply>),
     Error(Error),
 }
@@ -212,17 +213,17 @@ impl RejoinTask {
                     Err(error) if error.kind() == ErrorKind::Lost => return MembershipEnd::Lost,
                     Err(error) => return MembershipEnd::Error(error),
                 },
-                // The sender goes with the handle, which `leave_request` tells first.
+                // The sender is dropped with the handle, which `leave_request` reports first.
                 Ok(()) = self.values.changed() => change = Some(self.values.borrow_and_update().clone()),
             }
         }
     }
 
-    /// Tells those who listen, and then the one who asked for it, if somebody did.
+    /// Publishes the end, then replies to the caller of `leave`, if any.
     fn report_left(&self, reply: Option<LeaveReply>, outcome: Result<(), ReleaseError>) {
         self.end(self.group.resource.add_context(Error::lost("join_persistent", LossReason::Released)));
         if let Some(reply) = reply {
-            // Whoever asked may be gone.
+            // The caller may have dropped its future.
             let _ = reply.send(outcome);
         }
     }

@@ -1,14 +1,13 @@
-//! Following the members of a group: as states, and as the differences between them.
+//! Streams of a group's states and of the differences between them.
 //!
 //! # Implementation
 //!
-//! A [`MemberStream`] is the receiving end of a [queue watcher](crate::client::queue_watcher): states may be skipped, the
-//! newest never is. Nothing runs here but in the polls of the streams; dropping one ends the queue watcher.
-//!
-//! *The sum of the events is the state.* [`MemberEvents`] keeps the last state that it took and hands out the
-//! difference to the next one before it takes another; so after the last event of a difference the sum of all is
-//! exactly that state. A member's id is never used again, so no event is ever taken back by a later one of the same
-//! difference.
+//! 1. A [`MemberStream`] receives states from a [queue watcher](crate::client::queue_watcher),
+//!    which may skip any state except the latest. This module runs only when a stream is polled.
+//!    Dropping the stream stops the watcher.
+//! 2. [`MemberEvents`] delivers the whole difference between two states before taking another
+//!    state. So after the last event of a difference, the events add up to exactly the newer state.
+//! 3. Member ids are never reused, so no event undoes an earlier event of the same difference.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -22,15 +21,16 @@ use crate::client::coordinator::Resource;
 use crate::client::queue_watcher::{QueueStates, WatchScope, watch_queue};
 use crate::error::Error;
 
-/// The members of a group as they are, again after every change; see [`Group::watch`](crate::Group::watch).
+/// A stream of a group's member lists. See [`Group::watch`](crate::Group::watch).
 ///
-/// It ends when its coordinator shuts down, and never before: while the service is not reached it is silent.
+/// The stream ends only when its coordinator shuts down, and pauses while the service is
+/// unreachable.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct MemberStream {
     states: QueueStates,
-    /// Keeps the session alive, and says which group it is.
+    /// Identifies the group and keeps the session alive.
     resource: Resource,
-    /// What was delivered last.
+    /// The last delivered item.
     last: Option<Vec<Member>>,
 }
 
@@ -41,15 +41,16 @@ impl MemberStream {
         Ok(Self { states, resource, last: None })
     }
 
-    /// The name of the group, as it was given.
+    /// Returns the group's name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// The newest state, once there is one that was not seen yet; `None` when the coordinator is shut down.
+    /// Waits for a new state and returns the latest. Returns `None` after the coordinator is shut
+    /// down.
     ///
     /// # Cancel safety
-    /// Nothing is lost.
+    /// No item is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Vec<Member>> {
         StreamExt::next(self).await
     }
@@ -62,7 +63,7 @@ impl Stream for MemberStream {
         loop {
             let Some(entries) = ready!(self.states.poll_next(context)) else { return Poll::Ready(None) };
             let state = members(&entries, self.resource.coordinator().engine().epoch);
-            // What changed may be nothing of a member's.
+            // A change of the queue may leave the members unchanged.
             if self.last.as_ref() != Some(&state) {
                 self.last = Some(state.clone());
                 return Poll::Ready(Some(state));
@@ -77,20 +78,20 @@ impl fmt::Debug for MemberStream {
     }
 }
 
-/// What happened in a group.
+/// A change in a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupEvent {
-    /// A member is there that was not.
+    /// A member joined.
     Joined(Member),
-    /// A member publishes another value; this is how it is now.
+    /// A member published a new value. Contains the new state.
     Changed(Member),
-    /// A member is gone: it left, or its session ended. This is how it was last seen.
+    /// A member left, or its session ended. Contains the last seen state.
     Left(Member),
 }
 
-/// What happens in a group; see [`Group::events`](crate::Group::events).
+/// A stream of a group's changes. See [`Group::events`](crate::Group::events).
 ///
-/// It ends when its coordinator shuts down, and never before.
+/// The stream ends only when its coordinator shuts down.
 #[derive(Debug)]
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct MemberEvents {
@@ -104,15 +105,15 @@ impl MemberEvents {
         Self { states, known: Vec::new(), pending: VecDeque::new() }
     }
 
-    /// The name of the group, as it was given.
+    /// Returns the group's name as given.
     pub fn name(&self) -> &str {
         self.states.name()
     }
 
-    /// The next event; `None` when the coordinator is shut down.
+    /// Waits for the next event. Returns `None` after the coordinator is shut down.
     ///
     /// # Cancel safety
-    /// Nothing is lost.
+    /// No item is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<GroupEvent> {
         StreamExt::next(self).await
     }
@@ -133,8 +134,8 @@ impl Stream for MemberEvents {
     }
 }
 
-/// The events that lead from one state to another: first who left, then who changed, then who joined, each in the
-/// order of joining.
+/// Returns the events from `before` to `after`: `Left`, then `Changed`, then `Joined`, each in join
+/// order.
 fn difference(before: &[Member], after: &[Member]) -> VecDeque<GroupEvent> {
     let find = |members: &[Member], member: &Member| members.iter().find(|m| m.id == member.id).cloned();
     let left = before.iter().filter(|member| find(after, member).is_none()).cloned().map(GroupEvent::Left);
@@ -159,7 +160,7 @@ mod tests {
     use crate::contract::holder_info::HolderInfo;
 
     #[test]
-    fn a_difference_leads_from_one_state_to_the_other() {
+    fn difference_lists_left_changed_and_joined_members() {
         let ids = AttemptIds::new().unwrap();
         let member = |order: u64| Member {
             id: MemberId::from_attempt(ids.next()),

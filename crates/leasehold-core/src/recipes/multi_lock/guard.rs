@@ -11,7 +11,7 @@ use crate::client::coordinator::HeldGuard;
 use crate::client::guard::{Guard, Sealed, SharedGuard};
 use crate::error::{Error, ReleaseError};
 
-/// A member that is locked. Dropping it gives it up in the background.
+/// An acquired member, released in the background on drop.
 pub(super) struct AcquiredMember {
     pub(super) held: MemberHeld,
     guard: HeldGuard,
@@ -24,10 +24,10 @@ impl AcquiredMember {
     }
 }
 
-/// Releases all, the last taken first, none waiting for another; answers what did not go well, in the order in which they were taken.
+/// Releases all members concurrently, starting with the last. Returns the failures in lock order.
 ///
-/// Each release goes on once it was polled, and one that was not is a guard that is dropped: whoever drops this future releases
-/// them all the same.
+/// Dropping the future still releases all members: a polled release continues, and an unpolled
+/// release drops its guard.
 pub(super) async fn release(acquired: Vec<AcquiredMember>) -> Vec<(Arc<str>, ReleaseError)> {
     let releases = acquired.into_iter().rev().map(|AcquiredMember { held, guard }| async move {
         let label: Arc<str> = held.label().into();
@@ -36,19 +36,18 @@ pub(super) async fn release(acquired: Vec<AcquiredMember>) -> Vec<(Arc<str>, Rel
     join_all(releases).await.into_iter().rev().flatten().collect()
 }
 
-/// A locked [`MultiLock`](crate::MultiLock), all members of it. What the holder knows of its holds are the methods of
-/// [`MultiHeld`].
+/// The guard of all members of a [`MultiLock`](crate::MultiLock). Dereferences to [`MultiHeld`].
 ///
-/// Dropping it gives all members up in the background, without waiting and without a word whether it went well; dropping needs
-/// no runtime. [`MultiLockGuard::release`] waits and reports.
-#[must_use = "a guard that is dropped at once gives the locks up at once"]
+/// Dropping the guard releases all members in the background, ignores errors and needs no runtime.
+/// [`MultiLockGuard::release`] waits and reports errors.
+#[must_use = "dropping the guard releases the locks immediately"]
 pub struct MultiLockGuard {
     acquired: Vec<AcquiredMember>,
     held: MultiHeld,
 }
 
 impl MultiLockGuard {
-    /// Of at least one member.
+    /// `acquired` must not be empty.
     pub(super) fn new(acquired: Vec<AcquiredMember>) -> Self {
         acquired.iter().for_each(|acquired| acquired.guard.mark_delivered());
         let members = acquired.iter().map(|acquired| acquired.held.clone()).collect();
@@ -56,28 +55,29 @@ impl MultiLockGuard {
         Self { acquired, held }
     }
 
-    /// The owned, cloneable fact of holding all of them, for tasks that work under it.
+    /// Returns an owned, cloneable handle to the holds, for tasks working under the lock.
     pub fn held(&self) -> MultiHeld {
         self.held.clone()
     }
 
-    /// Gives all members up, the last locked first, and waits for the services to confirm that. No member waits for the release of
-    /// another: a service that does not answer keeps only its own.
+    /// Releases all members, starting with the last, and waits for the services to confirm.
+    ///
+    /// The releases run concurrently, so an unresponsive service delays only its own members.
     ///
     /// # Errors
-    /// [`MultiReleaseError`] with each member that was lost before, or whose release its service did not confirm within its request
-    /// time-out. The others are released.
+    /// [`MultiReleaseError`] lists each member that was already lost, or got no confirmation within
+    /// its request timeout. The remaining members are released.
     ///
     /// # Cancel safety
-    /// Once polled, the release of all members goes on whether or not the future is.
+    /// Once polled, all releases continue even if the future is dropped.
     pub async fn release(self) -> Result<(), MultiReleaseError> {
-        // A loss that nobody has noticed yet stays the first one.
+        // Record an unnoticed loss before the releases end the remaining holds.
         self.held.loss();
         let failures = release(self.acquired).await;
         if failures.is_empty() { Ok(()) } else { Err(MultiReleaseError { failures }) }
     }
 
-    /// Makes it one that can be cloned; the members are given up with the last clone.
+    /// Converts the guard into a cloneable guard. The last clone releases the members.
     pub fn share(self) -> SharedGuard<Self> {
         SharedGuard::new(self)
     }
@@ -107,20 +107,20 @@ impl fmt::Debug for MultiLockGuard {
     }
 }
 
-/// What did not go well when a multi-lock was released.
+/// The failures of a multi-lock's release.
 #[derive(Debug, Clone)]
 pub struct MultiReleaseError {
-    /// At least one.
+    /// Never empty.
     failures: Vec<(Arc<str>, ReleaseError)>,
 }
 
 impl MultiReleaseError {
-    /// The members that were not released as they should, by label; each error names its lock.
+    /// Returns the label and error of each failed release. Each error names its lock.
     pub fn failures(&self) -> impl ExactSizeIterator<Item = (&str, &ReleaseError)> {
         self.failures.iter().map(|(label, error)| (&**label, error))
     }
 
-    /// Whether a member was lost before the release.
+    /// Returns `true` if a member was lost before the release.
     pub fn is_lost(&self) -> bool {
         self.failures.iter().any(|(_, error)| error.is_lost())
     }
@@ -141,7 +141,7 @@ impl std::error::Error for MultiReleaseError {
     }
 }
 
-/// That of one member: of one that was lost, if there is one.
+/// Returns the error of a single member, preferring a lost member.
 impl From<MultiReleaseError> for Error {
     fn from(error: MultiReleaseError) -> Self {
         let mut failures = error.failures;

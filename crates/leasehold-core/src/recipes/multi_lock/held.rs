@@ -1,10 +1,11 @@
-//! What the holder of a multi-lock knows of its holds.
+//! The hold state of a multi-lock.
 //!
 //! # Implementation
 //!
-//! The members' own states are the truth; what is shared here is which loss was the first, which whoever notices one first
-//! decides for everybody. Nothing needs to be told of a loss but [`MultiHeld::cancellation_token`]: one task, which ends with the first hold that
-//! does, and whose drop, with its runtime, cancels the token as well.
+//! 1. The members' own states are authoritative. This module only stores the first noticed loss, so
+//!    all callers report the same loss.
+//! 2. Only [`MultiHeld::cancellation_token`] needs a notification. A task cancels the token with
+//!    the first member's token, or when the task is dropped with its runtime.
 
 use std::fmt;
 use std::future::Future;
@@ -21,7 +22,7 @@ use crate::contract::session_deadline::LossReason;
 use crate::engine::held::{Held, work_while_held};
 use crate::error::Error;
 
-/// One held member of a multi-lock. What is known of its hold are the methods of [`Held`].
+/// A held member of a multi-lock. Dereferences to [`Held`].
 #[derive(Debug, Clone)]
 pub struct MemberHeld {
     label: Arc<str>,
@@ -34,17 +35,17 @@ impl MemberHeld {
         Self { label, namespace, held }
     }
 
-    /// The label that the member was given.
+    /// Returns the member's label.
     pub fn label(&self) -> &str {
         &self.label
     }
 
-    /// The namespace of its name.
+    /// Returns the member's namespace.
     pub fn namespace(&self) -> &Namespace {
         &self.namespace
     }
 
-    /// The fact of holding this one.
+    /// Returns a handle to the member's hold.
     pub fn held(&self) -> Held {
         self.held.clone()
     }
@@ -64,11 +65,11 @@ impl Deref for MemberHeld {
 pub struct MemberLost {
     /// The member's label.
     pub label: String,
-    /// The namespace of its name.
+    /// The member's namespace.
     pub namespace: Namespace,
-    /// Its name.
+    /// The member's lock name.
     pub name: String,
-    /// Why it is held no longer.
+    /// The reason why the hold ended.
     pub reason: LossReason,
 }
 
@@ -78,9 +79,11 @@ impl fmt::Display for MemberLost {
     }
 }
 
-/// The fact of holding all members of a [`MultiLock`](crate::MultiLock): owned, `'static`, cheap to clone.
+/// A handle to the holds of all members of a [`MultiLock`](crate::MultiLock). Owned, `'static` and
+/// cheap to clone.
 ///
-/// It keeps nothing locked: the guard does. Once one member is not held any more, the whole is not, and never is again.
+/// Only the guard keeps the members locked. When any member's hold ends, the whole hold ends
+/// permanently.
 #[derive(Clone)]
 pub struct MultiHeld {
     state: Arc<MultiHoldState>,
@@ -93,7 +96,7 @@ struct MultiHoldState {
 }
 
 impl MultiHeld {
-    /// Of members that are held. The coordinator is that of one of them.
+    /// `members` must be held. `coordinator` is the coordinator of any member.
     pub(super) fn new(members: Vec<MemberHeld>, coordinator: &Coordinator) -> Self {
         let stop = CancellationToken::new();
         let stops: Vec<_> =
@@ -106,12 +109,13 @@ impl MultiHeld {
         Self { state: Arc::new(MultiHoldState { members: members.into(), loss: OnceLock::new(), stop }) }
     }
 
-    /// The members, in the order in which they were locked.
+    /// Returns the members in lock order.
     pub fn members(&self) -> &[MemberHeld] {
         &self.state.members
     }
 
-    /// One member; `None` if there is none of that label and name, or several in different namespaces.
+    /// Returns the member with this label and name. Returns `None` if there is no match, or several
+    /// in different namespaces.
     pub fn member(&self, label: &str, name: &str) -> Option<&MemberHeld> {
         let mut found =
             self.members().iter().filter(|member| member.label() == label && member.name() == name);
@@ -119,22 +123,23 @@ impl MultiHeld {
         if found.next().is_some() { None } else { first }
     }
 
-    /// The fencing token of one member; see [`MultiHeld::member`].
+    /// Returns the fencing token of a member. See [`MultiHeld::member`].
     pub fn token(&self, label: &str, name: &str) -> Option<FencingToken> {
         self.member(label, name).map(|member| member.fencing_token())
     }
 
-    /// The fencing tokens, one a member, in the order of [`MultiHeld::members`]. Tokens of different members do not compare.
+    /// Returns the fencing tokens in the order of [`MultiHeld::members`]. Tokens of different
+    /// members are not comparable.
     pub fn tokens(&self) -> Vec<FencingToken> {
         self.members().iter().map(|member| member.fencing_token()).collect()
     }
 
-    /// Whether all are held; what that means and what it cannot promise, see [`Held::is_held`].
+    /// Returns `true` if all members are held. See [`Held::is_held`] for the limits of this check.
     pub fn is_held(&self) -> bool {
         self.loss().is_none()
     }
 
-    /// Which member was lost first, if one was.
+    /// Returns the first lost member, if any.
     pub fn loss(&self) -> Option<&MemberLost> {
         if let Some(loss) = self.state.loss.get() {
             return Some(loss);
@@ -144,11 +149,13 @@ impl MultiHeld {
         Some(self.state.loss.get_or_init(|| loss))
     }
 
-    /// Resolves when the first member is held no longer, with which one and why; with [`LossReason::Released`], and any of the members, when
-    /// the guard gave them up. Everybody is told the same.
+    /// Waits until any member's hold ends, and returns the member and the reason.
+    ///
+    /// After a release by the guard, the result is [`LossReason::Released`] with an arbitrary
+    /// member. All callers get the same result.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub fn lost(&self) -> impl Future<Output = MemberLost> + Send + 'static {
         let held = self.clone();
         async move {
@@ -158,13 +165,13 @@ impl MultiHeld {
         }
     }
 
-    /// Cancelled when the work should stop: the first member is held no longer, or a member's coordinator is shutting down.
-    /// See [`Held::cancellation_token`].
+    /// Returns a token that is cancelled when any member's hold ends or its coordinator starts to
+    /// shut down. See [`Held::cancellation_token`].
     pub fn cancellation_token(&self) -> CancellationToken {
         self.state.stop.clone()
     }
 
-    /// Makes the work and runs it for as long as all members are held. It is not even made if one is not.
+    /// Runs `work` while all members are held. Does not call `work` if a member is already lost.
     pub(super) async fn run_work<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(MultiHeld) -> W,
@@ -173,11 +180,13 @@ impl MultiHeld {
         self.while_held(async { work(self.clone()).await }).await
     }
 
-    /// Runs `work` for as long as all members are held, by the clock before each poll; see [`Held::while_held`].
+    /// Runs `work` while all members are held, checking the deadlines before each poll. See
+    /// [`Held::while_held`].
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost), naming the member, if one was lost before `work` had ended; then `work` was dropped
-    /// at the await it was at. What it had sent away by then still happens: fence it.
+    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost), naming the member, if a member was lost before
+    /// `work` ended. `work` is dropped at its current await point. Requests already sent can still
+    /// take effect, so fence them.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.

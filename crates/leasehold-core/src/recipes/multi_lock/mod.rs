@@ -1,23 +1,23 @@
-//! All of a set of mutexes, or none.
+//! All-or-nothing acquisition of a set of mutexes.
 //!
 //! # Implementation
 //!
-//! One acquisition of a mutex after the other, in an order that all processes share: by label, namespace and name. Nothing is spawned
-//! for it; the caller's future owns the guards of what is taken so far and the acquisition under way.
-//!
-//! *No deadlock among multi-locks.* Whoever waits for a member holds only members before it in the order, and waits for somebody who holds
-//! or waits for that member, or for ones after it, and so on: a circle of waiters would have to rise for ever.
-//!
-//! *All are held at once.* After the newest grant, at an instant `g`, every member taken before is asked whether it is held. One that
-//! is held when asked was held at `g`, since a hold that is over never comes back. So at `g` all were held. It follows that the
-//! tokens of each member rise from one multi-guard to the next, in one and the same order for all members: of two multi-guards with
-//! instants g < h, the later one's hold of any member contains h, so it began after the earlier one's, which contains g.
-//!
-//! *A loss while waiting.* What is taken is watched while the next one is waited for. If one of it is lost, it is taken anew, and so is
-//! everything after it: to wait for a member while holding a later one would break the order. What comes before it stays.
-//!
-//! *At each await.* Dropping the future drops the guards that it owns and the acquisition under way, each of which cleans up after itself on its
-//! driver. The same goes for the release of what a failed attempt had taken.
+//! 1. **Order.** All processes acquire the members sequentially, ordered by label, namespace and
+//!    name. The caller's future owns the guards and the current acquisition; the multi-lock spawns
+//!    no task for them.
+//! 2. **No deadlock among multi-locks.** A waiter holds only members before the awaited member. The
+//!    awaited member's holder can only wait for a later member. So a chain of waiters moves forward
+//!    in the order and cannot form a cycle.
+//! 3. **All members are held at once.** After the last grant, at time `g`, each earlier member is
+//!    checked. An ended hold never resumes, so a member held at the check was also held at `g`.
+//! 4. **Tokens rise in the same order for all members.** Take two guards with times `g < h`. For
+//!    each member, the first guard's hold contains `g` and the second guard's hold contains `h`. So
+//!    the second hold began later.
+//! 5. **Loss while waiting.** Acquired members are watched during each wait. A lost member and all
+//!    later members are acquired again, since waiting while holding a later member would violate
+//!    the order. Earlier members stay held.
+//! 6. **Cancellation.** Dropping the future drops the guards and the current acquisition. Each
+//!    cleans up on its driver. The same applies during the rollback of a failed attempt.
 
 mod guard;
 mod held;
@@ -39,10 +39,11 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 pub use self::guard::{MultiLockGuard, MultiReleaseError};
 pub use self::held::{MemberHeld, MemberLost, MultiHeld};
 
-/// All of a set of [mutexes](Mutex), of one service or of several, or none of them.
+/// A lock that acquires all of a set of [mutexes](Mutex) or none. The mutexes may be on different
+/// services.
 ///
-/// The members are locked one after the other in one order, whatever order they were given in: by label, then namespace, then
-/// name. So multi-locks never deadlock on each other, however their sets overlap.
+/// The members are always acquired sequentially in the same order: by label, then namespace, then
+/// name. So multi-locks never deadlock each other, however their sets overlap.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, MultiLock};
@@ -58,31 +59,38 @@ pub use self::held::{MemberHeld, MemberLost, MultiHeld};
 ///
 /// # Labels
 ///
-/// The label says which service a member is on, in the application's own words, **and must be the same in all processes**: it decides
-/// the order. An address would not do, for one cluster has many spellings. Two coordinators under one label are taken for two ways
-/// to one service, and a lock of the same namespace and name over both for one lock named twice. A service that has two labels
-/// is ordered soundly, as long as no lock of it is a member under both: that would wait for itself. It is refused where it can be
-/// seen, which is where both are over one coordinator or its [sessions](crate::Coordinator::session).
+/// A label is the application's name for a member's service. Labels determine the order, so they
+/// **must be the same in all processes**. An address would not work, because a cluster can have
+/// many addresses.
 ///
-/// # What it promises, and what it cannot
+/// Coordinators with the same label count as the same service. Two members with equal label,
+/// namespace and name are duplicates. A service may have two labels, but a lock listed under both
+/// would wait for itself. This mistake is rejected only if both members use the same coordinator or
+/// its [sessions](crate::Coordinator::session).
 ///
-/// A [`MultiLockGuard`] is given only if there was an instant at which all members were held. Each member promises what a [`Mutex`]
-/// promises, with a fencing token of its own: **there is no token for all of them**. A resource keeps one fence for each lock that it is
-/// protected by.
+/// # Guarantees and limits
 ///
-/// Members are held from their own grant on: while it waits for a busy one, a multi-lock keeps those before it from everybody else. A single
-/// mutex that is locked *under* a multi-lock, or under another guard, is outside of the order and can deadlock.
+/// A [`MultiLockGuard`] is returned only if all members were held at the same instant. Each member
+/// has the guarantees of a [`Mutex`] and its own fencing token. **There is no combined token.** A
+/// resource needs a fence for each lock protecting it.
+///
+/// Each member is held from its own grant. So while waiting for a busy member, a multi-lock blocks
+/// the contenders of all earlier members. A single mutex acquired *while holding* a multi-lock or
+/// another guard is outside the order and can deadlock.
 ///
 /// # Losing members
 ///
-/// A member that is lost while later ones are waited for is locked anew, at its queue's end, and so are those after it in the order. Once
-/// the guard is there, the first loss ends it as a whole: [`MultiHeld::is_held`] is false, [`MultiHeld::lost`] says which member it was, and
-/// [`MultiLock::with`] drops its work. The other members stay locked until the guard is released or dropped, so that they cover
-/// the holder's cleaning up.
+/// If a member is lost during the acquisition, the multi-lock rejoins the end of the member's
+/// queue, and also acquires all later members again.
+///
+/// After the acquisition, the first loss ends the whole hold: [`MultiHeld::is_held`] returns
+/// `false`, [`MultiHeld::lost`] names the member, and [`MultiLock::with`] drops its work. The
+/// remaining members stay locked until the guard is released or dropped, to protect the holder's
+/// cleanup.
 ///
 #[doc = include_str!("migration.md")]
 #[derive(Clone, Default)]
-#[must_use = "it locks nothing until it is asked to"]
+#[must_use = "creating a multi-lock acquires nothing"]
 pub struct MultiLock {
     members: Vec<Member>,
 }
@@ -93,7 +101,7 @@ struct Member {
     mutex: Mutex,
 }
 
-/// A member on its place in the order.
+/// A member with a validated path, for sorting into lock order.
 struct OrderedMember<'a> {
     label: &'a Arc<str>,
     mutex: &'a Mutex,
@@ -105,7 +113,7 @@ impl OrderedMember<'_> {
         (self.label, self.mutex.resource().coordinator().namespace().as_str(), self.mutex.name())
     }
 
-    /// What is one and the same lock for certain.
+    /// Returns the backend and path. Members with equal identities are certainly the same lock.
     fn identity(&self) -> (*const (), &KeyPath) {
         let engine = self.mutex.resource().coordinator().engine();
         (Arc::as_ptr(&engine.backend).cast(), &self.path)
@@ -113,29 +121,32 @@ impl OrderedMember<'_> {
 }
 
 impl MultiLock {
-    /// With no members yet.
+    /// Creates a multi-lock without members.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The same with one more member. The label is any text that names the mutex's service, the same in all processes. Limits
-    /// that the handle has ([`Mutex::min_hold`], [`Mutex::max_hold`]) are the member's, from its own grant on; a minimum counts only once there
-    /// is a guard of all members.
+    /// Adds a member. `label` is any name for the mutex's service, equal in all processes.
+    ///
+    /// The handle's limits ([`Mutex::min_hold`], [`Mutex::max_hold`]) count from the member's own
+    /// grant. The minimum applies only once all members are acquired.
     pub fn member(mut self, label: impl Into<Arc<str>>, mutex: Mutex) -> Self {
         self.members.push(Member { label: label.into(), mutex });
         self
     }
 
-    /// Locks all, runs `work` for as long as all are held, and releases them.
+    /// Acquires all members, runs `work` while all are held, and releases them.
     ///
-    /// If a member is lost first, `work` is dropped at the await it is at, and the others are released.
+    /// If a member is lost first, `work` is dropped at its current await point and the remaining
+    /// members are released.
     ///
     /// # Errors
-    /// As [`MultiLock::lock`], and [`Lost`](ErrorKind::Lost) if a member went away before `work` had ended or before it was
-    /// released. A release that a service does not confirm in time is no error here: the removal goes on in the background.
+    /// Same as [`MultiLock::lock`], and [`Lost`](ErrorKind::Lost) if a member was lost during
+    /// `work` or before the release. A release that is not confirmed in time is not an error, and
+    /// continues in the background.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, if it runs, and gives up everything, as in [`MultiLock::lock`].
+    /// Dropping the future drops `work` and releases all members, as in [`MultiLock::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(MultiHeld) -> W,
@@ -149,47 +160,54 @@ impl MultiLock {
         }
     }
 
-    /// Locks all, waiting as long as it takes.
+    /// Acquires all members, waiting without a timeout.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidArgument`] if there is no member or a lock is named twice, and [`ErrorKind::InvalidName`]; both before
-    /// anything is asked of a service. Otherwise what [`Mutex::lock`] of a member fails with, which the error names; then what was taken has
-    /// been given back when this returns, as far as the services confirm that within their request time-outs.
+    /// - [`ErrorKind::InvalidArgument`] for no members or a duplicate lock, or
+    ///   [`ErrorKind::InvalidName`]. Both are reported before any request.
+    /// - Any error of a member's [`Mutex::lock`], naming the member. The call first releases the
+    ///   acquired members, and waits up to their request timeouts for confirmation.
     ///
     /// # Cancel safety
-    /// Dropping the future at any point gives up all members and all places in queues, in the background within about a round trip,
-    /// at the latest with the sessions. Nothing is held afterwards.
+    /// Dropping the future withdraws all entries in the background within about a round trip, at
+    /// the latest when the sessions end. Nothing stays held.
     pub async fn lock(&self) -> Result<MultiLockGuard, Error> {
         match self.acquire("lock", AcquireTimeout::Never).await? {
             Some(guard) => Ok(guard),
-            // Only a try or a time-out ends without a guard.
+            // Only a try or a timeout ends without a guard.
             None => Err(Error::new(ErrorKind::Closed, "lock", "the acquisition was given up")),
         }
     }
 
-    /// Locks all if nobody holds any of them or waits for one; `Ok(None)` if somebody does, and then nothing is held when this returns.
+    /// Acquires all members if none has a holder or waiter. Otherwise returns `Ok(None)` and holds
+    /// nothing.
     ///
-    /// It waits for no contender, and takes as long as the services' answers, one after the other. Of multi-locks of the same members
-    /// that are tried at the same time, one succeeds.
+    /// Waits only for the services' replies, in sequence. Of concurrent tries with the same
+    /// members, one succeeds.
     ///
     /// # Errors
-    /// As [`MultiLock::lock`]; [`ErrorKind::Unavailable`] if a service did not answer within its request time-out;
-    /// [`ErrorKind::Lost`] if a member was lost before the last one was locked.
+    /// Same as [`MultiLock::lock`], and:
+    ///
+    /// - [`ErrorKind::Unavailable`] if a service did not reply within its request timeout.
+    /// - [`ErrorKind::Lost`] if a member was lost before the last member was acquired.
     ///
     /// # Cancel safety
-    /// As [`MultiLock::lock`].
+    /// Same as [`MultiLock::lock`].
     pub async fn try_lock(&self) -> Result<Option<MultiLockGuard>, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks all, waiting at most `timeout` in all, for all members together; `Ok(None)` if they were not all to be had by then. What was taken
-    /// is then given back in the background, since the time is up. A zero timeout is [`MultiLock::try_lock`].
+    /// Acquires all members, waiting at most `timeout` in total.
+    ///
+    /// On timeout, returns `Ok(None)` and releases the acquired members in the background. A zero
+    /// timeout acts like [`MultiLock::try_lock`].
     ///
     /// # Errors
-    /// As [`MultiLock::lock`], and [`ErrorKind::Unavailable`] if a service did not answer within what was left of `timeout`.
+    /// Same as [`MultiLock::lock`], and [`ErrorKind::Unavailable`] if a service did not reply
+    /// within the rest of `timeout`.
     ///
     /// # Cancel safety
-    /// As [`MultiLock::lock`].
+    /// Same as [`MultiLock::lock`].
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<MultiLockGuard>, Error> {
         self.acquire("try_lock_for", timeout.into()).await
     }
@@ -238,10 +256,10 @@ impl MultiLock {
         }
     }
 
-    /// The members in the order in which they are locked.
+    /// Validates the members and returns them in lock order.
     fn lock_order(&self, operation: &'static str) -> Result<Vec<OrderedMember<'_>>, Error> {
         if self.members.is_empty() {
-            return Err(Error::new(ErrorKind::InvalidArgument, operation, "a multi-lock of no members"));
+            return Err(Error::new(ErrorKind::InvalidArgument, operation, "the multi-lock has no members"));
         }
         let mut order = Vec::with_capacity(self.members.len());
         for Member { label, mutex } in &self.members {
@@ -279,14 +297,15 @@ fn first_lost(acquired: &[AcquiredMember]) -> Option<(usize, LossReason)> {
         .find_map(|(index, acquired)| Some((index, acquired.held.state().end_reason()?)))
 }
 
-/// Gives back what a failed attempt had taken.
+/// Releases the members acquired by a failed attempt.
 ///
-/// Whoever had all the time waits until it is gone, so that the next attempt does not meet what this one left. Whoever had a
-/// budget may have used it up.
+/// Waits for the releases, so the next attempt does not find these entries. A call with a timeout
+/// does not wait, because its time may be used up.
 async fn roll_back(acquired: Vec<AcquiredMember>, timeout: AcquireTimeout) {
     match timeout {
         AcquireTimeout::After(_) => drop(acquired),
-        // The attempt has failed already, and a removal that is not confirmed goes on in the background.
+        // Ignore errors: the attempt has already failed, and an unconfirmed release continues in
+        // the background.
         AcquireTimeout::Immediate | AcquireTimeout::Never => drop(guard::release(acquired).await),
     }
 }

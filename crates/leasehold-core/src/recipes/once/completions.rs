@@ -1,10 +1,12 @@
-//! What a register remembers of things that were done once.
+//! The register format of completed runs.
 //!
-//! One line for each: `occurrence=<text>&at=<milliseconds since 1970>&by=<attempt>&result=<bytes>`, percent-encoded, so that people can read
-//! it with any tool of the service. The empty occurrence stands for the thing itself, done once and for all. Fields that a later version adds
+//! Each run is a line: `occurrence=<text>&at=<milliseconds since
+//! 1970>&by=<attempt>&result=<bytes>`. Fields are percent-encoded, so the service's own tools can
+//! display them. An empty occurrence means a non-recurring job. Unknown fields from later versions
 //! are ignored.
 //!
-//! Who did it is known by the attempt alone: two runners may come to the same result in the same millisecond.
+//! Only the attempt identifies the runner: two runners may produce the same result in the same
+//! millisecond.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,29 +15,27 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 use crate::contract::contenders::AttemptId;
 
-/// So many of the newest completed occurrences are kept whatever the retention: a clock that is far ahead must not make a job
-/// forget what it has just done.
+/// The number of latest occurrences kept regardless of the retention. A clock far ahead must not
+/// prune recent runs.
 pub(crate) const MIN_KEPT_RUNS: usize = 10;
 
-/// One thing that was done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CompletedRun {
-    /// Which occurrence; empty for the thing itself.
+    /// The occurrence, or empty for a non-recurring job.
     pub(crate) occurrence: String,
-    /// When, by the wall clock of the one who did it.
+    /// The completion time by the runner's wall clock.
     pub(crate) completed_at: SystemTime,
-    /// Whose place in line it was done in.
+    /// The attempt of the runner's queue entry.
     pub(crate) attempt: AttemptId,
-    /// What came of it.
     pub(crate) result: Bytes,
 }
 
-/// What was done, in no order.
+/// The completed runs, unordered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Completions(Vec<CompletedRun>);
 
 impl Completions {
-    /// Reads a register's value; `None` if it is not of our making.
+    /// Decodes a register's value. Returns `None` for a foreign value.
     pub(crate) fn decode(value: Option<&Bytes>) -> Option<Self> {
         let Some(value) = value else { return Some(Self::default()) };
         let text = std::str::from_utf8(value).ok()?;
@@ -46,7 +46,6 @@ impl Completions {
         self.0.iter().map(CompletedRun::encode).collect::<String>().into()
     }
 
-    /// What was done of this occurrence.
     pub(crate) fn find(&self, occurrence: &str) -> Option<&CompletedRun> {
         self.0.iter().find(|done| done.occurrence == occurrence)
     }
@@ -55,10 +54,10 @@ impl Completions {
         self.0.push(done);
     }
 
-    /// Forgets the occurrences that were completed longer than `retention` before `now`, but for the newest ones and for what was
-    /// done once and for all.
+    /// Removes the occurrences completed more than `retention` before `now`. Always keeps the
+    /// latest occurrences and the non-recurring run.
     pub(crate) fn prune(&mut self, now: SystemTime, retention: Duration) {
-        // A time before all times forgets nothing.
+        // On underflow, no run is old enough.
         let Some(horizon) = now.checked_sub(retention) else { return };
         self.0.sort_by_key(|done| std::cmp::Reverse(done.completed_at));
         let mut occurrences = 0;
@@ -91,7 +90,7 @@ fn encoded(bytes: &[u8]) -> String {
     percent_encode(bytes, NON_ALPHANUMERIC).to_string()
 }
 
-/// What is read is written, and read again, as the same.
+/// Checks that decoded completions survive an encoding round trip.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_completions(bytes: &[u8]) -> bool {
     let Some(completions) = Completions::decode(Some(&Bytes::copy_from_slice(bytes))) else { return false };
@@ -165,7 +164,7 @@ mod tests {
         let expected: Vec<_> =
             std::iter::once(String::new()).chain((120..130).map(|n| format!("{n:03}"))).collect();
         assert_eq!(days(&completions), expected, "the newest {MIN_KEPT_RUNS} stay");
-        // One that is years behind, and a retention beyond all times.
+        // A clock that is years behind, and an unlimited retention.
         for (now, retention) in [(day(2), DAY), (day(9999), Duration::MAX)] {
             let mut completions = all(100..130);
             completions.prune(now, retention);

@@ -1,34 +1,35 @@
-//! Once: things that are done by one of many nodes, and are then done for all.
+//! Jobs that a single node runs on behalf of all nodes.
 //!
 //! # Implementation
 //!
-//! **Who runs** is decided by a queue of its own for each thing and each occurrence, by the rule of the mutex. **What was done** is in a
-//! register, one for all occurrences of a name ([`crate::recipes::once::completions`]).
+//! Each job and occurrence has a *run lock*: a queue with the mutex's rule. Its holder is the
+//! *runner*. A register per name stores the completions of all occurrences
+//! ([`crate::recipes::once::completions`]).
 //!
 //! ```text
-//! look at the register ─ done ───────────────────────────────────────────────────────→ its result
-//!   └─ not done → first in line? ─ yes → look again ─ not done → work → record → leave → its result
-//!                   └─ no → wait for the place in line, or for the register to say done ─→ its result
+//! read the register ─ done ─────────────────────────────────────────────────────────→ result
+//!   └─ not done → granted? ─ yes → read again ─ not done → work → record → release ─→ result
+//!                   └─ no → wait for the grant, or for a completion in the register → result
 //! ```
 //!
-//! *Recorded at most once.* The record is a write on condition of the place in line (`if_held`) and of the version that was read, decided by the service in
-//! one transaction. A runner that was paused until its place was lost has its record refused; two occurrences that are recorded at the same time
-//! are written one after the other, each on top of the other. What is done is not thrown away for a service that does not answer: the record is tried
-//! for as long as the place lasts, and repeating it is harmless, since what was recorded meanwhile is found and left as it is. Whose it
-//! is says the attempt that is recorded with it, and nothing else: the next runner may have come to the same result in the same moment.
-//!
-//! *Run at least once.* If the runner dies, its place goes with its session, and the next in line looks, finds nothing, and runs. What the dead
-//! one had done by then has happened.
-//!
-//! *Not run after it was recorded.* A runner records before it leaves the line. Whoever comes first after it has seen it leave, on a session that
-//! sees the service's history in order, so its look at the register, made after the grant, sees the record. Were the session lost in between,
-//! the look might be older; but then the place is lost too, and the work is not begun.
-//!
-//! *Who wakes whom.* The record wakes all who wait for it, by one event of the service for each process; they leave the line, each on its own. A runner
-//! that dies or whose work fails wakes the next in line, as in the mutex.
-//!
-//! **At each await.** Everything runs in the caller's future. Dropped, it drops the work, and leaves the line in the background. A record
-//! that was sent is decided by the service.
+//! 1. **Recorded at most once.** The write requires both the run lock (`if_held`) and the version
+//!    read, checked in a single transaction. So a paused runner that has lost the lock cannot
+//!    record. Concurrent completions of different occurrences are written in sequence, and both are
+//!    kept.
+//! 2. **Retries.** The runner retries the write while it holds the lock, so an outage does not
+//!    discard finished work. A retry is harmless, because it keeps any existing record. Only the
+//!    attempt identifies a record's runner: the next runner may produce the same result at the same
+//!    time.
+//! 3. **Run at least once.** A crashed runner's entry expires with its session. The next waiter
+//!    finds no record and runs. The crashed runner's effects remain.
+//! 4. **Never run after being recorded.** A runner records before releasing. The next holder's
+//!    session has seen the release, and sees the service's history in order. So its read after the
+//!    grant shows the record. After a session loss the read might be older, but then the lock is
+//!    lost too, and the work does not start.
+//! 5. **Wake-ups.** The record wakes all waiters, with a single event per process, and each
+//!    withdraws its entry. A crashed or failed runner wakes the next waiter, as in the mutex.
+//! 6. **Cancellation.** Everything runs in the caller's future. Dropping the future drops the work
+//!    and withdraws the entry in the background. The service may still apply a record already sent.
 
 pub(crate) mod completions;
 
@@ -53,51 +54,56 @@ use crate::recipes::once::completions::{CompletedRun, Completions};
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// Something that one of many nodes does, and that is then done for all: once and for all, or once for each occurrence.
+/// A job that a single node runs on behalf of all nodes: once in total, or once per occurrence.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), Box<dyn std::error::Error>> {
+/// # use leasehold_core::Coordinator;
+/// # async fn example(coordinator: Coordinator) -> Result<(), Box<dyn std::error::Error>> {
 /// let billing = coordinator.once("billing").occurrence("2026-11-23");
 /// let bills = billing.run(|_held| async {
 ///     // … write the bills …
 ///     Ok::<_, std::io::Error>("42 bills")
 /// }).await??;
-/// assert_eq!(bills.result(), "42 bills"); // on every node, whichever of them wrote the bills
+/// assert_eq!(bills.result(), "42 bills"); // every node gets the runner's result
 /// # Ok(()) }
 /// ```
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// *Completion is recorded at most once, and execution is at least once.* If a runner dies, or is taken for dead, the next one runs the work
-/// from its beginning, although the first may have done part of it, or all of it but for the record. No service can promise more for effects
-/// outside of it: make the work one that bears repetition, or hand the [fencing token](Held::fencing_token) to what it works on. What *is* promised is
-/// that once it is recorded nobody begins it again, and that nobody records it who is not the runner any more, however long it was paused. A service
-/// that forgets what it has answered, as Redis may in a failover, forgets a completion too: see [`Register`](crate::Register).
+/// *The work runs at least once, and its completion is recorded at most once.* If a runner crashes
+/// or loses its session, the next runner starts from the beginning. The first runner may have done
+/// some or all of the work. No service can guarantee more for external effects. Make the work
+/// idempotent, or send the [fencing token](Held::fencing_token) to the resource.
+///
+/// No node starts the work after the completion is recorded. A former runner cannot record a
+/// completion, however long it was paused. If the service loses confirmed writes, as Redis may in a
+/// failover, completions can be lost too. See [`Register`](crate::Register).
 ///
 /// # Occurrences
 ///
-/// [`Once::occurrence`] makes one of many: a day of a daily job, a number of a batch. Occurrences of one name neither block each other nor share
-/// results. A job that is done in no time is not run twice because a peer's clock is late: the peer finds the occurrence recorded. (A mere lock would be
-/// free again by then.)
+/// [`Once::occurrence`] selects an instance of a recurring job, such as a day or a batch number.
+/// Occurrences neither block each other nor share results. A peer with a late clock does not repeat
+/// a short job, because it finds the occurrence recorded. (A plain lock would be free again by
+/// then.)
 ///
-/// Completed occurrences are remembered for a [retention](Once::retention), in one register for each name; then they are forgotten by the next
-/// who completes one, so that nothing piles up. Who comes with a forgotten occurrence runs it again. So the retention must be longer than the
-/// latest that any node can come with an occurrence after it was completed, that is, **longer than the largest difference between the
-/// nodes' clocks and the largest delay of the schedule together**. The newest 10 are kept in any case.
+/// A register per name keeps completed occurrences for a [retention](Once::retention) period. Each
+/// new completion prunes expired occurrences, but always keeps the latest 10. A pruned occurrence
+/// runs again if requested. So the retention must be **longer than the largest clock difference
+/// between nodes plus the largest scheduling delay**.
 #[derive(Clone)]
 pub struct Once {
     /// The register.
     resource: Resource,
-    /// The line of those who want to run.
+    /// The queue of the run lock.
     runs: Resource,
-    /// Empty for the thing itself.
+    /// Empty for a non-recurring job.
     occurrence: Arc<str>,
-    /// Whether that is one of many.
+    /// `true` if an occurrence was selected.
     recurs: bool,
     retention: Duration,
 }
 
-/// Something was done.
+/// The record of a completed run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Completion {
     result: Bytes,
@@ -106,17 +112,17 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// What the work had to say.
+    /// Returns the result of the work.
     pub fn result(&self) -> &Bytes {
         &self.result
     }
 
-    /// When it was done, by the wall clock of the node that did it, to the millisecond.
+    /// Returns the completion time by the runner's wall clock, to the millisecond.
     pub fn completed_at(&self) -> SystemTime {
         self.at
     }
 
-    /// Whether it was this very call that did it.
+    /// Returns `true` if the call that returned this completion made the recorded run.
     pub fn ran_here(&self) -> bool {
         self.ran_here
     }
@@ -125,14 +131,15 @@ impl Completion {
         Self { result: done.result.clone(), at: done.completed_at, ran_here: false }
     }
 
-    /// The same for the one that had this place in line.
+    /// Converts `done`, and sets `ran_here` if `attempt` was the runner.
     fn for_attempt(attempt: AttemptId, done: &CompletedRun) -> Self {
         Self { ran_here: done.attempt == attempt, ..Self::from_run(done) }
     }
 }
 
 impl Coordinator {
-    /// What is to be done once under that name. It costs nothing; a name that cannot be used is reported when it is run.
+    /// Returns a handle to the run-once job `name`. Performs no I/O; an invalid name is reported on
+    /// first use.
     pub fn once(&self, name: impl AsRef<str>) -> Once {
         let name = name.as_ref();
         Once {
@@ -146,16 +153,16 @@ impl Coordinator {
 }
 
 impl Once {
-    /// The largest result that is kept, in bytes.
+    /// The maximum size of a result, in bytes.
     pub const MAX_RESULT_BYTES: usize = 4096;
 
-    /// How long a completed occurrence is remembered unless said otherwise: 7 days.
+    /// The default retention of completed occurrences: 7 days.
     pub const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-    /// One occurrence of it, such as a date.
+    /// Returns a handle to an occurrence of the job, such as a date.
     ///
-    /// The names of the occurrence and of what it occurs of may have 254 bytes together, where `/` and `%` in the latter count for three. So may the
-    /// latter alone, where it has no occurrences.
+    /// The job's name and the occurrence may have 254 bytes together. Each `/` and `%` in the job's
+    /// name counts as three bytes. The same limit applies to a job without occurrences.
     #[must_use]
     pub fn occurrence(&self, occurrence: impl AsRef<str>) -> Self {
         let (coordinator, occurrence) = (self.resource.coordinator().clone(), occurrence.as_ref());
@@ -167,48 +174,65 @@ impl Once {
         }
     }
 
-    /// The same, remembering completed occurrences for so long, by the wall clock of whoever completes the next one: see
-    /// [what it has to be longer than](Once#occurrences). What was done once and for all is remembered for ever.
+    /// Sets how long completed occurrences are kept, by the next runner's wall clock.
     ///
-    /// The register of a name holds all that is remembered, some 100 bytes and the result for each: keep less of a job that is
-    /// run every minute.
+    /// See the [minimum safe retention](Once#occurrences). The completion of a non-recurring job is
+    /// kept forever.
+    ///
+    /// Each kept occurrence takes about 100 bytes plus its result, all in a single register. Use a
+    /// shorter retention for a job that runs every minute.
     #[must_use]
     pub fn retention(mut self, time: Duration) -> Self {
         self.retention = time;
         self
     }
 
-    /// The name, as it was given, without the occurrence.
+    /// Returns the name as given, without the occurrence.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// What became of the places in line through this handle and its clones, and how long they waited and ran. Whoever has to wait for
-    /// a runner counts as contended first, and, if that one completes it, as cancelled or as acquired for a moment; whoever finds it done is
-    /// not in line. An [occurrence](Once::occurrence) counts for itself.
+    /// Returns the run lock's outcomes, wait times and hold times for this handle and its clones.
+    ///
+    /// A call that waits for a runner first counts as contended. If the runner completes, the call
+    /// also counts as cancelled or briefly acquired. A call that finds the job completed is not
+    /// counted. Each [occurrence](Once::occurrence) has separate statistics.
     pub fn stats(&self) -> Stats {
         self.runs.stats()
     }
 
-    /// Runs `work` unless it is done, and answers what came of it, here or elsewhere. Whoever comes while another one runs it waits for that one's
-    /// end, and takes over if that one fails.
+    /// Runs `work` unless the job is completed, and returns the completion from any node.
     ///
-    /// `work` is given the [`Held`] of its place, and is dropped at the await it is at if the place is lost. If it fails, nothing is recorded,
-    /// its error is answered, and the next in line runs. Its result, up to [`Once::MAX_RESULT_BYTES`], is given to everybody.
+    /// If another runner is active, the call waits, and takes over if the runner fails.
+    ///
+    /// `work` receives the [`Held`] of the job's lock. If the lock is lost, `work` is dropped at
+    /// its current await point. If `work` fails, the call records nothing and returns the error,
+    /// and the next waiter runs. On success, all callers get the result, of at most
+    /// [`Once::MAX_RESULT_BYTES`].
     ///
     /// # Errors
-    /// The inner result is that of `work`. Of the outer one, with these `work` did not run: [`ErrorKind::InvalidName`];
-    /// [`ErrorKind::Unsupported`] if the service cannot write on condition of a hold; [`ErrorKind::Closed`] if the coordinator is shut down;
-    /// [`ErrorKind::Corrupt`] if the register is not of this recipe's making; [`ErrorKind::TooLarge`] if so many completed
-    /// occurrences are remembered that no other fits; [`ErrorKind::Unavailable`] and the service's refusals.
+    /// The inner error comes from `work`. After these outer errors, `work` did not run:
     ///
-    /// With these it may have run, and will be run again by the next who comes: [`ErrorKind::Lost`] if the place was lost before the completion was recorded,
-    /// also because the service could not be reached, or not within the grace of a shutdown; [`ErrorKind::TooLarge`] if the result is too large;
-    /// [`ErrorKind::Corrupt`] and the service's refusals again. With [`ErrorKind::Indeterminate`] it has run, and was recorded or not.
+    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::Unsupported`] if the service cannot make a write conditional on a hold.
+    /// - [`ErrorKind::Closed`] if the coordinator is shut down.
+    /// - [`ErrorKind::Corrupt`] if the register has a foreign value.
+    /// - [`ErrorKind::TooLarge`] if the register has no space for another occurrence.
+    /// - [`ErrorKind::Unavailable`], or a refusal by the service.
+    ///
+    /// After these errors, `work` may have run, and the next caller runs it again:
+    ///
+    /// - [`ErrorKind::Lost`] if the lock was lost before the completion was recorded. Causes
+    ///   include an unreachable service and the end of a shutdown's grace period.
+    /// - [`ErrorKind::TooLarge`] if the result is too large.
+    /// - [`ErrorKind::Corrupt`], or a refusal by the service, while recording.
+    ///
+    /// After [`ErrorKind::Indeterminate`], `work` has run, and the completion may have been
+    /// recorded.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, if it runs, and gives up the place in line, as in [`Mutex::lock`](crate::Mutex::lock). A completion that was about to be
-    /// recorded may be.
+    /// Dropping the future drops `work` and leaves the queue, as in
+    /// [`Mutex::lock`](crate::Mutex::lock). A completion in flight may still be recorded.
     pub async fn run<F, W, R, E>(&self, work: F) -> Result<Result<Completion, E>, Error>
     where
         F: FnOnce(Held) -> W,
@@ -239,13 +263,13 @@ impl Once {
         self.run_and_release(OPERATION, guard, work).await
     }
 
-    /// As [`Once::run`], but `Ok(None)` at once if another one is about to run it.
+    /// Runs like [`Once::run`], but returns `Ok(None)` immediately if another runner is active.
     ///
     /// # Errors
-    /// As [`Once::run`].
+    /// Same as [`Once::run`].
     ///
     /// # Cancel safety
-    /// As [`Once::run`].
+    /// Same as [`Once::run`].
     pub async fn try_run<F, W, R, E>(&self, work: F) -> Result<Option<Result<Completion, E>>, Error>
     where
         F: FnOnce(Held) -> W,
@@ -259,53 +283,56 @@ impl Once {
         }
         match self.acquire_run_lock(OPERATION, AcquireTimeout::Immediate).await? {
             Some(guard) => self.run_and_release(OPERATION, guard, work).await.map(Some),
-            // The other one may have been on its way out.
+            // The runner may have completed without having released yet.
             None => Ok(self.read_completion(OPERATION).await?.map(Ok)),
         }
     }
 
-    /// What came of it, if it is done.
+    /// Reads the completion. Returns `None` if the job is not completed.
     ///
     /// # Errors
-    /// As [`Register::read`](crate::Register::read).
+    /// Same as [`Register::read`](crate::Register::read).
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn completion(&self) -> Result<Option<Completion>, Error> {
         const OPERATION: &str = "completion";
         self.check_name(OPERATION)?;
         self.read_completion(OPERATION).await
     }
 
-    /// Waits until it is done, without doing it.
+    /// Waits until the job is completed, without running it.
     ///
-    /// It outlasts disconnections, restarts of the service and the loss of the session. An occurrence that is completed and forgotten while the service is not
-    /// reached is waited for until somebody completes it again: see [what the retention has to be longer than](Once#occurrences).
+    /// The wait survives disconnections, service restarts and session loss. If the occurrence is
+    /// completed and pruned during a disconnection, the wait lasts until it is completed again. See
+    /// the [minimum safe retention](Once#occurrences).
     ///
     /// # Errors
-    /// As [`Register::changed`](crate::Register::changed).
+    /// Same as [`Register::changed`](crate::Register::changed).
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn wait(&self) -> Result<Completion, Error> {
         const OPERATION: &str = "wait";
         let done = self.wait_until_done(OPERATION, AcquireTimeout::Never).await?;
         done.ok_or_else(|| self.wait_aborted_error(OPERATION))
     }
 
-    /// As [`Once::wait`], for at most `timeout`; `Ok(None)` if it was not done by then. A zero timeout is one look.
+    /// Waits like [`Once::wait`], for at most `timeout`. Returns `Ok(None)` if the job is not
+    /// completed by then. A zero timeout checks once.
     ///
     /// # Errors
-    /// As [`Once::wait`], and [`ErrorKind::Unavailable`] if the service did not answer within `timeout`.
+    /// Same as [`Once::wait`], and [`ErrorKind::Unavailable`] if the service did not reply within
+    /// `timeout`.
     ///
     /// # Cancel safety
-    /// As [`Once::wait`].
+    /// Same as [`Once::wait`].
     pub async fn wait_for(&self, timeout: Duration) -> Result<Option<Completion>, Error> {
         self.wait_until_done("wait_for", timeout.into()).await
     }
 
-    /// Works, records, and leaves the line: whoever asks after that finds the place free. A release that nobody confirms in time
-    /// is no error.
+    /// Runs, records and awaits the release, so the next caller finds the run lock free. An
+    /// unconfirmed release is not an error.
     async fn run_and_release<F, W, R, E>(
         &self,
         operation: &'static str,
@@ -322,7 +349,6 @@ impl Once {
         outcome
     }
 
-    /// Works and records.
     async fn run_and_record<F, W, R, E>(
         &self,
         operation: &'static str,
@@ -347,7 +373,8 @@ impl Once {
             Err(error) => return Ok(Err(error)),
         };
         if result.len() > Self::MAX_RESULT_BYTES {
-            let detail = format!("a result of {} bytes; {} are kept", result.len(), Self::MAX_RESULT_BYTES);
+            let detail =
+                format!("the result has {} bytes, the limit is {}", result.len(), Self::MAX_RESULT_BYTES);
             return Err(self.resource.error(ErrorKind::TooLarge, operation, &detail));
         }
         let (occurrence, at) = (
@@ -358,7 +385,7 @@ impl Once {
         self.record_completion(operation, held, &done).await.map(Ok)
     }
 
-    /// Records that it is done, as long as the place lasts.
+    /// Records the completion, retrying while the run lock is held.
     async fn record_completion(
         &self,
         operation: &'static str,
@@ -384,7 +411,7 @@ impl Once {
                         in_doubt = Some(error);
                     }
                 }
-                // The shutdown was not waiting any longer, and took the place along.
+                // The shutdown's grace period has expired, which also ended the hold.
                 Err(error) if error.kind() == ErrorKind::Closed => {
                     break self.resource.lost_error(operation, held);
                 }
@@ -395,16 +422,15 @@ impl Once {
             }
             self.resource.sleep(backoff.next_delay()).await;
         };
-        // The error is that of the last try; an earlier one may have been applied.
+        // The error belongs to the last try. An earlier try may have been applied.
         let Some(in_doubt) = in_doubt else { return Err(error) };
         match self.find_run(operation).await {
             Ok(Some(recorded)) => Ok(Completion::for_attempt(done.attempt, &recorded)),
-            // Not yet, as far as anybody can tell.
+            // The write may still be applied.
             Ok(None) | Err(_) => Err(in_doubt),
         }
     }
 
-    /// A place in line, if there is one within the timeout.
     async fn acquire_run_lock(
         &self,
         operation: &'static str,
@@ -455,7 +481,8 @@ impl Once {
         self.resource.check_conditional_writes(operation)
     }
 
-    /// A name and an occurrence are names like any other, and so is what they are joined to. Where nobody can run, nobody may wait.
+    /// Validates the name, the occurrence and their combination. Waiters check this too, so they
+    /// never wait for a job that cannot run.
     fn check_name(&self, operation: &'static str) -> Result<(), Error> {
         self.resource.path(operation)?;
         let namespace = self.resource.coordinator().namespace();
@@ -471,9 +498,9 @@ impl Once {
         check(self.runs.name(), "together with its occurrence, and with slashes as %2F")
     }
 
-    /// Work whose completion cannot be recorded must not begin: it would be done again and again.
+    /// Fails if a completion might not fit. Unrecordable work would be repeated forever.
     fn check_capacity(&self, operation: &'static str, completions: &Completions) -> Result<(), Error> {
-        // What a completion takes at most: everything is escaped.
+        // The maximum size of a completion, with every byte escaped.
         const RESERVED_BYTES: usize =
             3 * (Once::MAX_RESULT_BYTES + crate::contract::key_path::MAX_NAME_BYTES) + 1024;
         let (taken, limit) =
@@ -481,8 +508,7 @@ impl Once {
         if taken.saturating_add(RESERVED_BYTES) <= limit {
             return Ok(());
         }
-        let detail =
-            format!("{taken} bytes of completed occurrences are remembered, and the service takes {limit}");
+        let detail = format!("completed occurrences use {taken} bytes of the service's limit of {limit}");
         Err(self.resource.error(ErrorKind::TooLarge, operation, &detail))
     }
 
@@ -491,7 +517,7 @@ impl Once {
     }
 }
 
-/// As it is recorded, so that the one who did it and the others see the same time.
+/// Truncates to the stored precision, so the runner and all readers see the same time.
 fn whole_millis(time: SystemTime) -> SystemTime {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     SystemTime::UNIX_EPOCH + Duration::from_millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -1,14 +1,13 @@
-//! Who gets which item: rendezvous hashing.
+//! Assignment of items to members by rendezvous hashing.
 //!
-//! Every process weighs each pair of an item and a member by the same hash, and the item belongs to the member that
-//! weighs most with it
-//! (Thaler and Ravishankar, "Using name-based mappings to increase hit rates", 1998). So a member that comes takes
-//! its share from all the others and moves nothing else, and the items of one that goes are spread over those that
-//! stay. It costs a hash for each pair.
+//! Every process computes the same weight for each pair of item and member, at the cost of a hash
+//! per pair. An item belongs to the member with the highest weight (Thaler and Ravishankar, "Using
+//! name-based mappings to increase hit rates", 1998). A new member takes its share from all
+//! members, and nothing else moves. A leaving member's items are spread over the rest.
 //!
-//! The hash is SipHash-2-4 with a key of zeros over the bytes of the member's id and the item. It must stay what it
-//! is: processes that run different versions of this library have to agree. `std::hash` promises that neither for
-//! its hashers nor for how it feeds them.
+//! The hash is SipHash-2-4 with an all-zero key, over the bytes of the member's id and the item. It
+//! must never change, because processes with different library versions must agree. `std::hash`
+//! guarantees neither stable hashers nor a stable input encoding.
 
 use std::collections::BTreeSet;
 use std::hash::Hasher;
@@ -18,7 +17,7 @@ use siphasher::sip::SipHasher24;
 
 use crate::recipes::group::{Member, MemberId};
 
-/// The items that belong to `own`, as these members divide them; none if it is not among them.
+/// Returns the items assigned to `own`, or none if `own` is not in `members`.
 pub(super) fn assigned(items: &BTreeSet<Arc<str>>, members: &[Member], own: MemberId) -> BTreeSet<Arc<str>> {
     let eligible: Vec<_> =
         members.iter().filter(|member| member.takes_items).map(|m| EligibleMember::new(m.id)).collect();
@@ -36,7 +35,7 @@ impl EligibleMember {
         Self { id, text: id.to_string() }
     }
 
-    /// The id's text has one length, so no two pairs give the same bytes.
+    /// Hashes the id and the item. The id has a fixed length, so no two pairs have the same bytes.
     fn weight(&self, item: &str) -> u64 {
         let mut hasher = SipHasher24::new();
         hasher.write(self.text.as_bytes());
@@ -74,8 +73,8 @@ mod tests {
 
     #[test]
     fn weights_are_stable_across_versions() {
-        // Computed by another implementation of SipHash-2-4. Other numbers mean that processes of two versions
-        // disagree.
+        // Computed by another implementation of SipHash-2-4. Changing these weights would make
+        // library versions disagree.
         assert_eq!(member(1).weight("item 1"), WEIGHTS[0]);
         assert_eq!(member(0xfedc_ba98).weight("naïve/锁"), WEIGHTS[1]);
         assert_eq!(member(0).weight(""), WEIGHTS[2]);
@@ -85,12 +84,12 @@ mod tests {
         [2_102_107_414_124_050_822, 16_147_500_709_019_242_077, 12_620_100_786_579_741_645];
 
     #[test]
-    fn a_member_that_comes_takes_its_share_and_nothing_else_moves() {
+    fn new_member_takes_its_share_and_nothing_else_moves() {
         let (items, members) = (items(10_000), (0..9).map(member).collect::<Vec<_>>());
         let before = owners(&items, &members[..8]);
         let after = owners(&items, &members);
         let moved: Vec<_> = before.iter().zip(&after).filter(|(before, after)| before != after).collect();
-        assert!(moved.iter().all(|(_, to)| **to == members[8].id), "only to the one that came");
+        assert!(moved.iter().all(|(_, to)| **to == members[8].id), "items move only to the new member");
         // A ninth of 10,000 is 1,111; its standard deviation 31.
         assert!((950..1270).contains(&moved.len()), "{}", moved.len());
         let mut shares = HashMap::new();

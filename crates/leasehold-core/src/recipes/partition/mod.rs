@@ -2,34 +2,32 @@
 //!
 //! # Implementation
 //!
-//! **Two layers.** Who *should* own an item follows from the members by [rendezvous hashing](assignment), in every
-//! process by itself; the processes may disagree for a while. Who *does* own it is decided by a lock for each item.
-//! So that two never own one item does not depend on anybody's view of the group, and what the view decides is only
-//! who waits for which lock.
-//!
-//! **Who owns what.** Everything of a run lives in the future of [`Partition::run`]: its place in the group (a
-//! [`PersistentMembership`](crate::PersistentMembership)) and one `run_item` future for each item that is owned, waited for, or being given up.
-//! `active` has a token for each of those, which is cancelled when the item is not wanted any more.
-//!
 //! ```text
-//! run_item:  wait for the lock → owned: work → (work has ended, and not wanted any more) → release → end
-//!                │      ↑            └ lost: the work is dropped, again ┐
-//!                │      └──────────────────────────────────────────────┘
-//!                └ not wanted any more: end
+//! run_item:  wait for the lock → owned: work → (work ended, item revoked) → release → end
+//!                │      ↑            └ lost: drop the work, retry ──┐
+//!                │      └───────────────────────────────────────────┘
+//!                └ revoked: end
 //! ```
 //!
-//! **Who wakes whom.** The run looks again (`reconcile`) when the members, the items or its own membership have
-//! changed, and when a `run_item` has ended. It cancels what is not wanted and begins what is wanted and not active; an
-//! item that is wanted again while it is still being given up is begun anew when that has ended. A lock that is
-//! released wakes the next owner by the engine.
-//!
-//! **Progress.** Once all views agree, each item is wanted by one member alone; all others have cancelled it, and
-//! either wait no more or release it when their work has ended. A member that is gone from the service is gone from
-//! the views with the same session that its locks were held by.
-//!
-//! **At each await.** Dropping the run's future drops the works, then the guards and the membership with them; the
-//! engine removes what they had. A run that ends by itself first leaves the group, so that the others queue up for
-//! its items, and ends when the last work has.
+//! 1. **Exclusion.** Each process computes the *intended* owners by [rendezvous
+//!    hashing](assignment), and processes may disagree for a while. A lock per item decides the
+//!    *actual* owner. So a process's view of the group only selects the locks to wait for, and
+//!    cannot cause two owners.
+//! 2. **Ownership.** The future of [`Partition::run`] owns a
+//!    [`PersistentMembership`](crate::PersistentMembership), and a `run_item` future for each item
+//!    that is owned, awaited or being released. `active` has a token per item, cancelled to revoke
+//!    the item.
+//! 3. **Wake-ups.** `reconcile` runs when the members, the items or the run's membership change,
+//!    and when a `run_item` ends. It revokes unassigned items and starts assigned, inactive items.
+//!    An item reassigned during its release restarts afterwards. The engine wakes the next owner of
+//!    a released lock.
+//! 4. **Progress.** Once all views agree, each item is assigned to a single member. The rest have
+//!    revoked the item: they stop waiting, or release after their work ends. A lost member's locks
+//!    and membership end with the same session.
+//! 5. **Cancellation.** Dropping the future drops the work, then the guards and the membership. The
+//!    engine withdraws their entries.
+//! 6. **Normal end.** The run first leaves the group, so the remaining members queue for its items.
+//!    It returns when all work has ended.
 
 mod assignment;
 
@@ -55,22 +53,24 @@ use crate::recipes::group::{Group, Member, MembershipState};
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// A set of items that the members of a [`Group`] divide among themselves: shards, queues, tenants.
+/// A set of items, such as shards, queues or tenants, divided among the members of a [`Group`].
 ///
-/// Every process that shall have a share calls [`Partition::run`]. Each item is then worked on by one of them: it is
-/// held under a lock of its own for as long as the work on it lasts, with a fencing token. When members come or go,
-/// only the items move that have to: about one in *n* when one of *n* members comes or goes.
+/// Each participating process calls [`Partition::run`]. Each item has its own lock and fencing
+/// token, held by a single process during the work. When one of *n* members joins or leaves, only
+/// about 1/*n* of the items move.
 ///
-/// All processes give the same items. While they differ, an item that a member has not heard of stays without an
-/// owner if it falls to that one. A group divides one set of items; another set needs another group. Those that
-/// [joined](Group::join) the group without running the partition get no items.
+/// All processes must use the same items. An item has no owner while its assigned member does not
+/// know the item. Each set of items needs its own group. Members that [join](Group::join) without
+/// running the partition get no items.
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// No two processes own one item at once, as far as locks can promise that (see [`Mutex`](crate::Mutex)): hand the
-/// [fencing token](Held::fencing_token) to what the item is about. Every item is owned in the end, once the group
-/// has come to rest and the works of former owners have ended. The shares are even as random numbers are: with many
-/// items a member has about its *n*-th part, with few items one may have twice as many as another.
+/// No two processes own an item at once, within the limits of a [`Mutex`](crate::Mutex). Send the
+/// [fencing token](Held::fencing_token) to the item's resource.
+///
+/// Every item gets an owner once the group is stable and the former owners' work has ended. Shares
+/// are only statistically even. With many items, each member gets about 1/*n*. With few items, a
+/// member may get twice as many as another.
 #[derive(Clone)]
 pub struct Partition {
     group: Group,
@@ -80,7 +80,7 @@ pub struct Partition {
 
 type Items = Arc<BTreeSet<Arc<str>>>;
 
-/// An item that this process owns, for the work on it.
+/// An item owned by this process, passed to the work.
 #[derive(Clone)]
 pub struct OwnedItem {
     item: Arc<str>,
@@ -89,19 +89,20 @@ pub struct OwnedItem {
 }
 
 impl OwnedItem {
-    /// The item, as it was given.
+    /// Returns the item as given.
     pub fn item(&self) -> &str {
         &self.item
     }
 
-    /// The hold of the item's lock: its fencing token, and whether it is still held.
+    /// Returns the hold of the item's lock, with its fencing token and state.
     pub fn held(&self) -> &Held {
         &self.held
     }
 
-    /// Cancelled when the work on the item should come to its end: the item goes to another member or out of the
-    /// set, the run ends, the coordinator shuts down, or the item was lost. But for the last case it is held until
-    /// the work has ended.
+    /// Returns a token that is cancelled when the work on the item should stop.
+    ///
+    /// This happens when the item is reassigned, removed or lost, when the run ends, or when the
+    /// coordinator shuts down. Unless lost, the item stays held until the work ends.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.stop.clone()
     }
@@ -117,10 +118,12 @@ impl fmt::Debug for OwnedItem {
 }
 
 impl Group {
-    /// Divides `items` among the members that [run](Partition::run) it; see [`Partition`]. It touches no service.
+    /// Returns a [`Partition`] of `items` among the members that [run](Partition::run) it. Performs
+    /// no I/O.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item cannot be a name together with the group's.
+    /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item combined with the group's name is
+    /// not a valid name.
     pub fn partition<I>(&self, items: I) -> Result<Partition, Error>
     where
         I: IntoIterator,
@@ -140,18 +143,18 @@ impl Partition {
         Ok(Self { group, items: watch::Sender::new(items), value: Bytes::new() })
     }
 
-    /// The same partition, whose runs publish this as the member's value.
+    /// Sets the member value published by runs of this handle.
     #[must_use]
     pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = value.into();
         self
     }
 
-    /// Replaces the items, for this handle, its clones and what they run. Items that are no more are given up.
+    /// Replaces the items of this handle, its clones and their runs. Removed items are released.
     ///
     /// # Errors
-    /// [`InvalidName`](ErrorKind::InvalidName) if an item cannot be a name together with the group's; then the items
-    /// stay as they were.
+    /// [`InvalidName`](ErrorKind::InvalidName) if an item combined with the group's name is not a
+    /// valid name. The items are then unchanged.
     pub fn set_items<I>(&self, items: I) -> Result<(), Error>
     where
         I: IntoIterator,
@@ -161,20 +164,22 @@ impl Partition {
         Ok(())
     }
 
-    /// Takes part until `shutdown` resolves: joins the group, and runs `work` for each item while this process owns
-    /// it.
+    /// Joins the group and runs `work` for each owned item, until `shutdown` resolves.
     ///
-    /// When the [token](OwnedItem::cancellation_token) of an item is cancelled, `work` should end soon: only then
-    /// does the item go on to its next owner. Work that ends earlier is not begun again as long as the item stays
-    /// here. If the item is lost (with the session, or by force), `work` is dropped at the await it is at, and begun
-    /// anew when the item is owned again.
+    /// When an item's [token](OwnedItem::cancellation_token) is cancelled, `work` should return
+    /// soon, because the next owner waits until then. Work that returns earlier is not restarted
+    /// while this process keeps the item. If the item is lost (with the session or by force),
+    /// `work` is dropped at its current await point, and restarted when the item is owned again.
     ///
-    /// The works are polled by this future; one that computes at length should be spawned. When `shutdown` has
-    /// resolved, the group is left, and the future ends when the last work has.
+    /// This future polls the work of all items, so spawn long computations. After `shutdown`
+    /// resolves, the call leaves the group and returns when all work has ended.
     ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error, OwnedItem};
-    /// # async fn example(coordinator: Coordinator, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
+    /// # async fn example(
+    /// #     coordinator: Coordinator,
+    /// #     shutdown: impl Future<Output = ()>,
+    /// # ) -> Result<(), Error> {
     /// let partition = coordinator.group("indexers").partition(["shard-0", "shard-1", "shard-2"])?;
     /// partition.run(shutdown, |item: OwnedItem| async move {
     ///     let stop = item.cancellation_token();
@@ -187,12 +192,13 @@ impl Partition {
     /// ```
     ///
     /// # Errors
-    /// As [`Group::join`], and what the service refuses an item's lock with for good; [`Closed`](ErrorKind::Closed)
-    /// if the coordinator is shut down before `shutdown` has resolved. The works have ended by then.
+    /// Same as [`Group::join`], and any permanent refusal of an item's lock.
+    /// [`Closed`](ErrorKind::Closed) if the coordinator is shut down before `shutdown` resolves.
+    /// All work has ended when an error is returned.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the works, and gives up the items and the place in the group as in
-    /// [`Mutex::lock`](crate::Mutex::lock).
+    /// Dropping the future drops all work, and withdraws the entries of the items and the
+    /// membership as in [`Mutex::lock`](crate::Mutex::lock).
     pub async fn run<F, W>(&self, shutdown: impl Future<Output = ()>, work: F) -> Result<(), Error>
     where
         F: Fn(OwnedItem) -> W,
@@ -252,13 +258,12 @@ impl Partition {
                 outcome = std::mem::replace(&mut outcome, Ok(())).and(ended);
             }
         };
-        // What the service says of a place that is left does not matter any more: the items are what had to be given
-        // up.
+        // Ignore errors from leaving the group: only releasing the items matters.
         let (_left, ()) = tokio::join!(membership.leave(), works);
         outcome
     }
 
-    /// Owns an item until it is not wanted any more and the work on it has ended.
+    /// Owns an item until the item is revoked and its work has ended.
     async fn run_item<F, W>(
         &self,
         item: Arc<str>,
@@ -283,15 +288,14 @@ impl Partition {
             };
             let owned =
                 OwnedItem { item: item.clone(), held: guard.held().clone(), stop: revoked.child_token() };
-            // However this ends, tasks that the work has spawned are told.
+            // Notify tasks spawned by the work, on every exit path.
             let _stop = owned.stop.clone().drop_guard();
             let worked = async {
                 work(owned).await;
                 revoked.cancelled().await;
             };
             if guard.held().while_held(worked).await.is_ok() {
-                // The work has ended, under the lock; what becomes of the lock from here on concerns only who comes
-                // next.
+                // The work ended under the lock. A failed release affects only the next owner.
                 let _released = guard.release().await;
                 return (item, Ok(()));
             }
@@ -302,7 +306,7 @@ impl Partition {
         lock_of(&self.group, item)
     }
 
-    /// The coordinator is shut down, or its driver gone.
+    /// Returns the error for a coordinator shutdown or a stopped driver.
     fn closed_error(&self) -> Error {
         let resource = self.group.resource();
         if resource.coordinator().engine().draining.is_cancelled() {
@@ -322,17 +326,17 @@ impl fmt::Debug for Partition {
     }
 }
 
-/// The items that are owned, waited for or being given up, with what tells that they are not wanted any more.
+/// The items that are owned, awaited or being released, each with its revocation token.
 #[derive(Default)]
 struct ActiveItems(BTreeMap<Arc<str>, CancellationToken>);
 
 impl ActiveItems {
-    /// Cancels what is not wanted, and answers what is to be begun.
+    /// Revokes the items not in `wanted`, and returns the items to start.
     fn reconcile(&mut self, wanted: BTreeSet<Arc<str>>) -> Vec<(Arc<str>, CancellationToken)> {
         self.0.iter().filter(|(item, _)| !wanted.contains(*item)).for_each(|(_, revoked)| revoked.cancel());
         let mut begun = Vec::new();
         for item in wanted {
-            // One that is still being given up is begun again when it has ended.
+            // An item still being released restarts after its `run_item` ends.
             if !self.0.contains_key(&item) {
                 let revoked = CancellationToken::new();
                 self.0.insert(item.clone(), revoked.clone());
@@ -347,7 +351,7 @@ fn lock_of(group: &Group, item: &str) -> Resource {
     Resource::new(group.resource().coordinator().clone(), Kind::Partition, &join_names(group.name(), item))
 }
 
-/// The items, if each can be a name together with the group's.
+/// Collects the items. Each must form a valid name with the group's name.
 fn validate_items<I>(group: &Group, items: I) -> Result<Items, Error>
 where
     I: IntoIterator,

@@ -1,10 +1,10 @@
-//! Asking the members: all at once, or in order.
+//! Acquisition of the members, concurrently or in order.
 //!
 //! # Implementation
 //!
-//! What an acquisition has and knows so far: guards, questions that are not answered yet, and the last answer of each member,
-//! which outlives the guards so that whoever runs out of time can be told why. Its task owns it; a new round begins with
-//! nothing held and nothing known.
+//! The acquisition's task owns the guards, the pending requests and each member's last reply. The
+//! replies outlive the guards, so a timeout can report its cause. Each round starts without guards
+//! and replies.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -25,10 +25,10 @@ use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::Backoff;
 
-/// What is told to whoever has asked for the lock.
+/// The channel for the result to the caller.
 type Reply = oneshot::Sender<Result<Option<QuorumGuard>, Error>>;
 
-/// Acquires, for as long as somebody waits for it.
+/// Acquires the lock and sends the result. Stops if the caller drops its future.
 pub(super) async fn acquire_and_reply(
     lock: QuorumLock,
     operation: &'static str,
@@ -41,18 +41,17 @@ pub(super) async fn acquire_and_reply(
         () = reply.closed() => return,
         response = acquisition.acquire(acquire_timeout) => response,
     };
-    // A guard that nobody receives is dropped here, which gives up the lock.
+    // If the receiver was dropped, the guard is dropped here and releases the lock.
     let _ = reply.send(response);
 }
 
-/// What a member is asked, and which one.
+/// A pending acquisition of the member at `index`.
 pub(super) struct MemberRequest {
     pub(super) index: usize,
     response: BoxFuture<'static, Result<Option<HeldGuard>, Error>>,
 }
 
 impl MemberRequest {
-    /// To one of the lock's members.
     pub(super) fn new(
         lock: &QuorumLock,
         index: usize,
@@ -73,7 +72,7 @@ impl Future for MemberRequest {
     }
 }
 
-/// What a member said last.
+/// A member's last reply.
 enum MemberResponse {
     None,
     Granted,
@@ -82,7 +81,6 @@ enum MemberResponse {
 }
 
 impl MemberResponse {
-    /// Whether the member is there, whatever it said.
     fn is_reachable(&self) -> bool {
         matches!(self, MemberResponse::Granted | MemberResponse::Busy)
     }
@@ -145,8 +143,8 @@ impl<'a> QuorumAcquire<'a> {
         }
     }
 
-    /// Asks all members in parallel for what is free, until a majority is held, or all have answered, or the time for that is
-    /// over. `fail_fast`: or until no majority can come of it.
+    /// Tries all members concurrently until a majority is held, all have replied, or the member
+    /// timeout expires. With `fail_fast`, also stops when too many members are busy for a majority.
     async fn try_all_members(&mut self, fail_fast: bool) {
         self.responses.fill_with(|| MemberResponse::None);
         self.pending = (0..self.responses.len())
@@ -174,10 +172,10 @@ impl<'a> QuorumAcquire<'a> {
         }
     }
 
-    /// Takes the members that have answered one after the other, waiting for each, until a majority is held or none can come of
-    /// it any more.
+    /// Waits for each reachable member in order, until a majority is held or impossible.
     ///
-    /// What was taken all at once is given back first, in the background: the own entries are merely the first ones to wait for.
+    /// First releases the members of the concurrent try in the background. Their old entries are
+    /// ordinary predecessors until removed.
     async fn acquire_in_order(&mut self) {
         self.roll_back_in_background();
         let mut order: VecDeque<_> =
@@ -197,7 +195,7 @@ impl<'a> QuorumAcquire<'a> {
                         self.responses[index] = MemberResponse::None;
                         break Ok(None);
                     }
-                    // What is lost is not taken anew, which would break the order.
+                    // Acquiring a lost member again would violate the order.
                     () = any_lost(self.acquired.iter().map(|(_, guard)| guard.held())) => {}
                 }
             };
@@ -212,7 +210,7 @@ impl<'a> QuorumAcquire<'a> {
         }
     }
 
-    /// The guard, if a majority is held.
+    /// Returns the guard if a majority is held.
     fn take_guard(&mut self) -> Option<QuorumGuard> {
         if !self.has_majority() {
             return None;
@@ -222,27 +220,26 @@ impl<'a> QuorumAcquire<'a> {
             std::mem::take(&mut self.acquired),
             std::mem::take(&mut self.pending),
         );
-        // One more may have been lost in between.
+        // Another member may have been lost in between.
         guard.is_held().then_some(guard)
     }
 
-    /// Gives back what was taken, and waits for that as long as a member may take to answer.
+    /// Releases the acquired members, waiting at most for the member timeout.
     async fn roll_back(&mut self) {
         self.pending.clear();
         let acquired =
             self.acquired.drain(..).map(|(index, guard)| (self.lock.members[index].label.clone(), guard));
-        // What is not confirmed by then goes on in the background.
+        // Unconfirmed releases continue in the background.
         let _ = timeout(self.lock.member_timeout, release(acquired.collect(), 0, Duration::MAX)).await;
     }
 
-    /// Gives back what was taken, in the background.
     fn roll_back_in_background(&mut self) {
         self.pending.clear();
         self.acquired.clear();
     }
 
     /// # Errors
-    /// If so many members fail for good that the others are no majority: what one of them says.
+    /// A member's error, if permanent failures make a majority impossible.
     fn check_permanent_failures(&self) -> Result<(), Error> {
         let lasting = |response: &MemberResponse| matches!(response, MemberResponse::Failed(error) if !error.is_retryable());
         if self.count(lasting) <= self.tolerated_failures() {
@@ -256,7 +253,7 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     /// # Errors
-    /// If it was for members that did not answer; not, if it was for others that had them.
+    /// Fails if the attempt lacked a majority because of failed members, rather than busy members.
     fn check_availability(&self) -> Result<(), Error> {
         self.check_permanent_failures()?;
         let (answered, busy) = (self.count(MemberResponse::is_reachable), self.busy_count());
@@ -291,7 +288,7 @@ impl<'a> QuorumAcquire<'a> {
         self.count(|response| matches!(response, MemberResponse::Busy))
     }
 
-    /// How many members can be lost.
+    /// Returns how many members can be lost.
     fn tolerated_failures(&self) -> usize {
         self.responses.len() - self.lock.majority()
     }
@@ -304,7 +301,7 @@ impl<'a> QuorumAcquire<'a> {
         self.can_have_majority(0)
     }
 
-    /// Whether so many are held, once those are left out that are lost by now, with so many more.
+    /// Drops lost members. Returns `true` if the held members plus `more` are a majority.
     fn can_have_majority(&mut self, more: usize) -> bool {
         self.acquired.retain(|(_, guard)| guard.held().is_held());
         self.acquired.len() + more >= self.lock.majority()

@@ -19,17 +19,19 @@ use crate::contract::session_deadline::LossReason;
 use crate::error::{Error, ErrorKind, ReleaseError};
 use crate::util::environment::sleep_until_deadline;
 
-/// The members that were not released as they should, with whether so few are unconfirmed that the others are a majority.
+/// The failed releases. `majority_confirmed` is `true` if a majority remains without the
+/// unconfirmed members.
 #[derive(Debug, Default)]
 pub(super) struct ReleaseReport {
     failures: Vec<(Arc<str>, ReleaseError)>,
     majority_confirmed: bool,
 }
 
-/// Releases all, none waiting for another. Once no more than `tolerated_failures` are unconfirmed, those are waited for no longer than
-/// `timeout` in all.
+/// Releases all members concurrently. Stops waiting after `timeout` in total, provided at most
+/// `tolerated_failures` releases are unconfirmed.
 ///
-/// Each release goes on once it was polled, whether or not this is, and a guard that is dropped is released too.
+/// Dropping the future still releases all members: a polled release continues, and an unpolled
+/// release drops its guard.
 pub(super) async fn release(
     acquired: Vec<(Arc<str>, HeldGuard)>,
     tolerated_failures: usize,
@@ -68,19 +70,19 @@ pub(super) async fn release(
     report
 }
 
-/// A locked [`QuorumLock`]: a majority of its members, or more. What the holder knows of its hold are the methods of [`QuorumHeld`].
+/// The guard of at least a majority of a [`QuorumLock`]'s members. Dereferences to [`QuorumHeld`].
 ///
-/// Dropping it gives all members up in the background, without waiting and without a word whether it went well; dropping needs
-/// no runtime. [`QuorumGuard::release`] waits and reports. The backstop of both is the TTL of each member.
-#[must_use = "a guard that is dropped at once gives the lock up at once"]
+/// Dropping the guard releases all members in the background, ignores errors and needs no runtime.
+/// [`QuorumGuard::release`] waits and reports errors. Each member's TTL is the fallback for both.
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct QuorumGuard {
     held: QuorumHeld,
-    /// `None` once it is asked for.
+    /// `None` once the release is requested.
     release: Option<oneshot::Sender<ReleaseReply>>,
 }
 
 impl QuorumGuard {
-    /// Of at least one member.
+    /// `acquired` must not be empty.
     pub(super) fn new(
         lock: &QuorumLock,
         acquired: Vec<(usize, HeldGuard)>,
@@ -100,26 +102,27 @@ impl QuorumGuard {
         Self { held: QuorumHeld::new(state), release: Some(release) }
     }
 
-    /// The owned, cloneable fact of holding, for tasks that work under it.
+    /// Returns an owned, cloneable handle to the hold, for tasks working under the lock.
     pub fn held(&self) -> QuorumHeld {
         self.held.clone()
     }
 
-    /// Gives all members up, and waits for their services to confirm that. Members that do not, but are so few that the others
-    /// are a majority, are waited for only as long as a member [may take](QuorumLock::member_timeout), and are no error; their
-    /// entries go in the background.
+    /// Releases all members and waits for their services to confirm.
+    ///
+    /// If only a minority is unconfirmed, the call succeeds after at most the [member
+    /// timeout](QuorumLock::member_timeout). The remaining entries are withdrawn in the background.
     ///
     /// # Errors
-    /// [`QuorumReleaseError`] if the lock was lost before, or if so many members did not confirm it within their request time-outs that
-    /// nobody else may get a majority yet; with what became of each of them.
+    /// [`QuorumReleaseError`] if the lock was already lost, or if too few members confirmed within
+    /// their request timeouts to free a majority. The error lists each failed member.
     ///
     /// # Cancel safety
-    /// Once polled, the release of all members goes on whether or not the future is.
+    /// Once polled, all releases continue even if the future is dropped.
     pub async fn release(mut self) -> Result<(), QuorumReleaseError> {
         let end = self.held.state().end(LossReason::Released);
         let (asked, report) = oneshot::channel();
         let sent = self.release.take().is_some_and(|release| release.send(asked).is_ok());
-        // None: the driver's runtime is gone.
+        // `None` if the driver's runtime has shut down.
         let report = if sent { report.await.ok() } else { None };
         let ReleaseReport { failures, majority_confirmed } = report.unwrap_or_default();
         let state = self.held.state();
@@ -128,13 +131,13 @@ impl QuorumGuard {
         } else if majority_confirmed {
             return Ok(());
         } else {
-            let detail = "too few members have confirmed it";
+            let detail = "too few members have confirmed the release";
             Error::new(ErrorKind::Unavailable, "release", detail).with_name(state.name().clone())
         };
         Err(QuorumReleaseError { error, failures })
     }
 
-    /// Makes it one that can be cloned; the lock is given up with the last clone.
+    /// Converts the guard into a cloneable guard. The last clone releases the lock.
     pub fn share(self) -> SharedGuard<Self> {
         SharedGuard::new(self)
     }
@@ -142,7 +145,7 @@ impl QuorumGuard {
 
 impl Drop for QuorumGuard {
     fn drop(&mut self) {
-        // A loss that nobody has noticed yet stays one. The channel closes after it, which tells the maintenance task.
+        // An unnoticed loss stays a loss. The channel then closes and wakes the maintenance task.
         self.held.state().end(LossReason::Released);
     }
 }
@@ -179,12 +182,12 @@ pub struct QuorumReleaseError {
 }
 
 impl QuorumReleaseError {
-    /// The members that were held to the end and not released as they should, by label.
+    /// Returns the label and error of each member that was still held but failed to release.
     pub fn failures(&self) -> impl ExactSizeIterator<Item = (&str, &ReleaseError)> {
         self.failures.iter().map(|(label, error)| (&**label, error))
     }
 
-    /// Whether the lock was lost before the release.
+    /// Returns `true` if the lock was lost before the release.
     pub fn is_lost(&self) -> bool {
         self.error.kind() == ErrorKind::Lost
     }

@@ -1,21 +1,22 @@
-//! What the holder of a quorum lock knows of its holds.
+//! The hold state of a quorum lock.
 //!
 //! # Implementation
 //!
-//! *When it is held.* At an instant at which a majority of members is held by this holder, each by its own local deadline, and
-//! never again after one at which that was not so. If k members are held with the deadlines d₁ ≥ d₂ ≥ … ≥ dₖ and m is a
-//! majority, then fewer than m are left from dₘ on and not before: **the deadline of the whole is the m-th largest one**, and
-//! it moves with every renewal of any member. Redlock takes the smallest of all, one validity that begins with the acquisition.
-//! That is safe and too little: a member more than needed, or a slow one, would make the lock last shorter instead of longer.
-//! The deadline is not stored: to count the members that are held now says the same, and cannot be out of date. Drift is taken
-//! off by each member, in its own.
-//!
-//! *Never again.* A member that is taken again must not bring back a lock that was lost meanwhile, unseen: between the two
-//! counts another holder may have come and gone. Without members that are taken again the count only falls. So it is looked at,
-//! under the mutex, right before each member that comes in ([`QuorumHoldState::restore_member`]), and what is below the majority then stays lost.
-//! Whoever notices first (the maintenance task that is woken by each member's end, or who asks) decides for all.
-//!
-//! *Who is told.* [`QuorumHoldState::check_majority`] sets the end under the mutex and cancels the tokens after it, so whoever is woken sees the end.
+//! 1. The lock is held while a majority of members is held, each by its own local deadline. Each
+//!    deadline already allows for clock drift.
+//! 2. With deadlines d₁ ≥ d₂ ≥ … ≥ dₖ and a majority of m, fewer than m members remain exactly from
+//!    dₘ. So **the lock's deadline is the m-th largest**, and moves with the members' renewals.
+//!    Redlock uses the smallest, counted from the acquisition. This is safe, but an extra or slow
+//!    member then shortens the hold.
+//! 3. The deadline is not stored. Counting the held members is equivalent and never outdated.
+//! 4. A loss is permanent. A restored member must not revive a lock after an unnoticed loss,
+//!    because another client may have held the lock in between.
+//! 5. The count rises only in [`QuorumHoldState::restore_member`], which first checks the majority
+//!    under the mutex. So no loss is missed.
+//! 6. The first check to notice the loss records it for all. Callers check, and so does the
+//!    maintenance task after each member's end.
+//! 7. [`QuorumHoldState::check_majority`] stores the end under the mutex before cancelling the
+//!    tokens, so every woken task sees the end.
 
 use std::fmt;
 use std::future::Future;
@@ -29,15 +30,15 @@ use crate::engine::held::{Held, work_while_held};
 use crate::error::Error;
 use crate::util::sync::Mutex;
 
-/// What is known of a member of a held [`QuorumLock`](crate::QuorumLock).
+/// The state of a member of a held [`QuorumLock`](crate::QuorumLock).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuorumMember {
-    /// Its label.
+    /// The member's label.
     pub label: String,
-    /// Whether it is held.
+    /// `true` if the member is held.
     pub is_held: bool,
-    /// Why it is not held any more, if it was.
+    /// The reason why the member's hold ended, if any.
     pub loss: Option<LossReason>,
 }
 
@@ -52,13 +53,14 @@ impl fmt::Display for QuorumMember {
     }
 }
 
-/// How a [`QuorumLock`](crate::QuorumLock) came to be held no longer.
+/// The end of a [`QuorumLock`](crate::QuorumLock)'s hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuorumLost {
-    /// Why: [`LossReason::Released`] if its guard gave it up; otherwise that of a member, the first in order that was lost.
+    /// [`LossReason::Released`] after a release by the guard. Otherwise the reason of the first
+    /// lost member in label order.
     pub reason: LossReason,
-    /// How it stood with all members at that moment.
+    /// The state of all members when the hold ended.
     pub members: Vec<QuorumMember>,
 }
 
@@ -76,7 +78,7 @@ impl fmt::Display for QuorumLost {
     }
 }
 
-/// A member's place: the last hold of it, which may be over.
+/// A member's latest hold, which may have ended.
 struct MemberSlot {
     label: Arc<str>,
     held: Option<Held>,
@@ -92,7 +94,7 @@ impl MemberSlot {
     }
 
     fn member(&self) -> QuorumMember {
-        // One look, so that the two agree.
+        // Read once, so `is_held` and `loss` agree.
         let loss = self.loss();
         QuorumMember { label: self.label.to_string(), is_held: self.held.is_some() && loss.is_none(), loss }
     }
@@ -103,18 +105,18 @@ struct MemberSlots {
     end: Option<QuorumLost>,
 }
 
-/// What the guard, the clones of [`QuorumHeld`] and the maintenance task share.
+/// The state shared by the guard, the clones of [`QuorumHeld`] and the maintenance task.
 pub(super) struct QuorumHoldState {
     name: Arc<str>,
     majority: usize,
     slots: Mutex<MemberSlots>,
     ended: CancellationToken,
-    /// Cancelled with `ended`, and when too few members would stay.
+    /// Cancelled with `ended`, and when shutdowns would leave too few members.
     stop: CancellationToken,
 }
 
 impl QuorumHoldState {
-    /// With every member's label, in order, and its hold, if there is one.
+    /// `slots` has each member's label and optional hold, in label order.
     pub(super) fn new(
         name: Arc<str>,
         majority: usize,
@@ -126,22 +128,22 @@ impl QuorumHoldState {
         Self { name, majority, slots: Mutex::new(MemberSlots { slots, end: None }), ended, stop }
     }
 
-    /// How it ended, if it has.
+    /// Ends the hold if the majority is lost. Returns the end, if any.
     pub(super) fn check_majority(&self) -> Option<QuorumLost> {
         self.transition(None, |_| {})
     }
 
-    /// Ends it for this reason, unless it has ended before; how it has.
+    /// Ends the hold with `reason` unless already ended. Returns the recorded end.
     pub(super) fn end(&self, reason: LossReason) -> QuorumLost {
-        self.transition(Some(reason), |_| {}).expect("it has ended by now")
+        self.transition(Some(reason), |_| {}).expect("the hold has just been ended")
     }
 
-    /// Counts a member in again, if the others were enough without it; whether they were.
+    /// Adds a member's new hold. Returns `false` and adds nothing if the lock's hold has ended.
     pub(super) fn restore_member(&self, index: usize, held: Held) -> bool {
         self.transition(None, |slots| slots[index].held = Some(held)).is_none()
     }
 
-    /// Looks first, and goes on only if it is held.
+    /// Checks the majority, and applies `end` or `update` only if the lock is still held.
     fn transition(
         &self,
         end: Option<LossReason>,
@@ -160,18 +162,18 @@ impl QuorumHoldState {
             let members: Vec<_> = locked.slots.iter().map(MemberSlot::member).collect();
             let reason = match end {
                 Some(reason) if has_majority => reason,
-                // It began with a majority, so some of it is lost.
+                // The hold began with a majority, so a member must be lost.
                 _ => members.iter().find_map(|member| member.loss).unwrap_or(LossReason::DriverGone),
             };
             locked.end.insert(QuorumLost { reason, members }).clone()
         };
-        // In this order: who is woken by the end sees everything ended.
+        // Cancel `stop` first, so a task woken by `ended` sees both tokens cancelled.
         self.stop.cancel();
         self.ended.cancel();
         Some(lost)
     }
 
-    /// Asks the work to come to its end; the hold goes on.
+    /// Asks the work to stop. The hold continues.
     pub(super) fn request_stop(&self) {
         self.stop.cancel();
     }
@@ -185,11 +187,13 @@ impl QuorumHoldState {
     }
 }
 
-/// The fact of holding a [`QuorumLock`](crate::QuorumLock): owned, `'static`, cheap to clone.
+/// A handle to the hold of a [`QuorumLock`](crate::QuorumLock). Owned, `'static` and cheap to
+/// clone.
 ///
-/// It keeps nothing locked: the guard does. Once fewer than a majority of members were held, the whole is not held, and never is again.
+/// Only the guard keeps the members locked. Once fewer than a majority are held, the hold ends
+/// permanently.
 ///
-/// It has no fencing token; [`QuorumLock`](crate::QuorumLock#what-it-promises-and-what-it-cannot) says why.
+/// There is no fencing token; see [`QuorumLock`](crate::QuorumLock#guarantees-and-limits).
 #[derive(Clone)]
 pub struct QuorumHeld {
     state: Arc<QuorumHoldState>,
@@ -204,30 +208,30 @@ impl QuorumHeld {
         &self.state
     }
 
-    /// The name of the lock.
+    /// Returns the name of the lock.
     pub fn name(&self) -> &str {
         &self.state.name
     }
 
-    /// How it stands with each member now, in the order of their labels. A member that is not held is being taken again, in most cases;
-    /// see [`QuorumLock`](crate::QuorumLock#losing-members).
+    /// Returns the current state of each member, in label order. A member not held is usually being
+    /// acquired again; see [`QuorumLock`](crate::QuorumLock#losing-members).
     pub fn members(&self) -> Vec<QuorumMember> {
         self.state.slots.lock().slots.iter().map(MemberSlot::member).collect()
     }
 
-    /// Whether a majority of members is held, each by its local deadline; what that means and what it cannot promise, see
-    /// [`Held::is_held`].
+    /// Returns `true` if a majority of members is held, each by its local deadline. See
+    /// [`Held::is_held`] for the limits of this check.
     pub fn is_held(&self) -> bool {
         self.loss().is_none()
     }
 
-    /// How it was lost, or that it was released, if it is not held any more.
+    /// Returns the loss or release that ended the hold, if any.
     pub fn loss(&self) -> Option<QuorumLost> {
         self.state.check_majority()
     }
 
-    /// How long it is held from now on if no member is heard of any more: until so many local deadlines have passed that fewer than
-    /// a majority are left. It begins anew with every renewal of the members' sessions. Zero if it is not held.
+    /// Returns how long a majority stays held without further renewals, by the members' local
+    /// deadlines. Renewals extend this time. Returns zero if the lock is not held.
     pub fn remaining(&self) -> Duration {
         if !self.is_held() {
             return Duration::ZERO;
@@ -239,29 +243,31 @@ impl QuorumHeld {
         remaining.get(self.state.majority - 1).copied().unwrap_or_default()
     }
 
-    /// Resolves when fewer than a majority are held, with what became of each; with [`LossReason::Released`] when the guard
-    /// gave it up. Everybody is told the same.
+    /// Waits until fewer than a majority are held, and returns the state of each member.
+    ///
+    /// After a release by the guard, the reason is [`LossReason::Released`]. All callers get the
+    /// same result.
     ///
     /// The members' deadlines are watched by their drivers; see [`Held::lost`].
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub fn lost(&self) -> impl Future<Output = QuorumLost> + Send + 'static {
         let state = self.state.clone();
         async move {
             state.ended.cancelled().await;
-            // Of one that is over it is how it ended.
+            // The hold has ended, so this only returns the recorded end.
             state.end(LossReason::DriverGone)
         }
     }
 
-    /// Cancelled when the work should stop: the lock is lost or released, or so many members' coordinators are shutting down
-    /// that too few would stay. See [`Held::cancellation_token`].
+    /// Returns a token that is cancelled when the lock is lost or released, or when coordinator
+    /// shutdowns would leave no majority. See [`Held::cancellation_token`].
     pub fn cancellation_token(&self) -> CancellationToken {
         self.state.stop.clone()
     }
 
-    /// Makes the work and runs it for as long as a majority is held. It is not even made if none is.
+    /// Runs `work` while a majority is held. Does not call `work` if the lock is already lost.
     pub(super) async fn run_work<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(QuorumHeld) -> W,
@@ -270,11 +276,13 @@ impl QuorumHeld {
         self.while_held(async { work(self.clone()).await }).await
     }
 
-    /// Runs `work` for as long as a majority is held, by the clock before each poll; see [`Held::while_held`].
+    /// Runs `work` while a majority is held, checking the deadlines before each poll. See
+    /// [`Held::while_held`].
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost), with what became of the members, if it was lost before `work` had ended; then
-    /// `work` was dropped at the await it was at. What it had sent away by then still happens.
+    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost), with the members' states, if the lock was lost
+    /// before `work` ended. `work` is dropped at its current await point. Requests already sent can
+    /// still take effect.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.

@@ -1,24 +1,22 @@
-//! Keeping a quorum lock: the task that owns the members' guards.
+//! The task that owns the member guards of a held quorum lock.
 //!
 //! # Implementation
 //!
-//! One task a guard, on the driver of a member that is held. It owns the members' guards and, for each other member, the
-//! acquisition by which that one is to come back; the quorum's guard owns the sending end of one channel. A message there is a
-//! release, its closing a drop; the acquisitions under way are dropped first then, so nothing of the lock comes to be
-//! afterwards.
-//!
-//! Each member has one future here: that of its end while it is held, that of its acquisition while it is not. With each end the state is
-//! looked at, which tells a loss. From then on no member is taken again, and those left are kept, for the holder to clean up under.
-//!
-//! *Waiting for a member again blocks nobody for long.* The maintenance task waits in the member's queue like everybody, but the holder
-//! needs nothing of it: it is no link of a circle of waiters (see [`super`]).
-//!
-//! *What does not come back.* A member that an administrator broke: the word of an administrator stands, also of one that
-//! breaks the lock member by member. A member whose coordinator shuts down: it is given up as soon as that begins, if the
-//! others are enough, so that its shutdown need not wait; otherwise the work is asked to stop, and the shutdown waits for it as
-//! for any holder.
-//!
-//! Dropped with its runtime, the task says that it is gone before it drops the guards.
+//! 1. Each quorum guard has a task on a held member's driver. The task owns the members' guards and
+//!    an acquisition for each missing member.
+//! 2. The quorum guard owns a channel sender. A message means a release, and closing means a drop.
+//!    In both cases the task first drops its acquisitions, so no member is acquired afterwards.
+//! 3. Each member has a single future: the end of its hold, or its acquisition. After each end, the
+//!    task checks the majority, which reports a loss. After a loss, the task adds no more members,
+//!    but keeps the rest for the holder's cleanup.
+//! 4. The task waits in a missing member's queue like any waiter. The holder does not depend on
+//!    this wait, so no deadlock can result (see [`super`]).
+//! 5. A member released by force is not acquired again, so an administrator can break the lock
+//!    member by member.
+//! 6. When a member's coordinator starts to shut down, the member is released immediately if a
+//!    majority remains. Otherwise the work is asked to stop, and the shutdown waits as for any
+//!    holder. The member is not acquired again.
+//! 7. If dropped with its runtime, the task reports `DriverGone` before dropping the guards.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,17 +37,17 @@ use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::Backoff;
 
-/// How long a member that refuses is left alone, at the most.
+/// The maximum delay before retrying a member after a refusal.
 const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Asks for everything to be released.
+/// The reply channel of a request to release all members.
 pub(super) type ReleaseReply = oneshot::Sender<ReleaseReport>;
 
 enum MemberEvent {
-    /// What a member has said.
+    /// The member's acquisition has finished.
     Responded(usize, Result<Option<HeldGuard>, Error>),
     Ended(usize, LossReason),
-    /// The member's coordinator asks for it.
+    /// The member's coordinator is shutting down.
     ReleaseRequested(usize),
 }
 
@@ -61,7 +59,7 @@ pub(super) struct QuorumMaintenance {
 }
 
 impl QuorumMaintenance {
-    /// Of the members that are held and of questions to others that are not answered yet. It asks those that are left.
+    /// Takes over the held members and pending requests, and starts acquiring the rest.
     pub(super) fn new(
         state: Arc<QuorumHoldState>,
         lock: QuorumLock,
@@ -115,7 +113,7 @@ impl QuorumMaintenance {
             },
             MemberEvent::Ended(index, reason) => {
                 self.acquired[index] = None;
-                // Whatever the reason, so that a loss is told.
+                // Check for every reason, so a loss is always reported.
                 self.state.check_majority();
                 if !matches!(reason, LossReason::ForceReleased | LossReason::ShutDown) {
                     self.acquire_member(index, Duration::ZERO);
@@ -125,7 +123,7 @@ impl QuorumMaintenance {
         }
     }
 
-    /// Asks a member after that time, and waits in its queue, unless all is over.
+    /// Starts waiting in a member's queue after the delay, unless the lock's hold has ended.
     fn acquire_member(&mut self, index: usize, after: Duration) {
         if self.state.check_majority().is_some() {
             return;
@@ -140,7 +138,8 @@ impl QuorumMaintenance {
         self.events.push(ask.boxed());
     }
 
-    /// A member's coordinator shuts down: gives the member up, or if it is needed asks the work to stop.
+    /// Handles a member's shutdown: releases the member, or asks the work to stop if the majority
+    /// needs the member.
     fn release_member_or_stop(&mut self, index: usize) {
         let others = self.acquired.iter().enumerate().filter(|(other, _)| *other != index);
         let held = others.filter(|(_, guard)| guard.as_ref().is_some_and(|guard| guard.held().is_held()));
@@ -159,12 +158,12 @@ impl QuorumMaintenance {
         self.events.clear();
         let acquired = (self.acquired.iter_mut().zip(&*self.lock.members))
             .filter_map(|(acquired, member)| Some((member.label.clone(), acquired.take()?)))
-            // What is lost by now, and was not heard of, has told so by itself.
+            // A member lost since the last event has already reported its loss.
             .filter(|(_, guard)| guard.held().is_held())
             .collect();
         if let Some(report) = report {
             let tolerated_failures = self.lock.members.len() - self.lock.majority();
-            // Whoever asked may be gone.
+            // The caller may have dropped its future.
             let _ = report.send(release(acquired, tolerated_failures, self.lock.member_timeout).await);
         }
     }
@@ -181,7 +180,7 @@ async fn wait_for_response(request: MemberRequest) -> MemberEvent {
     MemberEvent::Responded(index, answer)
 }
 
-/// Resolves when the member is held no longer, or should not be.
+/// Waits until the member's hold ends or its coordinator starts to shut down.
 fn wait_for_hold_end(index: usize, held: Held) -> BoxFuture<'static, MemberEvent> {
     let (lost, stop) = (held.lost(), held.cancellation_token());
     async move {

@@ -2,38 +2,39 @@
 //!
 //! # Implementation
 //!
-//! A member is a mutex of its own on each coordinator. To hold the lock is to hold more than half of them at one instant; what that
-//! means over time is [`held`], how a holder keeps it [`maintenance`], how it is taken [`acquire`]. Here is why the whole excludes and ends.
+//! A member is a mutex on its own coordinator. Holding the lock means holding more than half of the
+//! members at the same instant. [`acquire`] acquires the lock, [`maintenance`] keeps it, and
+//! [`held`] defines when the hold ends.
 //!
-//! *Exclusion.* Two majorities of one set share a member, and a member's mutex has one holder. So as long as each member keeps
-//! its own promise, no two holds are held at one instant, however and whenever their members were taken: what counts is the
-//! instant alone.
-//!
-//! *All at once, if nobody is there.* An acquisition first asks all members in parallel for what is free, without waiting in a queue
-//! anywhere. A majority of grants is the lock. The members that have not answered by then are not waited for: the maintenance task
-//! goes on with them.
-//!
-//! *In order, if somebody is.* Otherwise it gives everything back and takes the members that have answered one after the other,
-//! by label, waiting in the queue of each, until it has a majority. Whoever waits for a member holds only members before it, or
-//! holds the lock already and needs no more. So nobody waits in a circle, whatever each one has skipped: waiting leads to
-//! members later in the order or to a holder. There is no race to be lost again and again, and so no delay to be drawn by lot.
-//!
-//! *Who waits is passed a bounded number of times.* The first member that answers is the queue that everybody waits in, first
-//! come, first served. Only an acquisition that finds a majority free at one stroke passes those who wait. It can do so as long
-//! as the one who has got that first member holds no more than the minority; and each time the latter waits for it at one
-//! member, is the next to get that one, and holds one more: of n members with a majority of m, at most n − m times. Processes
-//! that do not agree on which members answer have several such queues; each moves on by itself.
-//!
-//! *Members that do not answer* within the time-out are out of this try. A member that stops answering while one waits in its
-//! queue is out when its session has been suspect for that time. If too few are left, everything is given back before the next
-//! try, since to wait for a member while holding later ones would break the order; that next try comes after a delay, the
-//! longer the more often.
-//!
-//! *Who owns what.* An acquisition is a task on a member's driver, so that the caller needs no runtime. It owns the guards and
-//! the questions under way; the caller's future owns the receiving end of a channel. If that is dropped, the task drops what it
-//! owns, each of which cleans up after itself: at once where the service answers, else when it does again or when the session
-//! ends there. With the grant it all passes to the maintenance task, and the guard into the channel, without an await in between. A
-//! member's runtime that is gone takes its acquisitions with it; they begin anew on another member's.
+//! 1. **Exclusion.** Two majorities share a member, and a member has a single holder. So two holds
+//!    never overlap while each member meets its guarantees. How and when the members were acquired
+//!    does not matter.
+//! 2. **Fast path.** An acquisition first tries all members concurrently, without waiting in any
+//!    queue. A majority of grants acquires the lock. The maintenance task takes over pending
+//!    requests.
+//! 3. **Slow path.** Otherwise the acquisition releases everything. It then waits for each
+//!    reachable member in label order, until it has a majority. There is no repeated race, so
+//!    contention needs no random delay.
+//! 4. **No deadlock.** A waiter holds only members before the awaited member, or already holds the
+//!    lock and needs no more. So a chain of waiters leads to later members or to a holder, even if
+//!    the waiters skipped different members.
+//! 5. **Bounded overtaking.** All waiters queue at the first reachable member, in FIFO order. Only
+//!    a fast path can overtake, and only while the first member's holder has a minority. Each time,
+//!    this holder waits at some member, is granted next, and so holds one more. With n members and
+//!    a majority of m, it is overtaken at most n − m times. Processes that reach different members
+//!    form several such queues, and each progresses independently.
+//! 6. **Unresponsive members.** A round skips members without a reply within the member timeout.
+//!    During a wait, a member is skipped once its session has been suspect for the same time. If
+//!    too few remain, everything is released, since waiting while holding later members would
+//!    violate the order. The next round starts after a growing delay.
+//! 7. **Ownership.** An acquisition is a task on a member's driver, so the caller needs no runtime.
+//!    The task owns the guards and pending requests, and the caller's future owns a channel
+//!    receiver. On success, the task passes everything to the maintenance task and sends the guard,
+//!    with no await in between.
+//! 8. **Cancellation.** If the receiver is dropped, the task drops its guards and requests. Each
+//!    withdraws its entry as soon as the service is reachable, or the entry expires with the
+//!    session. If a member's runtime shuts down, its acquisitions restart on another member's
+//!    runtime.
 
 mod acquire;
 mod guard;
@@ -58,17 +59,18 @@ use crate::util::acquire_timeout::AcquireTimeout;
 pub use self::guard::{QuorumGuard, QuorumReleaseError};
 pub use self::held::{QuorumHeld, QuorumLost, QuorumMember};
 
-/// How long a member may take to answer, unless [`QuorumLock::member_timeout`] says otherwise.
+/// The default for [`QuorumLock::member_timeout`].
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Fewer cannot lose any.
+/// Fewer members tolerate no failure.
 const MIN_MEMBERS: usize = 3;
 
-/// A lock that is held by a majority of independent services: it goes on while fewer than half of them are down.
+/// A lock held on a majority of independent services. Works while fewer than half of them are down.
 ///
-/// Each member is a [`Coordinator`] over a service of its own, three or five Redis servers for example, or any mix. The lock is held as
-/// long as more than half of the members are. This is the algorithm that is known as Redlock, with queues instead of polling, and with
-/// members that are renewed, lost and taken again one by one.
+/// Each member is a [`Coordinator`] for a separate service, for example three or five Redis
+/// servers, or any mix of backends. The lock is held while more than half of the members are held.
+/// This is the Redlock algorithm, but with queues instead of polling. Members are renewed, lost and
+/// acquired again individually.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error, QuorumLock};
@@ -82,50 +84,61 @@ const MIN_MEMBERS: usize = 3;
 ///
 /// # The members
 ///
-/// **All processes must name the same members.** Two processes with different sets may find majorities that share no member. A
-/// label says which service a member is on, in the application's own words, and must be the same everywhere: it decides the
-/// order in which members are waited for. Two members must not be two ways to one service; it is refused where it can be seen,
-/// which is where both are over one coordinator or its [sessions](Coordinator::session).
+/// **All processes must use the same members.** With different sets, two majorities may share no
+/// member. A label is the application's name for a member's service. Labels determine the waiting
+/// order, so they must also be the same everywhere.
 ///
-/// Use an odd number: a fourth member adds a request, and no failure more that is borne. At each member the lock is the
-/// [mutex](Coordinator::mutex) of its name: it shows there to an [`Admin`](crate::Admin), and whoever locks that mutex by
-/// itself takes the member away.
+/// Two members must not use the same service. This mistake is rejected only if both use the same
+/// coordinator or its [sessions](Coordinator::session).
 ///
-/// # What it promises, and what it cannot
+/// Use an odd number: a fourth member adds a request but tolerates no additional failure. On each
+/// member, the lock is the [mutex](Coordinator::mutex) of the same name, visible to an
+/// [`Admin`](crate::Admin). Locking this mutex directly makes the member busy.
 ///
-/// No two guards are held at once by the local deadlines ([`QuorumHeld::is_held`]) **as long as every member keeps its own
-/// promise**: the one member that two majorities share decides. [`QuorumLock::capabilities`] says what the members promise
-/// together. Of services whose deadline is not safe, as of Redis with its wall clock, one that errs can give the lock away if
-/// its holder has a bare majority; with all n held it takes as many as a majority that err within one TTL. That is why a holder
-/// goes on to take the members that it lacks.
+/// # Guarantees and limits
 ///
-/// **A member that forgets must stay away for a TTL.** A Redis server that restarts without what it had stored gives its vote a
-/// second time while the first holder still counts on it. Redis's own [description of the
-/// algorithm](https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/) says the same and has two ways out:
-/// `appendonly yes` with `appendfsync always`, or starting a crashed server only when the longest TTL has passed. Replicas that
-/// are promoted forget as well.
+/// At any time, at most one guard is held according to the local deadlines
+/// ([`QuorumHeld::is_held`]), **provided every member meets its own guarantees**. Exclusion depends
+/// on the member shared by two majorities. [`QuorumLock::capabilities`] returns the combined
+/// guarantees.
 ///
-/// **There is no fencing token.** Each member counts by itself, so no number of theirs rises from one holder of the lock to the
-/// next, and the type offers none. Nothing then stops a holder that was paused after it had looked; Martin Kleppmann's
-/// [analysis](https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html) is about this. Use this lock to save
-/// work, where two at once are a waste and no harm. To protect data, let the resource decide: a compare-and-set of its own
-/// version, or a [`Mutex`] on one service that keeps its tokens (etcd, ZooKeeper) with a [fence](crate::fencing).
+/// Some services have no safe deadline, such as Redis with its wall clock. If the holder has a bare
+/// majority, a single faulty service can admit a second holder. If all members are held, a majority
+/// must be faulty within a TTL. The holder therefore keeps acquiring missing members.
+///
+/// **A member that loses its data must stay down for a TTL.** Otherwise a restarted Redis server
+/// grants its mutex again while the first holder still counts on it. Redis's [description of the
+/// algorithm][redlock] gives two remedies: use `appendonly yes` with `appendfsync always`, or
+/// restart a crashed server only after the longest TTL. Promoting a Redis replica can also lose
+/// data.
+///
+/// **There is no fencing token.** The members count independently, so no number is certain to rise
+/// from holder to holder. Nothing stops a holder paused after checking its lock; see Martin
+/// Kleppmann's [analysis]. Use this lock to avoid duplicate work that is wasteful but harmless. To
+/// protect data, use the resource's own compare-and-set, or a [fence](crate::fencing) with a
+/// [`Mutex`] on a single service with durable tokens (etcd, ZooKeeper).
 ///
 /// # Losing members
 ///
-/// A member that is lost is taken again as soon as it can be had, behind those who wait there. So a holder outlives a restart
-/// of all members, one after the other, with time for it to come back in between. Not so a member that an administrator
-/// released by force, or whose coordinator is shut down. With fewer than a majority the lock is lost, at once and for good;
-/// what is left of it stays until the guard is released or dropped, so that it covers the holder's cleaning up.
+/// The holder acquires a lost member again as soon as possible, behind the member's waiters. So a
+/// hold survives a rolling restart of all members, given time to recover between restarts. A member
+/// is not acquired again after a forced release or its coordinator's shutdown.
+///
+/// Below a majority, the lock is lost immediately and permanently. The remaining members stay
+/// locked until the guard is released or dropped, to protect the holder's cleanup.
 ///
 /// # Order
 ///
-/// Who waits is served in the order of arrival at the first member that answers. Whoever is next can be passed by somebody who
-/// finds a majority free at the right moment: of three members once, of five twice. Processes that see different members answer
-/// have no order among them, nor has anybody who had to begin anew because too few members were left.
+/// Waiters are granted in order of arrival at the first reachable member. A caller that finds a
+/// majority free can overtake the next waiter: once with three members, twice with five. There is
+/// no order among processes that reach different members. A waiter also loses its position when it
+/// restarts because too few members remain.
+///
+/// [redlock]: https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/
+/// [analysis]: https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html
 #[derive(Clone)]
 pub struct QuorumLock {
-    /// In the order in which they are waited for.
+    /// Sorted by label, which is the waiting order.
     members: Arc<[Member]>,
     name: Arc<str>,
     member_timeout: Duration,
@@ -141,10 +154,10 @@ impl Member {
         self.mutex.resource().coordinator()
     }
 
-    /// Resolves when the service has not been heard of for that long.
+    /// Waits until the session has not been live for `timeout`.
     async fn wait_unresponsive(&self, timeout: Duration) {
         let mut status = self.coordinator().status();
-        // The sender is in the coordinator, which is kept.
+        // The coordinator owns the sender, and `self` keeps the coordinator alive.
         while status.wait_for(|status| status.state != SessionState::Live).await.is_ok() {
             let back = status.wait_for(|status| status.state == SessionState::Live);
             if !matches!(tokio::time::timeout(timeout, back).await, Ok(Ok(_))) {
@@ -155,11 +168,12 @@ impl Member {
 }
 
 impl QuorumLock {
-    /// The lock of that name over these members, each with its label. It touches no service.
+    /// Creates the lock `name` over the labelled members. Performs no I/O.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidArgument`] if there are fewer than three members, if two have one label, or if two are over one
-    /// service for certain; [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::InvalidArgument`] for fewer than three members, a duplicate label, or two
+    ///   members known to use the same service.
+    /// - [`ErrorKind::InvalidName`].
     pub fn new<L: Into<Arc<str>>>(
         members: impl IntoIterator<Item = (L, Coordinator)>,
         name: impl AsRef<str>,
@@ -175,9 +189,7 @@ impl QuorumLock {
         };
         if members.len() < MIN_MEMBERS {
             let count = members.len();
-            return refused(format!(
-                "{count} members, where the loss of one would be the loss of the lock; it takes at least {MIN_MEMBERS}"
-            ));
+            return refused(format!("{count} members tolerate no failure; use at least {MIN_MEMBERS}"));
         }
         members.sort_by(|a, b| a.label.cmp(&b.label));
         if let Some(pair) = members.windows(2).find(|pair| pair[0].label == pair[1].label) {
@@ -187,41 +199,45 @@ impl QuorumLock {
             member.mutex.resource().path(OPERATION).map_err(|error| error.with_member(&member.label))?;
             let service = |member: &Member| Arc::as_ptr(&member.coordinator().engine().backend).cast::<()>();
             if let Some(other) = members[..at].iter().find(|other| service(other) == service(member)) {
-                return refused(format!("members {:?} and {:?} are one service", other.label, member.label));
+                return refused(format!(
+                    "members {:?} and {:?} use the same service",
+                    other.label, member.label
+                ));
             }
         }
         Ok(Self { members: members.into(), name, member_timeout: MEMBER_TIMEOUT })
     }
 
-    /// The same, with another time that a member may take to answer before it counts as one that is down: 500 ms if nothing is
-    /// said. It should be well below the TTL, and well above what a request takes.
+    /// Sets how long a member may take to reply before counting as down. The default is 500 ms.
     ///
-    /// It concerns answers alone, and not how long others hold the lock.
+    /// Choose a time well below the TTL and well above a round trip. This timeout does not limit
+    /// the wait for a busy lock.
     #[must_use]
     pub fn member_timeout(mut self, time: Duration) -> Self {
         self.member_timeout = time;
         self
     }
 
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The members' labels, in the order in which they are waited for.
+    /// Returns the members' labels in waiting order.
     pub fn labels(&self) -> impl ExactSizeIterator<Item = &str> {
         self.members.iter().map(|member| &*member.label)
     }
 
-    /// How many members it takes.
+    /// Returns the number of members needed to hold the lock.
     pub fn majority(&self) -> usize {
         self.members.len() / 2 + 1
     }
 
-    /// What the members promise together.
+    /// Returns the combined guarantees of the members.
     ///
-    /// There are no tokens, no order by a service and no writes that a service makes depend on the lock. The deadline is
-    /// safe if, of any two majorities, one member that they share has a safe one: with an odd number of members, if all have.
+    /// There are no tokens, no FIFO order and no conditional writes. The deadline is safe if any
+    /// two majorities share a member with a safe deadline. With an odd number of members, all
+    /// members need a safe deadline.
     pub fn capabilities(&self) -> Capabilities {
         let each = || self.members.iter().map(|member| member.coordinator().capabilities());
         let min_ttl = each().map(|of| of.min_ttl).max().unwrap_or_default();
@@ -235,16 +251,18 @@ impl QuorumLock {
         all
     }
 
-    /// Locks, runs `work` for as long as a majority is held, and releases.
+    /// Acquires the lock, runs `work` while a majority is held, and releases.
     ///
-    /// If the lock is lost first, `work` is dropped at the await it is at, and what is left of it is released.
+    /// If the lock is lost first, `work` is dropped at its current await point and the remaining
+    /// members are released.
     ///
     /// # Errors
-    /// As [`QuorumLock::lock`], and [`Lost`](ErrorKind::Lost) if the lock was lost before `work` had ended or before it was
-    /// released. A release that is not confirmed in time is no error here: the removal goes on in the background.
+    /// Same as [`QuorumLock::lock`], and [`Lost`](ErrorKind::Lost) if the lock was lost during
+    /// `work` or before the release. A release that is not confirmed in time is not an error, and
+    /// continues in the background.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, if it runs, and gives up everything, as in [`QuorumLock::lock`].
+    /// Dropping the future drops `work` and releases all members, as in [`QuorumLock::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(QuorumHeld) -> W,
@@ -258,47 +276,50 @@ impl QuorumLock {
         }
     }
 
-    /// Locks, waiting as long as it takes.
+    /// Acquires the lock, waiting without a timeout.
     ///
     /// # Errors
-    /// What a member fails with and waiting does not cure ([`ErrorKind::Closed`], [`ErrorKind::PermissionDenied`], …), if so many do
-    /// that the others are no majority. While too few members can be reached it waits on.
+    /// A member's permanent error ([`ErrorKind::Closed`], [`ErrorKind::PermissionDenied`], …) if
+    /// such errors make a majority impossible. While too few members are reachable, the call keeps
+    /// waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future at any point gives up all members and all places in queues. Entries at members that answer are removed in the
-    /// background within about a round trip; at the others when they answer again, or when the session ends there. Nothing is
-    /// held afterwards.
+    /// Dropping the future withdraws all entries in the background, and nothing stays held. This
+    /// takes about a round trip on reachable members. On unreachable members, the entry stays until
+    /// they reply again or the session ends.
     pub async fn lock(&self) -> Result<QuorumGuard, Error> {
         match self.acquire("lock", AcquireTimeout::Never).await? {
             Some(guard) => Ok(guard),
-            // Only a try or a time-out ends without a guard.
+            // Only a try or a timeout ends without a guard.
             None => Err(Error::new(ErrorKind::Closed, "lock", "the acquisition was given up")),
         }
     }
 
-    /// Locks if a majority is free; `Ok(None)` if it is not, for others have members.
+    /// Acquires the lock if a majority is free. Returns `Ok(None)` if too many members are busy.
     ///
-    /// It waits for no contender. It takes as long as the slowest answer that it needs, at most the time-out of a member, and
-    /// as long again to give back what was not enough. Of several tries at the same time it may be that none succeeds.
+    /// Waits only for the necessary replies, at most for the member timeout. Releasing after a
+    /// failed try can take as long again. Concurrent tries may all fail.
     ///
     /// # Errors
-    /// As [`QuorumLock::lock`], and [`ErrorKind::Unavailable`] if no majority of members has answered.
+    /// Same as [`QuorumLock::lock`], and [`ErrorKind::Unavailable`] if no majority replied.
     ///
     /// # Cancel safety
-    /// As [`QuorumLock::lock`].
+    /// Same as [`QuorumLock::lock`].
     pub async fn try_lock(&self) -> Result<Option<QuorumGuard>, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Locks, waiting at most `timeout` in all, for the members' answers as well as for other holders; `Ok(None)` if others held it for
-    /// that long. What was taken is then given back in the background, since the time is up. A zero timeout is
-    /// [`QuorumLock::try_lock`].
+    /// Acquires the lock, waiting at most `timeout`, including the time for requests.
+    ///
+    /// If the lock stayed busy, returns `Ok(None)` and releases the acquired members in the
+    /// background. A zero timeout acts like [`QuorumLock::try_lock`].
     ///
     /// # Errors
-    /// As [`QuorumLock::lock`], and [`ErrorKind::Unavailable`] if no majority of members has answered within `timeout`.
+    /// Same as [`QuorumLock::lock`], and [`ErrorKind::Unavailable`] if no majority replied within
+    /// `timeout`.
     ///
     /// # Cancel safety
-    /// As [`QuorumLock::lock`].
+    /// Same as [`QuorumLock::lock`].
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<QuorumGuard>, Error> {
         self.acquire("try_lock_for", timeout.into()).await
     }

@@ -1,38 +1,35 @@
-//! An acquisition in a queue that is entered under a lock, as another client's contenders enter it.
+//! Acquisition of a permit under a gate lock, for semaphores shared with a foreign client.
 //!
 //! # Implementation
 //!
-//! A path has two queues then: the *gate lock*, a mutex, and the *permits*. Whoever wants a permit stands in line at the gate lock. The
-//! first in line waits until there is room among the permits, makes its entry there, and releases the gate lock. A hold is an entry among the
-//! permits and nothing else.
+//! The path has two queues: the *gate lock*, a mutex, and the *permits*. A contender acquires the
+//! gate lock, waits for a free permit, creates its permit entry, and releases the gate lock. The
+//! hold consists only of the permit entry.
 //!
-//! **Why an entry does not wait among the permits.** A contender of the other client makes its entry as soon as it is first in line,
-//! and then waits until there are no more entries than permits, *those behind it included*. An entry of ours that waited behind that one would
-//! wait for it to go, and be waited for: both for ever, with a permit free. That takes a contender that has lost its place at the gate lock and does not know
-//! it, as one that was stopped for longer than its TTL. So ours is made only where it is granted at once
-//! (`only_if_free`), and is taken back if it comes to stand behind another one after all.
-//!
-//! **The limit** does not rest on the gate lock. Ours hold by the rule of the semaphore, which counts everybody ahead; the other client counts
-//! everybody. Of those who hold at some time take the last in the order of the entries: the others were there when it was
-//! granted, and were counted.
-//!
-//! **Order.** The gate lock is first come first served, for both clients. Entries are made by the first in line, one after the other; so
-//! tokens, which are of the entries among the permits, rise in the order of the line. A try that finds somebody at the gate lock
-//! gives up: that one comes first.
-//!
-//! **Who wakes whom.** At the gate lock the engine's mutex rule holds. Who is first in line is woken by every change among the permits,
-//! and is the only one of ours that is.
-//!
-//! **Who owns what.** One task on the driver takes the steps, so that a caller who is not polled keeps nobody waiting at the gate lock. It owns the guard of
-//! the gate lock, and the acquisition under way or its permit. The caller's future owns the task and aborts it when it is dropped.
-//!
-//! **At each await** dropping the task drops the guards and the acquisition under way, each of which cleans up after itself: nothing of
-//! either queue stays. A process that dies leaves two entries at most, which go with its session.
-//!
-//! **A lost session** in the line is the engine's business: on goes the wait, at the line's end. Later the gate lock is lost with the
-//! session, or is removed by an administrator: what was begun under it is dropped and everything begins again at the line's end, within the
-//! caller's time. (The engine may enter the permits by itself in a new session before that is seen; that entry is given back.) The permit is looked at
-//! last, after the gate lock was released: a grant is never born stale.
+//! 1. **Our permit entries never wait.** A foreign contender creates its entry as soon as it has
+//!    the gate lock. It then waits until all entries fit the limit, *including later entries*. If
+//!    our entry waited behind it, both would wait forever with a permit free. This needs a
+//!    contender that lost the gate lock unnoticed, for example in a pause longer than its TTL. So
+//!    our entry is created with `only_if_free`, and withdrawn if it would still have to wait.
+//! 2. **The limit** does not depend on the gate lock. Our rule counts all predecessors, and the
+//!    foreign client counts all entries. Among concurrent holders, take the last in queue order.
+//!    All earlier holders existed at its grant and were counted.
+//! 3. **Order.** The gate lock is FIFO for both clients, and only its holder creates a permit
+//!    entry. So tokens, which come from permit entries, rise in gate order. A try fails if the gate
+//!    lock is busy, because the gate's holder comes first.
+//! 4. **Wake-ups.** The gate lock uses the mutex's rule. Among our contenders, changes of the
+//!    permits wake only the gate's holder.
+//! 5. **Ownership.** A driver task runs the steps, so an unpolled caller cannot block the gate
+//!    lock. The task owns the gate's guard and the current acquisition or permit. Dropping the
+//!    caller's future aborts the task.
+//! 6. **Cancellation.** Dropping the task drops its guards and acquisition, which withdraw their
+//!    entries from both queues. A crash leaves at most two entries, which expire with the session.
+//! 7. **Loss.** If a waiter for the gate lock loses its session, the engine enqueues it again. If
+//!    the held gate lock is lost, with the session or by removal, the task drops the permit
+//!    acquisition. It restarts at the end of the gate's queue, within the caller's timeout. The
+//!    engine may already have created a permit entry in a new session; this entry is withdrawn.
+//! 8. The permit is checked last, after releasing the gate lock, so the task never returns an
+//!    already lost permit.
 
 use async_trait::async_trait;
 use tokio::time::Instant;
@@ -54,10 +51,11 @@ use crate::util::environment::sleep_until_deadline;
 
 type PermitResult = Result<Option<HeldGuard>, Error>;
 
-/// Acquires one of the permits through the gate lock, for the application; `None` when others were there, until the timeout.
+/// Acquires a permit for the application through the gate lock. Returns `None` if the semaphore
+/// stayed busy until the timeout.
 ///
 /// # Cancel safety
-/// Dropping the future gives up the place in the line and the permit.
+/// Dropping the future withdraws the entries from both queues.
 pub(crate) async fn acquire(
     gate_lock: &Resource,
     permits: &Resource,
@@ -65,7 +63,7 @@ pub(crate) async fn acquire(
 ) -> PermitResult {
     let AcquireOptions { operation, rule, mode, timeout, .. } = options;
     let (gate_lock, deadline) = (gate_lock.clone(), Deadline::new(timeout));
-    // Made here, so that one who goes before the task has begun is counted, too.
+    // Created here, so a cancellation before the task starts is also counted.
     let recorder = OutcomeRecorder::new(permits, &permits.path(operation)?);
     let gated = GatedAcquire {
         gate_lock,
@@ -111,7 +109,7 @@ impl GatedAcquire {
             let Some(remaining) = self.deadline.remaining() else { return Ok(None) };
             let first = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, remaining);
             let Some(gate_lock) = self.gate_lock.acquire_internal(first).await? else { return Ok(None) };
-            // A gate lock that is lost meanwhile leads back to the line's end.
+            // If the gate lock is lost meanwhile, rejoin the end of its queue.
             let Ok(permit) = gate_lock.held().while_held(self.acquire_permit()).await else { continue };
             self.release_gate(gate_lock).await;
             match permit? {
@@ -121,13 +119,13 @@ impl GatedAcquire {
         }
     }
 
-    /// To be called by the first in line.
+    /// The caller must hold the gate lock.
     async fn acquire_permit(&self) -> PermitResult {
         loop {
             let Some(timeout) = self.deadline.remaining() else { return Ok(None) };
             let options = AcquireOptions {
                 only_if_free: true,
-                // The whole is counted, and not each of its steps.
+                // The semaphore's statistics count the whole acquisition, not each step.
                 outcome_stats: Some(self.gate_lock.recorder().clone()),
                 ..AcquireOptions::new(self.operation, self.rule, self.mode, timeout)
             };
@@ -148,8 +146,8 @@ impl GatedAcquire {
         }
     }
 
-    /// Waits for the service's word, so that who tries next does not meet what this one left; what is not confirmed in time goes on in
-    /// the background.
+    /// Releases the gate lock and waits for confirmation, so the next try does not find this entry.
+    /// After the deadline, the release continues in the background.
     async fn release_gate(&self, gate_lock: HeldGuard) {
         tokio::select! {
             biased;
@@ -159,7 +157,7 @@ impl GatedAcquire {
     }
 }
 
-/// Waits until an entry of the mode would be granted at once.
+/// The condition that an entry with `mode` would be granted immediately.
 struct WaitForPermit {
     permits: KeyPath,
     mode: Mode,
@@ -185,7 +183,7 @@ impl Condition for WaitForPermit {
     }
 }
 
-/// Counts an acquisition when it ends: as cancelled, unless somebody says otherwise.
+/// A guard that records an acquisition's outcome on drop. The default outcome is cancelled.
 struct OutcomeRecorder {
     reporter: Reporter,
     since: Instant,

@@ -1,6 +1,6 @@
 //! The semaphore.
 //!
-//! [`SemaphoreRule`] decides which entries hold. Its file has the argument for safety and for wake-ups.
+//! [`SemaphoreRule`] decides which entries hold. Its module explains safety and wake-ups.
 
 mod gated;
 
@@ -22,17 +22,18 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A fair distributed semaphore: `limit` permits, of which each acquisition takes one or more.
 ///
-/// Contenders, of this process or any other, stand in one queue in the order in which the service received their
-/// requests, and are served in that order: a large request is never overtaken by smaller ones that would fit at the
-/// moment, so it does not starve, and a try does not overtake anybody.
+/// Contenders of all processes are granted in the order in which the service received their
+/// requests. Smaller requests never overtake a large request, so large requests do not starve. A
+/// try never overtakes a waiter.
 ///
-/// A `Semaphore` is a name, a limit and a [`Coordinator`]; making one costs nothing and touches no service. Permits are
-/// not stored anywhere: those in use are the entries in the queue, so what a process holds is free again when it dies,
-/// and nothing is ever given back twice.
+/// A `Semaphore` is a name, a limit and a [`Coordinator`]. Creating it performs no I/O. There is no
+/// stored permit counter: the permits in use are the entries in the queue. So a crashed process's
+/// permits become free, and no permit is released twice.
 ///
 /// ```
-/// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
-/// let exports = coordinator.semaphore("exports", 3); // at most three at a time, over all processes
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
+/// let exports = coordinator.semaphore("exports", 3); // three permits across all processes
 /// let small = exports.acquire().await?;
 /// let large = exports.acquire_many(2).await?;
 /// assert!(exports.try_acquire().await?.is_none(), "all three are in use");
@@ -41,50 +42,54 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
-/// # What it promises, and what it cannot
+/// # Guarantees and limits
 ///
-/// By the local deadline ([`Held::is_held`]) no more than `limit` permits of one name are held at once, as far as the
-/// backend's capabilities say (see [`Capabilities`](crate::Capabilities)). Permits that are free go to the next in the
-/// queue, within about a round trip each. Like every lock with a lease it cannot promise the limit of *code*: a process
-/// may be paused right after it looked. What a [`SemaphorePermit`]'s token is good for then, see there.
+/// At any time, at most `limit` permits of a name are held according to the local deadlines
+/// ([`Held::is_held`]), subject to the backend's [`Capabilities`](crate::Capabilities). Free
+/// permits go to the next waiters, within about a round trip each.
+///
+/// No lease-based lock can enforce the limit on *code*: a process may be paused right after
+/// checking its permit. See [`SemaphorePermit`] for the uses of its token.
 ///
 /// # The limit
 ///
-/// All who use a name at the same time must give the same limit. The first entry in the queue decides; who comes with
-/// another limit gets [`ErrorKind::Mismatch`] and leaves, and a new limit can be used once nobody holds or waits with
-/// the old one.
+/// All concurrent users of a name must use the same limit. The first entry in the queue decides. A
+/// contender with a different limit gets [`ErrorKind::Mismatch`] and leaves the queue. The limit
+/// can change once no holder or waiter uses the old limit.
 ///
 /// # Losing permits
 ///
-/// As with the [`Mutex`](crate::Mutex): permits go away under their holder when the service does not hear of the
-/// process for a TTL, or when an administrator removes the entry. A session that is lost while *waiting* is replaced,
-/// and the wait goes on at the queue's end.
+/// As with a [`Mutex`](crate::Mutex), a holder loses its permits if its session is not renewed for
+/// a TTL, or if an administrator removes its entry. If a *waiter* loses its session, it rejoins the
+/// end of the queue with a new session.
 #[derive(Clone)]
 pub struct Semaphore {
     resource: Resource,
-    /// The lock under which permits are taken, where they are another client's too.
+    /// The lock for acquiring permits, if the semaphore is shared with a foreign client.
     gate_lock: Option<Resource>,
     limit: u32,
 }
 
 impl Coordinator {
-    /// The semaphore of that name with `limit` permits. It costs nothing; a name or a limit that cannot be used is reported when
-    /// permits are acquired.
+    /// Returns a handle to the semaphore `name` with `limit` permits. Performs no I/O; an invalid
+    /// name or limit is reported on first use.
     pub fn semaphore(&self, name: impl AsRef<str>, limit: u32) -> Semaphore {
         Semaphore::from_resource(Resource::new(self.clone(), Kind::Semaphore, name.as_ref()), None, limit)
     }
 }
 
 impl ForeignPath {
-    /// The semaphore of that path with `limit` permits. The other client's contenders count as one permit each, of as many: what they believe
-    /// the limit to be is not to be seen, and has to be the same.
+    /// Returns the semaphore at this path, with `limit` permits.
     ///
-    /// They take permits one by one, under a lock, and so do ours: more than one at once is [`ErrorKind::Unsupported`]. Who waits stands in
-    /// line for that lock, first come first served. A try also comes to nothing while somebody else is at the gate lock, who may be
-    /// about to take one of several that are free.
+    /// Each foreign contender counts as one permit. The foreign client must use the same limit,
+    /// which leasehold cannot check.
+    ///
+    /// Both clients acquire single permits under a gate lock, so a request for several permits
+    /// fails with [`ErrorKind::Unsupported`]. Waiters queue at the gate lock in FIFO order. A try
+    /// fails while the gate lock is busy, even if several permits are free.
     ///
     /// # Errors
-    /// As [`ForeignPath::mutex`].
+    /// Same as [`ForeignPath::mutex`].
     pub fn semaphore(&self, limit: u32) -> Result<Semaphore, Error> {
         let permits = self.resource(Recipe::Semaphore, Some(limit))?;
         Ok(Semaphore::from_resource(permits, self.gate_lock(Recipe::Semaphore)?, limit))
@@ -96,41 +101,42 @@ impl Semaphore {
         Self { resource, gate_lock, limit }
     }
 
-    /// The name, as it was given.
+    /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
     }
 
-    /// How many permits there are.
+    /// Returns the total number of permits.
     pub fn limit(&self) -> u32 {
         self.limit
     }
 
-    /// What became of the acquisitions through this handle and its clones, however many permits each was of, and how
-    /// long they waited and held.
+    /// Returns the acquisition outcomes, wait times and hold times of this handle and its clones.
+    /// An acquisition of several permits counts once.
     pub fn stats(&self) -> Stats {
         self.resource.stats()
     }
 
-    /// Acquires one permit, runs `work` for as long as it is held, and releases it.
+    /// Acquires a permit, runs `work` while the permit is held, and releases.
     ///
-    /// `work` is given the [`Held`], which it may clone and hand to other tasks. If the permit is lost first, `work` is
-    /// dropped at the await it is at.
+    /// `work` receives the [`Held`] and may pass clones to other tasks. If the permit is lost
+    /// first, `work` is dropped at its current await point.
     ///
     /// ```
-    /// # async fn example(coordinator: leasehold_core::Coordinator) -> Result<(), leasehold_core::Error> {
+    /// # use leasehold_core::{Coordinator, Error};
+    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// let sum = coordinator.semaphore("exports", 3).with(|_held| async { 1 + 1 }).await?;
     /// # assert_eq!(sum, 2);
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
-    /// As [`Semaphore::acquire`], and [`Lost`](ErrorKind::Lost) if the permit went away before `work` had ended or
-    /// before it was released. A release that the service does not confirm in time is no error here: the removal goes
-    /// on in the background.
+    /// Same as [`Semaphore::acquire`], and [`Lost`](ErrorKind::Lost) if the permit was lost during
+    /// `work` or before the release. A release that is not confirmed in time is not an error, and
+    /// continues in the background.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, if it runs, and gives up the permit or the place in the queue, as in
+    /// Dropping the future drops `work`, and releases the permit or leaves the queue as in
     /// [`Semaphore::acquire`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
@@ -140,79 +146,89 @@ impl Semaphore {
         self.acquire().await?.inner.with(work).await
     }
 
-    /// Acquires one permit, waiting as long as it takes.
+    /// Acquires a permit, waiting without a timeout.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidArgument`] if the limit is 0; [`ErrorKind::Mismatch`] if others use the name with another
-    /// limit; [`ErrorKind::InvalidName`]; [`ErrorKind::Closed`] if the coordinator is shut down, also while waiting;
-    /// [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], [`ErrorKind::TooLarge`], … if the service
-    /// refuses for good. While the service cannot be reached it waits on.
+    /// - [`ErrorKind::InvalidArgument`] if the limit is 0.
+    /// - [`ErrorKind::Mismatch`] if the name is in use with a different limit.
+    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::Closed`] if the coordinator is shut down, even during the wait.
+    /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], [`ErrorKind::TooLarge`],
+    ///   … if the service refuses permanently.
+    ///
+    /// While the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future at any point gives up the place in the queue. An entry that exists by then, or that a
-    /// request on its way creates later, is removed in the background within about a round trip, at the latest with the
-    /// session. No permit is held afterwards.
+    /// Dropping the future gives up the position in the queue, and no permit stays held. The entry
+    /// is withdrawn in the background within about a round trip, at the latest when the session
+    /// ends. This includes an entry created later by a request in flight.
     pub async fn acquire(&self) -> Result<SemaphorePermit, Error> {
         self.acquire_without_timeout("acquire", 1).await
     }
 
-    /// Acquires `count` permits at once, waiting as long as it takes.
+    /// Acquires `count` permits atomically, waiting without a timeout.
     ///
     /// # Errors
-    /// As [`Semaphore::acquire`]; [`ErrorKind::InvalidArgument`] if `count` is 0 or more than there are; and
-    /// [`ErrorKind::Unsupported`] if it is more than one of a semaphore [of another client's](crate::ForeignPath::semaphore).
+    /// Same as [`Semaphore::acquire`], and:
+    ///
+    /// - [`ErrorKind::InvalidArgument`] if `count` is 0 or exceeds the limit.
+    /// - [`ErrorKind::Unsupported`] if `count` exceeds 1 in [another client's
+    ///   layout](crate::ForeignPath::semaphore).
     ///
     /// # Cancel safety
-    /// As [`Semaphore::acquire`].
+    /// Same as [`Semaphore::acquire`].
     pub async fn acquire_many(&self, count: u32) -> Result<SemaphorePermit, Error> {
         self.acquire_without_timeout("acquire_many", count).await
     }
 
-    /// Acquires one permit if one is free and nobody waits; `Ok(None)` otherwise.
+    /// Acquires a permit if one is free and there is no waiter. Returns `Ok(None)` otherwise.
     ///
-    /// It never overtakes a waiter and waits for no contender. It takes as long as the service's answer, at most
-    /// the request time-out.
+    /// Never overtakes a waiter. Waits only for the service's reply, at most for the request
+    /// timeout.
     ///
     /// # Errors
-    /// As [`Semaphore::acquire`], and [`ErrorKind::Unavailable`] if the service did not answer within the request
-    /// time-out.
+    /// Same as [`Semaphore::acquire`], and [`ErrorKind::Unavailable`] if the service did not reply
+    /// within the request timeout.
     ///
     /// # Cancel safety
-    /// As [`Semaphore::acquire`].
+    /// Same as [`Semaphore::acquire`].
     pub async fn try_acquire(&self) -> Result<Option<SemaphorePermit>, Error> {
         self.acquire_within("try_acquire", 1, AcquireTimeout::Immediate).await
     }
 
-    /// Acquires `count` permits if so many are free and nobody waits; `Ok(None)` otherwise.
+    /// Acquires `count` permits if enough are free and there is no waiter. Returns `Ok(None)`
+    /// otherwise.
     ///
     /// # Errors
-    /// As [`Semaphore::try_acquire`] and [`Semaphore::acquire_many`].
+    /// Same as [`Semaphore::try_acquire`] and [`Semaphore::acquire_many`].
     ///
     /// # Cancel safety
-    /// As [`Semaphore::acquire`].
+    /// Same as [`Semaphore::acquire`].
     pub async fn try_acquire_many(&self, count: u32) -> Result<Option<SemaphorePermit>, Error> {
         self.acquire_within("try_acquire_many", count, AcquireTimeout::Immediate).await
     }
 
-    /// Acquires one permit, waiting at most `timeout` in all, for the service's answers as well as for other holders;
-    /// `Ok(None)` if none was to be had for that long. A zero timeout is [`Semaphore::try_acquire`].
+    /// Acquires a permit, waiting at most `timeout`, including the time for requests. Returns
+    /// `Ok(None)` if none became available. A zero timeout acts like [`Semaphore::try_acquire`].
     ///
     /// # Errors
-    /// As [`Semaphore::acquire`], and [`ErrorKind::Unavailable`] if the service did not answer within `timeout`.
+    /// Same as [`Semaphore::acquire`], and [`ErrorKind::Unavailable`] if the service did not reply
+    /// within `timeout`.
     ///
     /// # Cancel safety
-    /// As [`Semaphore::acquire`].
+    /// Same as [`Semaphore::acquire`].
     pub async fn try_acquire_for(&self, timeout: Duration) -> Result<Option<SemaphorePermit>, Error> {
         self.acquire_within("try_acquire_for", 1, timeout.into()).await
     }
 
-    /// Acquires `count` permits at once, waiting at most `timeout` in all. See [`Semaphore::try_acquire_for`].
+    /// Acquires `count` permits atomically, waiting at most `timeout` in total. See
+    /// [`Semaphore::try_acquire_for`].
     ///
     /// # Errors
-    /// As [`Semaphore::try_acquire_for`] and [`Semaphore::acquire_many`].
+    /// Same as [`Semaphore::try_acquire_for`] and [`Semaphore::acquire_many`].
     ///
     /// # Cancel safety
-    /// As [`Semaphore::acquire`].
+    /// Same as [`Semaphore::acquire`].
     pub async fn try_acquire_many_for(
         &self,
         count: u32,
@@ -228,7 +244,7 @@ impl Semaphore {
     ) -> Result<SemaphorePermit, Error> {
         match self.acquire_within(operation, count, AcquireTimeout::Never).await? {
             Some(permit) => Ok(permit),
-            // Only a try, a time-out or a caller that is gone ends without a permit.
+            // Only a try, a timeout or a cancellation ends without a permit.
             None => Err(self.resource.error(ErrorKind::Closed, operation, "the acquisition was given up")),
         }
     }
@@ -258,12 +274,12 @@ impl Semaphore {
         match count {
             2.. if self.gate_lock.is_some() => {
                 let detail =
-                    "the other client takes permits one by one, so more than one is not all or nothing";
+                    "the other client takes permits one by one, so several cannot be acquired atomically";
                 Err(self.resource.error(ErrorKind::Unsupported, operation, detail))
             }
             _ if limit == 0 => bad("a semaphore without permits would never be acquired"),
-            0 => bad("no permits are nothing to acquire"),
-            _ if count > limit => bad(&format!("{count} permits, where there are {limit}")),
+            0 => bad("at least 1 permit must be requested"),
+            _ if count > limit => bad(&format!("{count} permits requested, but the limit is {limit}")),
             _ => {
                 let mode = Mode::Permits { count, limit, granted: false };
                 Ok(AcquireOptions::new(operation, &SemaphoreRule, mode, timeout))
@@ -278,23 +294,25 @@ impl fmt::Debug for Semaphore {
     }
 }
 
-/// One or more permits of a [`Semaphore`]. Owned: they can be kept anywhere and moved to other tasks.
+/// One or more permits of a [`Semaphore`]. The guard is owned and can move between tasks.
 ///
-/// Dropping it gives the permits up in the background, without waiting and without a word whether it went well;
-/// dropping needs no runtime. [`SemaphorePermit::release`] waits and reports. The backstop of both is the TTL. What a
-/// holder knows of its hold are the methods of [`Held`].
+/// Dropping the guard releases the permits in the background, ignores errors and needs no runtime.
+/// [`SemaphorePermit::release`] waits and reports errors. The TTL is the fallback for both. The
+/// guard dereferences to [`Held`].
 ///
-/// # What its token is good for
+/// # Uses of the token
 ///
-/// The [fencing token](Held::fencing_token) differs from that of every other acquisition of the name, and rises in the
-/// order of the queue. It is **no fence** unless the limit is 1: holders with higher and lower tokens are at work side
-/// by side, so a resource that rejected lower tokens would reject holders that are in their rights, and one that does
-/// not cannot tell a holder that has lost its permit. Use it as the name of this acquisition: in logs, as a key that
-/// makes a repeated request harmless, to take up what a holder left behind. A resource that must not be overloaded by
-/// stale holders has to count by itself; one that must be written by one at a time needs a [`Mutex`](crate::Mutex).
+/// The [fencing token](Held::fencing_token) is unique among the acquisitions of the name, and rises
+/// in queue order. With a limit of 1, the token fences like a mutex's token.
 ///
-/// With a limit of 1 the token is a fence like a mutex's.
-#[must_use = "a permit that is dropped at once is given up at once"]
+/// With a higher limit, the token is **not a fence**. Holders with different tokens work
+/// concurrently, so a resource cannot distinguish a stale holder from a valid holder with a lower
+/// token. Use the token to identify the acquisition: in logs, as an idempotency key, or to resume a
+/// holder's unfinished work.
+///
+/// To prevent overload by stale holders, the resource must count its users itself. A resource that
+/// allows only a single writer needs a [`Mutex`](crate::Mutex).
+#[must_use = "dropping the permit releases it immediately"]
 pub struct SemaphorePermit {
     inner: HeldGuard,
     count: u32,
@@ -303,7 +321,7 @@ pub struct SemaphorePermit {
 guard_methods!(SemaphorePermit);
 
 impl SemaphorePermit {
-    /// How many permits it is.
+    /// Returns the number of permits held.
     pub fn count(&self) -> u32 {
         self.count
     }
