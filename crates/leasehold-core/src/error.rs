@@ -7,21 +7,23 @@ use std::sync::Arc;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::session_deadline::LossReason;
 
-/// What went wrong, for programs.
+/// The category of an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The name cannot be used; the source says why.
+    /// The name is invalid. The error's source gives the reason.
     InvalidName,
-    /// The URL or an option cannot work.
+    /// The URL or an option is invalid.
     InvalidConfig,
-    /// An argument cannot work: no permits, no parties, a lock named twice, something held over another coordinator.
+    /// An argument is invalid: zero permits, zero parties, a duplicate lock name, or a hold from
+    /// another coordinator.
     InvalidArgument,
-    /// Others use the name with other parameters: another limit of a semaphore, another number of parties.
+    /// Other clients use the name with a different semaphore limit or number of parties.
     Mismatch,
-    /// Others that this one depends on are gone: a party of a barrier died.
+    /// A required peer is gone: a party of a barrier died.
     PeerLost,
-    /// A write was sent and its answer lost: it may have been applied or not. No acquisition of a recipe ends with it.
+    /// The reply to a write was lost, so the write may or may not have been applied. A recipe's
+    /// acquisition never fails with this kind.
     Indeterminate,
     /// No backend has the URL's scheme.
     UnknownScheme,
@@ -29,34 +31,39 @@ pub enum ErrorKind {
     SchemeTaken,
     /// The backend of the URL's scheme was not compiled in.
     FeatureNotEnabled,
-    /// The service was not reached, or did not answer, in time: nothing was done, and nothing is held by the call. Of a release, that it was
-    /// not confirmed in time; of a shutdown, that something was still held when its grace was over.
+    /// The service was unreachable or did not reply in time. The call had no effect and holds
+    /// nothing.
+    ///
+    /// For a release: the service did not confirm it in time. For a shutdown: a lock was still held
+    /// at the end of the grace period.
     Unavailable,
-    /// The server could not prove to be the one that was meant, by its certificate: another authority has signed it, it is for
-    /// another host, it has expired. Nothing was told to it.
+    /// The server's certificate was rejected: it is signed by an untrusted authority, is for
+    /// another host, or has expired. No request was sent to the server.
     Untrusted,
     /// The service does not accept the credentials.
     Unauthenticated,
-    /// The service does not allow it to this user.
+    /// The service denies this user the operation.
     PermissionDenied,
-    /// A value is larger than the service takes, the service is full, or the session has as many locks as it can have.
+    /// A value exceeds the service's size limit, the service is full, or the session has reached
+    /// its maximum number of locks.
     TooLarge,
-    /// What was held is held no longer.
+    /// The lock is no longer held.
     Lost,
     /// The coordinator is shut down or shutting down.
     Closed,
-    /// The service, or what was asked, cannot do this.
+    /// The service, or the target of the call, does not support the operation.
     Unsupported,
-    /// The service answered something that makes no sense.
+    /// The service returned invalid data.
     Corrupt,
-    /// The runtime that the coordinator's driver ran on is gone, or its thread could not be started. Whatever needs the service can end
-    /// with it.
+    /// The driver's runtime has shut down, or the driver thread could not be started. Any operation
+    /// that needs the service can fail with this kind.
     DriverGone,
 }
 
-/// Why an operation failed: a kind, what was tried, on which name, over which backend.
+/// The error of a failed operation, with its kind, lock name and backend.
 ///
-/// `Display` is one line without the source; walk [`std::error::Error::source`] for the rest.
+/// `Display` prints a single line without the source. Follow [`std::error::Error::source`] for the
+/// underlying causes.
 #[derive(Clone)]
 pub struct Error {
     kind: ErrorKind,
@@ -69,16 +76,16 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error of an operation such as `connect`.
+    /// Creates an error for an operation such as `connect`.
     pub fn new(kind: ErrorKind, operation: &'static str, detail: impl Into<String>) -> Self {
         Self { kind, operation, detail: detail.into(), name: None, backend: None, loss: None, source: None }
     }
 
-    /// An error with a backend's error behind it, of the kind that it has for an application.
+    /// Wraps a backend error and maps its kind to an [`ErrorKind`].
     pub fn from_backend(operation: &'static str, error: Arc<BackendError>) -> Self {
         let kind = match error.kind() {
             BackendErrorKind::Unavailable => ErrorKind::Unavailable,
-            // The engine resolves it for entries; a write of a register it cannot.
+            // The engine resolves lost replies for entries, but not always for register writes.
             BackendErrorKind::Indeterminate => ErrorKind::Indeterminate,
             BackendErrorKind::SessionLost | BackendErrorKind::Withdrawn | BackendErrorKind::NoEntry => {
                 ErrorKind::Lost
@@ -95,82 +102,81 @@ impl Error {
         Self { source: Some(error), ..Self::new(kind, operation, detail) }
     }
 
-    /// What `operation` answers if what it needs is held no longer.
+    /// Creates the error for an operation on a lock that is no longer held.
     pub fn lost(operation: &'static str, reason: LossReason) -> Self {
         Self { loss: Some(reason), ..Self::new(ErrorKind::Lost, operation, reason.to_string()) }
     }
 
-    /// The same for a named lock.
+    /// Sets the lock name.
     #[must_use]
     pub fn with_name(mut self, name: impl Into<Arc<str>>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// The same of another operation, which failed with it.
     pub(crate) fn with_operation(mut self, operation: &'static str) -> Self {
         self.operation = operation;
         self
     }
 
-    /// The same of a member of something.
+    /// Prefixes the detail with the label of the failed member lock.
     pub(crate) fn with_member(mut self, label: &str) -> Self {
         self.detail = format!("member {:?}: {}", TruncatedName(label), self.detail);
         self
     }
 
-    /// The same on a backend.
+    /// Sets the backend name.
     #[must_use]
     pub fn with_backend(mut self, backend: &'static str) -> Self {
         self.backend = Some(backend);
         self
     }
 
-    /// The same with its cause.
+    /// Sets the underlying cause.
     #[must_use]
     pub fn with_source(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
         self.source = Some(Arc::new(source));
         self
     }
 
-    /// What went wrong.
+    /// Returns the kind of the error.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
 
-    /// Whether the same call may succeed later, with nothing changed: of [`Unavailable`](ErrorKind::Unavailable) and
-    /// [`Lost`](ErrorKind::Lost).
+    /// Returns `true` if the same call may succeed later: the kind is
+    /// [`Unavailable`](ErrorKind::Unavailable) or [`Lost`](ErrorKind::Lost).
     pub fn is_retryable(&self) -> bool {
         matches!(self.kind, ErrorKind::Unavailable | ErrorKind::Lost)
     }
 
-    /// The cause, without the operation, the name and the backend that `Display` puts before it.
+    /// Returns the message without the operation, lock name and backend that `Display` adds.
     pub fn detail(&self) -> &str {
         &self.detail
     }
 
-    /// Returns what helps, where the backend knows it. It is also the end of [`Error::detail`], behind a semicolon.
+    /// Returns the backend's advice, if any. The advice also ends [`Error::detail`], after a
+    /// semicolon.
     pub fn remedy(&self) -> Option<&str> {
         self.source.as_deref()?.downcast_ref::<BackendError>()?.remedy()
     }
 
-    /// The same in other words.
     pub(crate) fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.detail = detail.into();
         self
     }
 
-    /// The name of the lock.
+    /// Returns the lock name.
     pub fn name(&self) -> Option<&str> {
         self.name.as_deref()
     }
 
-    /// The backend.
+    /// Returns the backend name.
     pub fn backend(&self) -> Option<&'static str> {
         self.backend
     }
 
-    /// Why the lock was lost, for [`ErrorKind::Lost`].
+    /// Returns the reason for the loss, if the kind is [`ErrorKind::Lost`].
     pub fn loss_reason(&self) -> Option<LossReason> {
         self.loss
     }
@@ -203,7 +209,7 @@ impl fmt::Debug for Error {
 
 impl StdError for Error {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        // A backend's error gave its text to `detail` already; its own source comes next.
+        // Skip a backend error, because its text is already in `detail`.
         let source = self.source.as_deref()?;
         match source.downcast_ref::<BackendError>() {
             Some(error) => error.source(),
@@ -212,7 +218,7 @@ impl StdError for Error {
     }
 }
 
-/// A name as errors show it: one that is far too long is cut.
+/// A name, truncated for error messages.
 struct TruncatedName<'a>(&'a str);
 
 impl fmt::Debug for TruncatedName<'_> {
@@ -224,19 +230,19 @@ impl fmt::Debug for TruncatedName<'_> {
     }
 }
 
-/// Why a release did not end as it should.
+/// The error of a failed release.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum ReleaseError {
-    /// The lock was lost before it was released: what was done last may have been done without it.
+    /// The lock was lost before the release. The last work may have run without the lock.
     Lost(Error),
-    /// The service did not confirm the release in time. The removal goes on in the background; at the latest the entry
-    /// goes with the session, within the TTL after this process ends.
+    /// The service did not confirm the release in time. The withdrawal continues in the background.
+    /// At the latest, the entry expires with the session, within a TTL after this process exits.
     Unknown(Error),
 }
 
 impl ReleaseError {
-    /// The error inside.
+    /// Returns the inner error.
     pub fn error(&self) -> &Error {
         match self {
             ReleaseError::Lost(error) | ReleaseError::Unknown(error) => error,
@@ -250,7 +256,7 @@ impl ReleaseError {
         }
     }
 
-    /// Whether the lock was lost before the release.
+    /// Returns `true` if the lock was lost before the release.
     pub fn is_lost(&self) -> bool {
         matches!(self, ReleaseError::Lost(_))
     }

@@ -1,15 +1,17 @@
 //! The contract, the contention engine and the recipes of leasehold.
 //!
-//! Applications use the crate `leasehold`, which re-exports what they need. This crate is for writers of backends.
+//! Applications use the `leasehold` crate, which re-exports the items they need. This crate is for
+//! backend authors.
 //!
 //! # Layers
 //!
-//! Each layer is a folder of `src`, except for `error.rs`. A layer imports only from the layers before it in this table.
+//! Each layer is a folder of `src`, except for `error.rs`. A layer imports only from the layers
+//! before it in this table.
 //!
 //! | Layer | Contents |
 //! |---|---|
 //! | `util` | clocks, random numbers, backoff, timeouts |
-//! | `contract` | [`LockBackend`], [`Session`], [`Queue`] and their values; the local deadline of a session |
+//! | `contract` | [`LockBackend`], [`Session`], [`Queue`], their values, the local deadline |
 //! | `error` | the [`Error`] that applications see |
 //! | `url` | [`ServiceUrl`], [`Scheme`] and passwords |
 //! | `replica` | local copies of queues and registers, for backends that can watch |

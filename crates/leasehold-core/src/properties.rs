@@ -1,6 +1,7 @@
-//! What must hold of whatever bytes a decoder is given: its properties.
+//! Properties that the decoders must satisfy for arbitrary input.
 //!
-//! Each check takes any bytes, returns whether the decoder accepts them, and panics if it accepts what it should not.
+//! Each check returns `true` if the decoder accepts the bytes, and panics if the decoder accepts
+//! invalid input.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -15,7 +16,7 @@ use crate::recipes::double_barrier::check_double_barrier as double_barrier;
 use crate::recipes::latch::check_latch as latch;
 use crate::recipes::once::completions::check_completions as completions;
 
-/// The texts that have one spelling each.
+/// Checks the types with a canonical text form.
 fn texts(bytes: &[u8]) -> bool {
     std::str::from_utf8(bytes).is_ok_and(|text| {
         has_one_spelling::<AttemptId>(text)
@@ -25,14 +26,14 @@ fn texts(bytes: &[u8]) -> bool {
     })
 }
 
-/// Nothing but what a `T` is printed as is read as one.
+/// Checks that `T` parses only its own `Display` output.
 fn has_one_spelling<T: FromStr + Display>(text: &str) -> bool {
     let Ok(read) = text.parse::<T>() else { return false };
     assert_eq!(read.to_string(), text);
     true
 }
 
-/// The last segment of a path, as a listing shows it.
+/// Checks the last segment of a listed path.
 fn segment(bytes: &[u8]) -> bool {
     let Ok(segment) = std::str::from_utf8(bytes) else { return false };
     let namespace = Namespace::default();
@@ -43,7 +44,7 @@ fn segment(bytes: &[u8]) -> bool {
     true
 }
 
-/// A fence, as a resource keeps it.
+/// Checks a stored fence.
 fn fence(bytes: &[u8]) -> bool {
     let Ok(fence) = Fence::try_from(bytes) else { return false };
     assert_eq!(fence.to_bytes(), bytes);
@@ -51,7 +52,7 @@ fn fence(bytes: &[u8]) -> bool {
     true
 }
 
-/// Gives the bytes to each decoder.
+/// Passes the bytes to each decoder.
 pub fn check(bytes: &[u8]) {
     for check in [completions, double_barrier, entry_value, latch, record, texts, segment, fence] {
         check(bytes);
@@ -71,7 +72,7 @@ mod tests {
             check(text.as_bytes());
         }
 
-        /// Of our own form, with anything in the fields.
+        /// Uses valid formats with arbitrary field values.
         #[test]
         fn decoders_handle_arbitrary_field_values(a in "[+0-9a-f%]{0,20}", b in "[+0-9]{0,4}", c in "[+0-9]{0,4}", value: Vec<u8>) {
             latch(format!("round={a}&count={b}&left={c}").as_bytes());

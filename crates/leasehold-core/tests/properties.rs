@@ -1,4 +1,4 @@
-//! What holds of all names, tokens and queues.
+//! Property tests for names, tokens and queues.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use leasehold_core::{
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// Names of all sorts: much of what means something to a service or to an escape, and any character.
+/// Generates names, with many characters special to services or escaping, and arbitrary characters.
 fn names() -> impl Strategy<Value = String> {
     prop_oneof!["[./%~*?\\[\\]{}#!:@ 2EF]{0,9}", "\\PC{0,40}", any::<String>(), "x{250,260}", "é{120,130}"]
 }
@@ -49,7 +49,7 @@ proptest! {
     fn no_two_names_have_one_path(one in names(), other in names()) {
         if let (Ok(path_of_one), Ok(path_of_other)) = (path(&one), path(&other)) {
             prop_assert_eq!(path_of_one == path_of_other, one == other);
-            // Nor is one's path a directory of the other's.
+            // No path is a parent of another path.
             let directory = format!("{path_of_other}/");
             prop_assert!(!path_of_one.as_str().starts_with(&directory));
         }
@@ -110,7 +110,7 @@ proptest! {
         }
     }
 
-    /// Against a sorted list of all entries.
+    /// Compares `Contenders` with a sorted list.
     #[test]
     fn contenders_are_a_sorted_list(changes in vec((any::<bool>(), 0_u128..12, 0_u64..12), 0..60)) {
         let mut contenders = Contenders::default();

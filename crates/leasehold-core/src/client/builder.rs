@@ -1,4 +1,4 @@
-//! Configures and opens coordinators.
+//! The builder for coordinators.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::url::service_url::ServiceUrl;
 use crate::util::environment::RandomSource;
 use crate::util::poll_hook::PollHook;
 
-/// The TTL where none was asked for.
+/// The default session TTL.
 pub const DEFAULT_TTL: Duration = Duration::from_secs(15);
 
-/// The connect and request time-out where none was asked for.
+/// The default connect and request timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Configures a [`Coordinator`]. What is not set has a default.
+/// A builder for a [`Coordinator`]. Every option has a default.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -65,13 +65,13 @@ pub struct CoordinatorBuilder {
 }
 
 impl Coordinator {
-    /// Configures a coordinator over a backend.
+    /// Returns a builder for a coordinator on `backend`.
     pub fn builder(backend: impl LockBackend) -> CoordinatorBuilder {
         CoordinatorBuilder::new(Arc::new(backend))
     }
 
-    /// Another coordinator over the same backend, with the same options but for those set on the builder: its session, and so
-    /// its TTL, is its own.
+    /// Returns a builder with this coordinator's backend and options. The new coordinator has its
+    /// own session, so it can have a different TTL.
     pub fn session(&self) -> CoordinatorBuilder {
         CoordinatorBuilder::from_engine(self.engine())
     }
@@ -110,45 +110,53 @@ impl CoordinatorBuilder {
         }
     }
 
-    /// Where all keys go; `leasehold` if not set. Coordinators of different namespaces never meet.
+    /// Sets the prefix of all keys. The default is `leasehold`. Coordinators with different
+    /// namespaces never contend.
     pub fn namespace(mut self, namespace: Namespace) -> Self {
         self.namespace = namespace;
         self
     }
 
-    /// How long the service keeps the locks of a process it does not hear of; 15 s if not set. The service may grant
-    /// another one: see [`Status::ttl`]. Zero, and what a service cannot keep, is [`ErrorKind::InvalidConfig`] when it connects.
+    /// Sets how long the service keeps the locks of an unresponsive process. The default is 15 s.
+    ///
+    /// The service may grant a different TTL: see [`Status::ttl`]. Connecting fails with
+    /// [`ErrorKind::InvalidConfig`] if the TTL is zero or the service cannot support it.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// How long opening a session may take; 5 s if not set. Zero is [`ErrorKind::InvalidConfig`] when it connects.
+    /// Sets the timeout for opening a session. The default is 5 s. With zero, connecting fails with
+    /// [`ErrorKind::InvalidConfig`].
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// How long one request to the service may take; 5 s if not set. Zero is [`ErrorKind::InvalidConfig`] when it connects.
+    /// Sets the timeout for each request. The default is 5 s. With zero, connecting fails with
+    /// [`ErrorKind::InvalidConfig`].
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
     }
 
-    /// What others can read of this process beside its entries; host and process id if not set.
+    /// Sets the information stored in this process's entries, which all clients can read. The
+    /// default is the host name and process id.
     pub fn holder(mut self, holder: HolderInfo) -> Self {
         self.holder = holder;
         self
     }
 
-    /// The epoch of the fencing tokens; 0 if not set. Raise it, on all processes at once, when the service's own
-    /// order starts anew: after a migration to another service or the restoration of a backup.
+    /// Sets the epoch of the fencing tokens. The default is 0.
+    ///
+    /// Raise it on all processes at once when the service's order restarts: after a migration to
+    /// another service or a restore from backup.
     pub fn epoch(mut self, epoch: u32) -> Self {
         self.epoch = epoch;
         self
     }
 
-    /// Takes the namespace, the TTL, the time-outs and the epoch from `url`, as far as it has them.
+    /// Applies the namespace, TTL, timeouts and epoch that `url` specifies.
     ///
     /// # Errors
     /// As [`ServiceUrl::namespace`].
@@ -161,46 +169,50 @@ impl CoordinatorBuilder {
         Ok(self)
     }
 
-    /// Drives the session on a runtime of the application's, which needs its time (and for real services its I/O)
-    /// driver enabled. If that runtime is blocked for a TTL, the session is lost, and until it runs again nobody is *told*:
-    /// [`Held::is_held`](crate::Held::is_held) answers rightly, as it looks at the clock itself, but [`Held::lost`](crate::Held::lost)
-    /// and cancellation tokens wait for the runtime. The thread of the library's own, which is used if this is
-    /// not set, does not have that problem.
+    /// Runs the background tasks on `runtime` instead of the library's own thread. The runtime
+    /// needs timers enabled, and I/O for real services.
+    ///
+    /// If the runtime is blocked for a TTL, the session is lost.
+    /// [`Held::is_held`](crate::Held::is_held) stays correct, because it reads the clock itself.
+    /// But [`Held::lost`](crate::Held::lost) and cancellation tokens fire only when the runtime
+    /// runs again. The library's own thread does not have this problem.
     pub fn runtime(mut self, runtime: Handle) -> Self {
         self.runtime = Some(runtime);
         self
     }
 
-    /// Lets the tasks of this coordinator pass a hook at each of their polls, with which a test can pause them: what a stopped process looks like
-    /// to the others. Tasks of the backend's own are not concerned, nor are the application's.
+    /// Sets a hook that runs before each poll of the coordinator's tasks. Tests use it to simulate
+    /// a paused process. The backend's and the application's tasks are not affected.
     pub fn poll_hook(mut self, poll_hook: PollHook) -> Self {
         self.poll_hook = Some(poll_hook);
         self
     }
 
-    /// Where random numbers come from; the operating system if not set. For tests that are to go the same way each time: see
-    /// [`RandomSource::seeded`].
+    /// Sets the source of random numbers. The default is the operating system. For deterministic
+    /// tests, see [`RandomSource::seeded`].
     pub fn random_source(mut self, random_source: RandomSource) -> Self {
         self.random_source = random_source;
         self
     }
 
-    /// Tells the application what somebody should look at; see [`Alerts`]. Nobody is told if this is not set.
+    /// Sets the hook for [`Alerts`]. By default there is no hook.
     pub fn alerts(mut self, alerts: Alerts) -> Self {
         self.alerts = Some(alerts);
         self
     }
 
-    /// Opens the first session and answers the coordinator, or says why it could not be opened.
+    /// Opens the first session and returns the coordinator.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] within the connect time-out if the service does not answer;
-    /// [`ErrorKind::Untrusted`], [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], [`ErrorKind::InvalidConfig`];
-    /// [`ErrorKind::Unsupported`] if the service is of a version or a kind that the backend does not take; [`ErrorKind::DriverGone`] if the
-    /// library's own thread cannot be started, or the [runtime](Self::runtime) that was given ends.
+    /// - [`ErrorKind::Unavailable`] if the service does not reply within the connect timeout.
+    /// - [`ErrorKind::Untrusted`], [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`]
+    ///   or [`ErrorKind::InvalidConfig`].
+    /// - [`ErrorKind::Unsupported`] if the backend does not support the service's version or kind.
+    /// - [`ErrorKind::DriverGone`] if the library's thread cannot be started, or the configured
+    ///   [runtime](Self::runtime) shuts down.
     ///
     /// # Cancel safety
-    /// Dropping the future closes the session, or leaves it to end within its TTL.
+    /// Dropping the future closes the session, or lets it expire within its TTL.
     pub async fn connect(self) -> Result<Coordinator, Error> {
         let backend = self.backend.name();
         let (first, opened) = oneshot::channel();
@@ -213,12 +225,14 @@ impl CoordinatorBuilder {
         }
     }
 
-    /// Answers a coordinator at once and keeps trying to open a session; acquisitions wait for it.
-    /// [`Coordinator::status`] tells how it goes.
+    /// Returns a coordinator immediately, and keeps trying to open a session in the background.
+    ///
+    /// Acquisitions wait for the session, and report permanent errors of the service.
+    /// [`Coordinator::status`] shows the progress.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidConfig`] if the TTL or a time-out is zero; [`ErrorKind::DriverGone`] if the library's own thread cannot be started.
-    /// What the service refuses for good is told by the acquisitions.
+    /// [`ErrorKind::InvalidConfig`] if the TTL or a timeout is zero. [`ErrorKind::DriverGone`] if
+    /// the library's thread cannot be started.
     pub fn connect_lazy(self) -> Result<Coordinator, Error> {
         self.start(None)
     }
@@ -231,10 +245,10 @@ impl CoordinatorBuilder {
         let invalid =
             |detail: &str| Err(Error::new(ErrorKind::InvalidConfig, "connect", detail).with_backend(backend));
         if self.ttl.is_zero() {
-            return invalid("a TTL of zero");
+            return invalid("the TTL must not be zero");
         }
         if self.connect_timeout.is_zero() || self.request_timeout.is_zero() {
-            return invalid("a time-out of zero");
+            return invalid("a timeout must not be zero");
         }
         let mut driver = match self.runtime {
             Some(handle) => Driver::on_runtime(handle),

@@ -23,15 +23,15 @@ use crate::observability::status::Status;
 use crate::rules::GrantRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// A way to coordinate over one service: it keeps a session there, and makes the locks.
+/// A client of a coordination service, which maintains a session and creates locks.
 ///
-/// Cloning is cheap and shares the session; one coordinator serves any number of locks and tasks, and may be kept in a
-/// `static` and used from several runtimes. The session is renewed on a thread of the library's own, unless a
-/// [runtime](crate::CoordinatorBuilder::runtime) was given.
+/// Clones are cheap and share the session. A coordinator serves any number of locks and tasks, and
+/// can be stored in a `static` and used from several runtimes. The library's own thread renews the
+/// session, unless a [runtime](crate::CoordinatorBuilder::runtime) is configured.
 ///
-/// When the last clone, lock and guard of it is dropped, the session is closed in the background. A process
-/// that exits should call [`Coordinator::shutdown`], which hands its locks over at once; a process that just ends lets the
-/// others wait for the TTL.
+/// When the last clone, lock and guard are dropped, the session closes in the background. Call
+/// [`Coordinator::shutdown`] before the process exits, to hand its locks over immediately.
+/// Otherwise waiters have to wait for the TTL.
 #[derive(Clone)]
 pub struct Coordinator {
     shared: Arc<CoordinatorShared>,
@@ -39,7 +39,7 @@ pub struct Coordinator {
 
 struct CoordinatorShared {
     engine: Arc<Engine>,
-    /// Closing it tells the session manager that nobody is left.
+    /// Closing this channel stops the session manager.
     commands: mpsc::UnboundedSender<Shutdown>,
 }
 
@@ -48,49 +48,54 @@ impl Coordinator {
         Self { shared: Arc::new(CoordinatorShared { engine, commands }) }
     }
 
-    /// What the backend promises.
+    /// Returns the backend's guarantees and limits.
     pub fn capabilities(&self) -> Capabilities {
         self.shared.engine.backend.capabilities()
     }
 
-    /// What the backend is called.
+    /// Returns the backend's name.
     pub fn backend_name(&self) -> &'static str {
         self.shared.engine.backend_name
     }
 
-    /// The namespace of all names.
+    /// Returns the namespace of all names.
     pub fn namespace(&self) -> &Namespace {
         &self.shared.engine.options.namespace
     }
 
-    /// How it is doing, now and from now on.
+    /// Returns a receiver for the current status and its changes.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.shared.engine.status.subscribe()
     }
 
-    /// Shuts down in order: refuses new acquisitions, ends the waits, asks the holders to stop (their
-    /// [cancellation tokens](crate::Held::cancellation_token)), waits up to `grace` until they have released, and closes the session.
-    /// Until then registers can be read and written: work that is brought to its end may have a last word to write.
+    /// Shuts the coordinator down gracefully.
     ///
-    /// It does not take a lock from under work that goes on: if there is still a guard after `grace`, the guard is told that
-    /// its hold is [lost](crate::LossReason::ShutDown), and the session is closed only a TTL later, or by the service when
-    /// the process ends.
+    /// 1. Rejects new acquisitions and ends all waits.
+    /// 2. Asks the holders to stop, through their [cancellation
+    ///    tokens](crate::Held::cancellation_token).
+    /// 3. Waits up to `grace` for the holders to release. Registers stay usable, so the work can
+    ///    write its final state.
+    /// 4. Closes the session.
     ///
-    /// Beyond `grace` it takes the request time-out at most. Whoever calls it while it goes on gets the answer of the first, by the first
-    /// one's `grace`; after it, `Ok` at once.
+    /// A lock is not freed immediately under running work. If a guard remains after `grace`, its
+    /// hold is reported as [lost](crate::LossReason::ShutDown). The session is then closed a TTL
+    /// later, or expires after the process exits.
+    ///
+    /// The call takes at most `grace` plus the request timeout. Concurrent calls share the first
+    /// call's `grace` and result. Later calls return `Ok` immediately.
     ///
     /// # Errors
-    /// [`ShutdownError`] if acquisitions had not ended when `grace` was over.
+    /// [`ShutdownError`] if acquisitions are unfinished after `grace`.
     ///
     /// # Cancel safety
-    /// Once polled, the shutdown goes on whether or not the future is.
+    /// After the first poll, the shutdown continues even if the future is dropped.
     pub async fn shutdown(&self, grace: Duration) -> Result<(), ShutdownError> {
         let (done, answer) = oneshot::channel();
         let asked = self.shared.commands.unbounded_send(Shutdown { grace, done });
         match if asked.is_ok() { answer.await } else { Ok(0) } {
             Ok(0) => Ok(()),
             Ok(unfinished) => Err(ShutdownError { unfinished }),
-            // The session manager went with its runtime, and everything else with it.
+            // The driver's runtime has shut down, so all tasks have ended.
             Err(_) => Ok(()),
         }
     }
@@ -110,15 +115,14 @@ impl fmt::Debug for Coordinator {
     }
 }
 
-/// A shutdown was over before everything had ended.
+/// The error for a shutdown with unfinished acquisitions after the grace period.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{unfinished} acquisition(s) had not ended when the grace period was over; what they hold is free after the TTL"
+    "{unfinished} acquisition(s) had not ended when the grace period was over; their locks become free after the TTL"
 )]
 #[non_exhaustive]
 pub struct ShutdownError {
-    /// How many acquisitions were still held, or being released without the service's confirmation, with the requests that were still
-    /// under way.
+    /// The number of remaining holds, unconfirmed releases and running requests.
     pub unfinished: usize,
 }
 
@@ -128,8 +132,8 @@ impl From<ShutdownError> for Error {
     }
 }
 
-/// A name of one kind over a coordinator. Making one touches no service; a name that cannot be used is reported by the first
-/// operation. Clones count together what is acquired through them.
+/// A name of a given kind on a coordinator. Creating it sends no request; the first operation
+/// reports an invalid name. Clones share their statistics.
 #[derive(Clone)]
 pub(crate) struct Resource {
     coordinator: Coordinator,
@@ -138,24 +142,24 @@ pub(crate) struct Resource {
     stats: Arc<StatsRecorder>,
 }
 
-/// What to acquire under a name.
+/// The options for acquiring a resource.
 pub(crate) struct AcquireOptions {
     pub(crate) operation: &'static str,
     pub(crate) rule: &'static dyn GrantRule,
     pub(crate) mode: Mode,
     pub(crate) payload: Bytes,
     pub(crate) timeout: AcquireTimeout,
-    /// Without waiting for anybody, as is every [`AcquireTimeout::Immediate`].
+    /// `true` to give up instead of waiting for contenders, as for [`AcquireTimeout::Immediate`].
     pub(crate) only_if_free: bool,
     pub(crate) limits: HoldLimits,
     /// See [`AcquireRequest::waiting_flag`].
     pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
-    /// Where its outcome is counted, if that is not with the name's own.
+    /// The recorder for the outcome, if different from the resource's recorder.
     pub(crate) outcome_stats: Option<Arc<StatsRecorder>>,
 }
 
 impl AcquireOptions {
-    /// With no payload and no limits.
+    /// Creates options without a payload or hold limits.
     pub(crate) fn new(
         operation: &'static str,
         rule: &'static dyn GrantRule,
@@ -182,7 +186,7 @@ impl Resource {
         Self { coordinator, name: name.into(), path, stats: Arc::default() }
     }
 
-    /// At a path that was found good.
+    /// Creates a resource at a validated path.
     pub(crate) fn at_path(coordinator: Coordinator, name: Arc<str>, path: KeyPath) -> Self {
         Self { coordinator, name, path: Ok(path), stats: Arc::default() }
     }
@@ -191,12 +195,12 @@ impl Resource {
         &self.coordinator
     }
 
-    /// The name, as it was given.
+    /// Returns the unescaped name.
     pub(crate) fn name(&self) -> &Arc<str> {
         &self.name
     }
 
-    /// The path of the name.
+    /// Returns the path of the name.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidName`]
@@ -206,20 +210,19 @@ impl Resource {
         })
     }
 
-    /// What has been acquired through this handle and its clones.
+    /// Returns the statistics of this handle and its clones.
     pub(crate) fn stats(&self) -> Stats {
         self.stats.snapshot()
     }
 
-    /// Where that is counted.
     pub(crate) fn recorder(&self) -> &Arc<StatsRecorder> {
         &self.stats
     }
 
-    /// What the engine is asked for, to acquire.
+    /// Builds the request for the engine.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`], and [`ErrorKind::InvalidArgument`] if the limits contradict each other.
+    /// [`ErrorKind::InvalidName`], or [`ErrorKind::InvalidArgument`] for invalid hold limits.
     pub(crate) fn request(&self, options: AcquireOptions) -> Result<AcquireRequest, Error> {
         let path = self.path(options.operation)?;
         let AcquireOptions {
@@ -256,25 +259,24 @@ impl Resource {
         })
     }
 
-    /// Acquires for the application; `None` when somebody else was there, until the timeout.
+    /// Acquires for the application. Returns `None` if the lock stayed busy until the timeout.
     pub(crate) async fn acquire_within(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
         let guard = self.acquire_internal(options).await?;
         Ok(guard.inspect(HeldGuard::mark_delivered))
     }
 
-    /// Acquires a part of what is then [handed over](HeldGuard::mark_delivered) as a whole.
+    /// Acquires part of a larger acquisition, to be [delivered](HeldGuard::mark_delivered) later.
     pub(crate) async fn acquire_internal(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
         let grant = self.coordinator.acquire(self.request(options)?).await?;
         Ok(grant.map(|grant| HeldGuard::new(grant, self.coordinator.clone())))
     }
 
-    /// Acquires without a timeout.
     pub(crate) async fn acquire_without_timeout(&self, options: AcquireOptions) -> Result<HeldGuard, Error> {
         let operation = options.operation;
         debug_assert_eq!(options.timeout, AcquireTimeout::Never);
         match self.acquire_within(options).await? {
             Some(guard) => Ok(guard),
-            // Only a try, a time-out or a caller that is gone ends without a guard.
+            // Only a try, a timeout or a cancellation ends without a guard.
             None => Err(self.error(ErrorKind::Closed, operation, "the acquisition was given up")),
         }
     }
@@ -283,7 +285,7 @@ impl Resource {
         self.add_context(Error::new(kind, operation, detail))
     }
 
-    /// The error, with the name and the backend.
+    /// Adds the name and the backend to an error.
     pub(crate) fn add_context(&self, error: Error) -> Error {
         error.with_name(self.name.clone()).with_backend(self.coordinator.backend_name())
     }
@@ -295,7 +297,7 @@ impl fmt::Debug for Resource {
     }
 }
 
-/// A held entry. Dropping it gives the hold up in the background.
+/// A held entry. Dropping it releases the lock in the background.
 pub(crate) struct HeldGuard {
     grant: Grant,
     /// Keeps the session alive.
@@ -324,7 +326,7 @@ impl HeldGuard {
         self.grant.release().await
     }
 
-    /// Runs `work` for as long as the hold lasts, and releases. A release that nobody confirms in time is no error.
+    /// Runs `work` while the hold lasts, then releases. An unconfirmed release is not an error.
     pub(crate) async fn with<F, W>(self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -337,7 +339,7 @@ impl HeldGuard {
         }
     }
 
-    /// Changes the entry; the hold and its token stay.
+    /// Changes the entry, keeping the hold and its token.
     pub(crate) async fn change(&self, operation: &'static str, change: EntryPatch) -> Result<(), Error> {
         self.grant.change(operation, change).await
     }

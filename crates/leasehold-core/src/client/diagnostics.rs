@@ -1,4 +1,4 @@
-//! Asks the servers for their reports.
+//! Diagnostic queries to the servers.
 
 use std::sync::Arc;
 
@@ -9,15 +9,17 @@ use crate::contract::session_deadline::LossReason;
 use crate::error::{Error, ErrorKind};
 
 impl Coordinator {
-    /// Asks the servers what they are, within the request time-out, for people who look for what is wrong; nothing if the backend cannot ask.
-    /// A server that does not answer has a finding that says so.
+    /// Queries the servers for diagnostic reports, within the request timeout.
+    ///
+    /// An unresponsive server gets a report with a finding. The list is empty if the backend has no
+    /// diagnostics.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if nobody could be asked; [`ErrorKind::PermissionDenied`], … if the service refuses;
-    /// [`ErrorKind::Closed`] if the coordinator is shut down.
+    /// [`ErrorKind::Unavailable`] if no server could be queried. [`ErrorKind::PermissionDenied`] or
+    /// similar if the service refuses. [`ErrorKind::Closed`] if the coordinator is shut down.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub async fn server_reports(&self) -> Result<Vec<ServerReport>, Error> {
         const OPERATION: &str = "server_reports";
         let engine = self.engine();

@@ -1,4 +1,4 @@
-//! A lock at a path of another program's.
+//! Locks shared with third-party clients.
 
 use std::sync::Arc;
 
@@ -10,13 +10,14 @@ use crate::error::{Error, ErrorKind};
 
 const OPERATION: &str = "at";
 
-/// A verbatim path and the client whose layout is used there; made by [`Coordinator::at`].
+/// A verbatim path in another client's layout, created by [`Coordinator::at`].
 ///
-/// Its methods give the same recipes as the coordinator's own, with all that they promise of guards, tokens, deadlines and losses, but
-/// over entries that the other client reads and writes, too. What is not the other client's way is refused: the
-/// entries do not say which process made them, and a holder cannot be [asked to release](crate::Mutex::ask_to_release).
+/// Its methods return the usual recipes, with the same guarantees for guards, tokens, deadlines and
+/// losses. The other client reads and writes the same entries, so features it lacks are
+/// unavailable: entries do not identify their process, and a holder cannot be [asked to
+/// release](crate::Mutex::ask_to_release).
 ///
-/// One path is for one client layout and one recipe. The path's owner decides which, and has to see to it that nobody uses another.
+/// You must ensure that all users of a path use the same layout and recipe.
 #[derive(Debug, Clone)]
 pub struct ForeignPath {
     coordinator: Coordinator,
@@ -38,7 +39,7 @@ impl ForeignPath {
         })
     }
 
-    /// Returns the lock under which the other client's contenders enter the queue, if the layout has one.
+    /// Returns the lock that contenders hold to enter the queue, if the layout requires it.
     pub(crate) fn gate_lock(&self, recipe: Recipe) -> Result<Option<Resource>, Error> {
         if !self.layout.has_gate_lock(recipe.kind()) {
             return Ok(None);
@@ -58,19 +59,22 @@ impl ForeignPath {
 }
 
 impl Coordinator {
-    /// A path in the layout of another client, to share a lock with programs that use that client. The path is taken as it is: the
-    /// namespace is not put before it. It costs nothing; what cannot be used is reported when a recipe is asked for.
+    /// Returns a path in another client's layout, to share a lock with programs using that client.
     ///
-    /// What a backend speaks stands in [`Capabilities::client_layouts`](crate::Capabilities::client_layouts).
+    /// The path is used verbatim, without the namespace. This method sends no request. An invalid
+    /// path or unsupported layout is reported when you create a recipe.
+    ///
+    /// [`Capabilities::client_layouts`](crate::Capabilities::client_layouts) lists the supported
+    /// layouts.
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;
     /// use leasehold::{Coordinator, Error, ClientLayout};
     ///
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
-    /// // The same lock as that of `etcdctl lock /app/backup`.
+    /// // The same lock as `etcdctl lock /app/backup`.
     /// let guard = coordinator.at(ClientLayout::EtcdV3, "/app/backup").mutex()?.lock().await?;
-    /// // Its token's order is the revision that the other client calls its own.
+    /// // The token's order is the revision that etcd's client uses for the lock.
     /// println!("under token {}", guard.fencing_token());
     /// guard.release().await?;
     /// # Ok(()) }
@@ -113,7 +117,7 @@ mod tests {
         guard.release().await.unwrap();
 
         let election = at.election().unwrap();
-        // It looks like an entry of ours that is being broken, and is what the application says.
+        // This payload looks like a native value marked for a forced release.
         let proclaimed = "host=a&pid=1&since=1&purpose=&broken=b";
         let leadership = election.campaign(proclaimed).await.unwrap();
         assert_eq!(fake.first_entry().unwrap().value, proclaimed);
@@ -122,7 +126,7 @@ mod tests {
         assert_eq!(leader.fencing_token(), leadership.fencing_token());
         leadership.proclaim("b").await.unwrap();
         assert_eq!(fake.first_entry().unwrap().value, "b");
-        // Another one writes into it, after which the own entry is watched.
+        // Another client writes to the entry. Then wait until the holder's watch has started.
         fake.write(set_raw_value(b"host=a&pid=1&since=1&purpose=&broken=b"));
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         assert!(leadership.is_held());

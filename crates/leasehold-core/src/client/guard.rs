@@ -1,22 +1,22 @@
-//! The methods that all guards have, and guards that several owners share.
+//! The methods common to all guards, and guards with shared ownership.
 //!
 //! # Implementation
 //!
-//! A [`SharedGuard`] is a counted reference to the guard, and no more. Of owners that end at the same time exactly one is the last
-//! ([`Arc::into_inner`]), and it gives up the hold: by releasing the guard or by dropping it.
+//! A [`SharedGuard`] is an `Arc` of the guard. Even if owners finish concurrently, exactly one is
+//! the last ([`Arc::into_inner`]). The last owner releases or drops the guard.
 
 use std::fmt;
 use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// What the guards of all recipes have in common. It is sealed: only guards of this library are.
+/// The common interface of all guards. This trait is sealed.
 #[allow(private_bounds)]
 pub trait Guard: Deref<Target: Clone> + Sealed + Sized + Send + Sync + 'static {
-    /// What its release fails with.
+    /// The error of a failed release.
     type ReleaseError;
 
-    /// Gives up the hold and waits for the service to confirm that.
+    /// Releases the lock and waits for the service's confirmation.
     ///
     /// # Errors
     /// As the guard's own `release`.
@@ -28,10 +28,10 @@ pub trait Guard: Deref<Target: Clone> + Sealed + Sized + Send + Sync + 'static {
 
 pub(crate) trait Sealed {}
 
-/// A guard with several owners: clones of it share one hold, which is given up with the last of them.
+/// A cloneable guard. The clones share a hold, which is released with the last clone.
 ///
-/// It is what reentrant locks are used for, made visible. Code that needs the lock takes a `SharedGuard`, or a reference to one, as proof that
-/// it is held, instead of locking a name that its caller may have locked already:
+/// Use it instead of a reentrant lock. A function takes a `SharedGuard`, or a reference, as proof
+/// of the hold, rather than locking a name its caller may have locked already:
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -39,9 +39,9 @@ pub(crate) trait Sealed {}
 ///
 /// async fn transfer(coordinator: &Coordinator) -> Result<(), Error> {
 ///     let accounts = coordinator.mutex("accounts").lock().await?.share();
-///     deposit(&accounts); // by reference, where it is for a while
-///     let audit = tokio::spawn(report(accounts.clone())); // by a clone, where it goes elsewhere
-///     accounts.release().await?; // the last one, here or there, gives the lock up
+///     deposit(&accounts); // borrow for a call
+///     let audit = tokio::spawn(report(accounts.clone())); // clone for another task
+///     accounts.release().await?; // the last clone releases the lock
 ///     audit.await.expect("no panic");
 ///     Ok(())
 /// }
@@ -55,12 +55,13 @@ pub(crate) trait Sealed {}
 /// }
 /// ```
 ///
-/// **It is not a reentrant lock.** Who holds is decided by who has a clone, never by the task or thread that runs: a task may move
-/// between threads, and a thread runs many tasks. A name that is locked again, although a clone of its guard is at hand, waits for it.
-/// The owners do not exclude each other: what they share is one tenure, with one fencing token.
+/// **This is not a reentrant lock.** The hold belongs to the clones, never to a task or thread:
+/// tasks move between threads, and a thread runs many tasks. Locking the same name again waits,
+/// even if the caller has a clone. The owners do not exclude each other and share the same fencing
+/// token.
 ///
-/// A clone that is forgotten somewhere keeps the lock. A loss concerns all of them at once, whatever is cloned.
-#[must_use = "a guard that is dropped at once gives the lock up at once, unless others share it"]
+/// A forgotten clone keeps the lock. A loss affects all clones at once.
+#[must_use = "dropping the last clone of the guard releases the lock"]
 pub struct SharedGuard<G> {
     guard: Arc<G>,
 }
@@ -70,19 +71,20 @@ impl<G: Guard> SharedGuard<G> {
         Self { guard: Arc::new(guard) }
     }
 
-    /// The owned, cloneable fact of holding, which keeps nothing locked.
+    /// Returns a cloneable handle that observes the hold without keeping the lock.
     pub fn held(&self) -> G::Target {
         (**self.guard).clone()
     }
 
-    /// Gives up this share. If it is the last one, gives up the hold, waits for the service to confirm that, and answers `true`;
-    /// otherwise answers `false` at once, and the hold goes on.
+    /// Releases this clone. The last clone releases the lock, waits for the service's confirmation
+    /// and returns `true`. Any earlier clone returns `false` immediately, and the hold continues.
     ///
     /// # Errors
-    /// As the release of the guard; only the last share gets one.
+    /// As the guard's `release`. Only the last clone can fail.
     ///
     /// # Cancel safety
-    /// Once polled, a release goes on whether or not the future is. Dropping the future before gives up the share.
+    /// After the first poll, the release continues even if the future is dropped. Dropping the
+    /// future earlier drops this clone.
     pub async fn release(self) -> Result<bool, G::ReleaseError> {
         match Arc::into_inner(self.guard) {
             Some(guard) => guard.release().await.map(|()| true),
@@ -90,10 +92,10 @@ impl<G: Guard> SharedGuard<G> {
         }
     }
 
-    /// The guard itself, if this is the only share.
+    /// Returns the inner guard if this is the only clone.
     ///
     /// # Errors
-    /// This share, if there are others.
+    /// Returns `self` if more clones exist.
     pub fn try_unwrap(self) -> Result<G, Self> {
         Arc::try_unwrap(self.guard).map_err(|guard| Self { guard })
     }
@@ -119,30 +121,30 @@ impl<G: fmt::Debug> fmt::Debug for SharedGuard<G> {
     }
 }
 
-/// What every guard has: it is a [`Held`](crate::Held), can be released, and is shown as what it holds. The guard is a struct with the field
-/// `inner`, a `HeldGuard`.
+/// Implements the common guard methods, `Debug`, and `Deref` to [`Held`](crate::Held), for a struct
+/// with the field `inner: HeldGuard`.
 macro_rules! guard_methods {
     ($guard:ident) => {
         impl $guard {
-            /// The owned, cloneable fact of holding, for tasks that work under it.
+            /// Returns a cloneable handle to the hold, for tasks that work under the lock.
             pub fn held(&self) -> $crate::engine::held::Held {
                 self.inner.held().clone()
             }
 
-            /// Gives it up and waits for the service to confirm that.
+            /// Releases the hold and waits for the service's confirmation.
             ///
             /// # Errors
-            /// [`ReleaseError::Lost`](crate::ReleaseError::Lost) if it was lost before;
-            /// [`ReleaseError::Unknown`](crate::ReleaseError::Unknown) if the service did not confirm the release within the
-            /// request time-out (it goes on in the background).
+            /// [`ReleaseError::Lost`](crate::ReleaseError::Lost) if the hold was already lost.
+            /// [`ReleaseError::Unknown`](crate::ReleaseError::Unknown) if the service does not
+            /// confirm within the request timeout; the release continues in the background.
             ///
             /// # Cancel safety
-            /// Once polled, the release goes on whether or not the future is.
+            /// After the first poll, the release continues even if the future is dropped.
             pub async fn release(self) -> Result<(), $crate::error::ReleaseError> {
                 self.inner.release().await
             }
 
-            /// Makes it one that can be cloned; the hold is given up with the last clone.
+            /// Converts this guard into a cloneable guard. The last clone releases the hold.
             pub fn share(self) -> $crate::client::guard::SharedGuard<Self> {
                 $crate::client::guard::SharedGuard::new(self)
             }

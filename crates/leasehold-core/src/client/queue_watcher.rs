@@ -1,18 +1,16 @@
-//! Following a queue from outside: who is first, or who is in it, with their values.
+//! A watcher that observes a queue's entries and values without joining the queue.
 //!
 //! # Implementation
 //!
-//! One task per queue watcher, on the driver. It reads the queue, publishes what it read in a `watch` channel if that differs from
-//! the last, and waits for the next change; a lost session or a broken connection is waited out, after which the queue is read anew. So the
-//! channel always ends up with the newest state, may skip states in between, and never ends before the coordinator does.
-//!
-//! *Nothing is missed.* The revision and the versions that are waited on are those of the state that was published: the
-//! revision was looked up before the entries were read, so a change in between is reported at once.
-//!
-//! [`QueueStates`] takes the newest state from the channel. Of a channel that was closed it takes what is new first.
-//!
-//! The task ends when the receiver is gone, or when there will be no session any more; then the channel is closed. It is
-//! dropped only with its runtime, which closes the channel as well.
+//! 1. Each watcher has a task on the driver. The task reads the queue, publishes a changed state in
+//!    a `watch` channel, and waits for the next change.
+//! 2. After a lost session or connection, the task reads again. So the channel may skip states, but
+//!    always reaches the newest state.
+//! 3. No change is missed. The task waits on the revision and versions of the published state. It
+//!    reads the revision before the entries, so a change in between fires immediately.
+//! 4. [`QueueStates`] returns the newest unseen state, even if the channel is already closed.
+//! 5. The task ends when the receiver is dropped or the coordinator shuts down. It is dropped only
+//!    with its runtime. In all cases the channel closes.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -29,19 +27,19 @@ use crate::contract::session_deadline::LossReason;
 use crate::engine::queue_entry::transient_backoff;
 use crate::engine::{Engine, NoSession};
 
-/// What of a queue is followed.
+/// The part of a queue to watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WatchScope {
-    /// The first entry alone. The entries behind it cost nothing.
+    /// Only the first entry. Later entries cost nothing.
     First,
-    /// All entries; each costs a watch where the service watches single entries.
+    /// All entries. Each costs a watch if the service watches entries individually.
     All,
 }
 
-/// A state of the queue; `None` until it was read for the first time.
+/// A state of the queue, or `None` before the first read.
 type LatestEntries = Option<Arc<[Entry]>>;
 
-/// Follows a queue until what is answered is dropped.
+/// Watches a queue until the returned value is dropped.
 pub(crate) fn watch_queue(engine: &Arc<Engine>, path: KeyPath, scope: WatchScope) -> QueueStates {
     let (sender, receiver) = watch::channel(None);
     let watcher = QueueWatcher { engine: engine.clone(), path, scope, sender };
@@ -49,19 +47,19 @@ pub(crate) fn watch_queue(engine: &Arc<Engine>, path: KeyPath, scope: WatchScope
     QueueStates { next: ReusableBoxFuture::new(next(receiver)) }
 }
 
-/// The receiving end: states of the queue from the first reading on, of which some may be left out, but never the newest.
+/// A stream of queue states. It may skip states, but never the newest.
 pub(crate) struct QueueStates {
     next: ReusableBoxFuture<'static, (bool, watch::Receiver<LatestEntries>)>,
 }
 
-/// Waits for the next state; whether there is one.
+/// Waits for the next state. Returns `false` if the channel is closed.
 async fn next(mut states: watch::Receiver<LatestEntries>) -> (bool, watch::Receiver<LatestEntries>) {
     let changed = states.changed().await;
     (changed.is_ok(), states)
 }
 
 impl QueueStates {
-    /// The newest state, once there is one that was not taken yet; `None` when the queue watcher has ended, however often it is asked then.
+    /// Polls for the newest unseen state. Keeps returning `None` once the watcher has ended.
     pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Arc<[Entry]>>> {
         loop {
             let (changed, mut states) = ready!(self.next.poll(context));
@@ -85,7 +83,7 @@ struct QueueWatcher {
     sender: watch::Sender<LatestEntries>,
 }
 
-/// What a reading of the queue rests on.
+/// The entries of a queue, with the revision read before them.
 struct EntriesSnapshot {
     revision: u64,
     entries: Arc<[Entry]>,
@@ -102,7 +100,7 @@ impl QueueWatcher {
             };
             let live = match live {
                 Ok(live) => live,
-                // Waiting cures a refusal, should the rights be given later; there is nobody to tell it to.
+                // The stream cannot report errors. Retry, since access may be granted later.
                 Err(NoSession::Refused(_)) => {
                     tokio::select! {
                         () = self.sender.closed() => return,
@@ -168,7 +166,7 @@ impl QueueWatcher {
                 (WatchScope::First, None) => Arc::new([]),
                 (WatchScope::First, Some((first, mode))) => match queue.entry(first).await? {
                     Some(entry) => Arc::new([entry]),
-                    // It went meanwhile, and another one is or will be first as soon as what is known here has caught up.
+                    // The entry was just removed. Wait until the local view shows the removal.
                     None => {
                         queue.changed(WatchTarget::Entry { attempt: first, mode, version: None }).await?;
                         continue;

@@ -1,24 +1,28 @@
-//! What a register holds: a value, and the ids of the writes that made it.
+//! The content of a register: a value, and the ids of its recent writes.
+//!
+//! After a lost reply, the version shows that the register changed, but not which write changed it.
+//! So a header lists the recent writes, newest first, each with its base version and a random
+//! nonce.
+//!
+//! The header is a line of ASCII, readable with the service's own tools:
+//! `leasehold/1 <base>:<nonce> <base>:<nonce> …`. The base of an unconditional write is `-`. The
+//! value follows the line.
 //!
 //! # Implementation
 //!
-//! A write whose reply was lost has been applied, has not, or is still on its way. The service's version tells that somebody wrote, not
-//! who did. So a value has a header with the newest writes, newest first: of each the version that it was made on, and a random number
-//! that is its own.
-//!
-//! *Why this decides.* A write made on condition of version `b` is applied only while the register has that version, and versions never
-//! return while a register exists (contract, session 5); nothing here deletes one. So at most one write is ever made on `b`, and all others on that condition are void for ever, also
-//! one that is still on its way. Whoever finds the write id with base `b` therefore knows the status of its own write for good: it is that one,
-//! or it is not and never will be. While the version still is `b`, nothing is decided, and the same write, with the same write id, may
-//! be sent again: whichever of the two arrives first makes the other void. This much needs no fresh view: the write ids that are
-//! found are history, however old the view.
-//!
-//! *What it cannot decide.* The header keeps [`MAX_WRITE_IDS`] writes. After more of them, or after a write that did not know the header before (an
-//! unconditional one, or one on a bare version), the write id with base `b` may be gone; then the status is unknown. An unconditional write is
-//! known to have been applied by its write id, and never known not to have been.
-//!
-//! The header is one line of ASCII, for people who look at the register with a tool of the service:
-//! `leasehold/1 <base>:<write id> <base>:<write id> …`, with `-` for the base of an unconditional write. The value follows after the line's end.
+//! 1. A write with base `b` is applied only while the register has version `b`.
+//! 2. Versions never repeat while a register exists (`Session` contract, clause 5), and leasehold
+//!    never deletes a register.
+//! 3. So at most one write with base `b` is ever applied, including writes still in flight.
+//! 4. So an id with base `b` in the header is decisive. If the nonce matches, the write was
+//!    applied. Otherwise it never will be. This also holds for a stale read, because history does
+//!    not change.
+//! 5. While the version is still `b`, the write is pending. By step 3, resending it with the same
+//!    id is safe.
+//! 6. The status is unknown if the id with base `b` is no longer in the header. The header keeps
+//!    [`MAX_WRITE_IDS`] ids. An unconditional write, or a write on a bare version, discards all
+//!    earlier ids.
+//! 7. The header can prove that an unconditional write was applied, but never the opposite.
 
 use std::fmt;
 
@@ -26,49 +30,49 @@ use bytes::Bytes;
 
 use crate::contract::backend::VersionedValue;
 
-/// How many writes the header keeps.
+/// The maximum number of write ids in the header.
 pub(crate) const MAX_WRITE_IDS: usize = 16;
 
 const FORMAT: &str = "leasehold/1";
 
-/// One write.
+/// The id of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WriteId {
-    /// The version that the register had before, 0 if it was absent; none if the write did not ask.
+    /// The version before the write, or 0 if the register was absent. `None` if unconditional.
     pub(crate) base_version: Option<u64>,
-    /// Its own number.
+    /// A random number that identifies the write.
     pub(crate) nonce: u64,
 }
 
-/// What is known of a write whose reply was lost.
+/// The status of a write after a lost reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteStatus {
-    /// It made this version.
+    /// The write was applied.
     Applied {
-        /// The version.
+        /// The version created by the write.
         version: u64,
     },
-    /// It was not applied and never will be.
+    /// The write was not applied and never will be.
     NotApplied,
-    /// It has not been applied as far as this view goes, and may still be.
+    /// The write is not in this record, but may still be applied.
     Pending,
-    /// That is forgotten.
+    /// The header no longer covers the write's base version.
     Unknown,
 }
 
-/// A register as it was read.
+/// A decoded register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RegisterRecord {
-    /// Its version; 0 if it is absent.
+    /// The version, or 0 if the register is absent.
     pub(crate) version: u64,
-    /// Its value; none if it is absent.
+    /// The value, or `None` if the register is absent.
     pub(crate) value: Option<Bytes>,
     /// Newest first.
     write_ids: Vec<WriteId>,
 }
 
 impl RegisterRecord {
-    /// Reads a register; `None` if its value is not of our making.
+    /// Decodes a register. Returns `None` if it is not in leasehold's format.
     pub(crate) fn decode(register: Option<&VersionedValue>) -> Option<Self> {
         let Some(VersionedValue { value, version }) = register else {
             return Some(Self { version: 0, value: None, write_ids: Vec::new() });
@@ -82,12 +86,11 @@ impl RegisterRecord {
         Some(Self { version: *version, value: Some(value.slice(line + 1..)), write_ids })
     }
 
-    /// The value and its version, if there is one.
+    /// Returns the value and its version, if the register exists.
     pub(crate) fn versioned(&self) -> Option<VersionedValue> {
         self.value.clone().map(|value| VersionedValue { value, version: self.version })
     }
 
-    /// What became of a write with this id.
     pub(crate) fn write_status(&self, wanted: WriteId) -> WriteStatus {
         let mut version = self.version;
         for write_id in &self.write_ids {
@@ -97,7 +100,7 @@ impl RegisterRecord {
             match write_id.base_version {
                 Some(base) if wanted.base_version == Some(base) => return WriteStatus::NotApplied,
                 Some(base) => version = base,
-                // Whatever was before it is not known.
+                // The history before an unconditional write is unknown.
                 None => break,
             }
         }
@@ -107,13 +110,13 @@ impl RegisterRecord {
         }
     }
 
-    /// The register's content after a write with this id on top of this one.
+    /// Encodes a write on top of this record, keeping the earlier write ids.
     pub(crate) fn encode_next(&self, write_id: WriteId, value: &[u8]) -> Bytes {
         encode(std::iter::once(&write_id).chain(&self.write_ids), value)
     }
 }
 
-/// The register's content after a write that does not know what was there.
+/// Encodes a write without earlier write ids.
 pub(crate) fn encode_first(write_id: WriteId, value: &[u8]) -> Bytes {
     encode(std::iter::once(&write_id), value)
 }
@@ -136,7 +139,7 @@ impl WriteId {
             base => Some(base.parse().ok()?),
         };
         let write_id = Self { base_version: base, nonce: u64::from_str_radix(nonce, 16).ok()? };
-        // Only what ours are written as: `+0:1` would be read too.
+        // Accept only the canonical form; otherwise `+0:1` would parse too.
         (write_id.to_string() == word).then_some(write_id)
     }
 }
@@ -150,25 +153,25 @@ impl fmt::Display for WriteId {
     }
 }
 
-/// There is one way to write a register, and a write on top of what was read is found again.
+/// Checks that the encoding is canonical, and that a following write is found in the header.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_record(bytes: &[u8]) -> bool {
     let read = |value, version| RegisterRecord::decode(Some(&VersionedValue { value, version }));
     let Some(mut record) = read(Bytes::copy_from_slice(bytes), 1) else { return false };
-    let value = record.value.clone().expect("it is there");
+    let value = record.value.clone().expect("the register exists");
     assert!(bytes.ends_with(&value));
     if record.write_ids.len() <= MAX_WRITE_IDS {
-        assert_eq!(encode(record.write_ids.iter(), &value), bytes, "there is one way to write it");
+        assert_eq!(encode(record.write_ids.iter(), &value), bytes, "the encoding is canonical");
     }
-    // A version and a number that no write id in it has, since whoever wrote it may have written anything.
+    // The input is arbitrary, so search for an unused version and nonce.
     let is_new = |new: &u64| {
         record.write_ids.iter().all(|write_id| write_id.nonce != *new && write_id.base_version != Some(*new))
     };
-    let new = (1..u64::MAX).find(is_new).expect("there are fewer marks than numbers");
+    let new = (1..u64::MAX).find(is_new).expect("there are fewer write ids than numbers");
     let write_id = WriteId { base_version: Some(new), nonce: new };
     record.version = new;
     assert_eq!(record.write_status(write_id), WriteStatus::Pending);
-    let next = read(record.encode_next(write_id, b"next"), new + 1).expect("it is ours");
+    let next = read(record.encode_next(write_id, b"next"), new + 1).expect("an encoded record decodes");
     assert_eq!(
         (next.write_status(write_id), next.value),
         (WriteStatus::Applied { version: new + 1 }, Some("next".into()))
@@ -185,11 +188,11 @@ mod tests {
     }
 
     fn stored(content: Bytes, version: u64) -> RegisterRecord {
-        RegisterRecord::decode(Some(&VersionedValue { value: content, version })).expect("of our making")
+        RegisterRecord::decode(Some(&VersionedValue { value: content, version })).expect("a valid record")
     }
 
     fn absent() -> RegisterRecord {
-        RegisterRecord::decode(None).expect("nothing is there")
+        RegisterRecord::decode(None).expect("an absent register decodes")
     }
 
     #[test]
@@ -253,7 +256,7 @@ mod tests {
         }
         record = write(&record, None);
         assert_eq!(record.write_status(mine), WriteStatus::Unknown);
-        // An unconditional write forgets at once, and is itself never known not to be on its way.
+        // An unconditional write discards the history, and is never reported as `NotApplied`.
         let blind = make_write_id(None, 3);
         let record = stored(encode_first(blind, b"x"), 90);
         assert_eq!(record.write_status(make_write_id(80, 4)), WriteStatus::Unknown);
@@ -262,7 +265,7 @@ mod tests {
         assert_eq!(record.write_status(blind), WriteStatus::Applied { version: 90 });
     }
 
-    /// A view that is older than the version that the write was made on tells nothing.
+    /// A record older than the write's base version says nothing about the write.
     #[test]
     fn stale_record_leaves_the_write_pending() {
         let old = stored(absent().encode_next(make_write_id(0, 9), b"a"), 3);

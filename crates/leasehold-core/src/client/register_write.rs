@@ -1,36 +1,37 @@
-//! Writes of registers whose lost replies are made good, and changes that are tried until they win.
+//! Register writes that recover from lost replies, and compare-and-set updates.
 //!
 //! # Implementation
 //!
-//! **One write** ([`Resource::write_record`]) is sent, and decided by the service, if its reply comes. If it does not, it is sent again and the register is
-//! read, and the write ids in it ([`crate::client::register_record`]) decide:
+//! If the reply to a write ([`Resource::write_record`]) is lost, the write ids in the register
+//! reveal the outcome ([`crate::client::register_record`]):
 //!
 //! ```text
-//! sent ── reply ───────────────────────────────────────→ written, refused
-//!   └─ reply lost → sent again, read ── applied, void ──→ written, refused
-//!                       ↑             ├─ open ──┐
-//!                       └─────────────┼─────────┘
-//!                                     └─ unknown, or no time left → Indeterminate
+//! send ── reply ────────────────────────────────────────→ written or refused
+//!   └─ reply lost → resend, read ── Applied, NotApplied → written or refused
+//!                     ↑           ├─ Pending ─┐
+//!                     └───────────┼───────────┘
+//!                                 └─ Unknown or timeout → Indeterminate
 //! ```
 //!
-//! *Sent again* is the same write with the same id on the same base, so that it and the one that is still on its way make each other void. It is done
-//! only where the write has a base: an unconditional write is looked for, but not repeated, since what others have written meanwhile
-//! is not to be overwritten. A refusal of the repetition tells nothing of the first sending; the read that follows on the same session, and
-//! which is as new as the refusal, does. One refusal is final for both: an attempt that has lost its entry never has one again.
-//!
-//! All this is tried for one request time-out from the first lost reply on, then the write is [`ErrorKind::Indeterminate`]. A write on condition
-//! of a hold whose entry is gone cannot be applied any more, and is `Indeterminate` as soon as a read does not find it.
-//!
-//! **A change** ([`Resource::update_within`]) reads, computes, and commits on the version that it read; who loses a race computes again from what the winner
-//! wrote. One that writes nothing ends at the read, which is as new as all that anybody was told before it (contract, `read`). The delay between tries doubles and is jittered, so that many writers get apart. Somebody always wins: a
-//! write is refused only because another one was applied.
-//!
-//! **A write on condition of a hold** is noted there from before it is sent until it is known what came of it
-//! ([`HoldState::begin_write`](crate::engine::held::HoldState::begin_write)): the service compares the entry, which may have more than one holder, one
-//! after the other.
-//!
-//! **At each await.** These run in the caller's future. Dropped, they send nothing more; a write that was sent is decided by the service, and whoever
-//! dropped it does not know how. Nothing else exists at the service.
+//! 1. The resend has the same id and base version, so at most one of the two requests is applied.
+//!    An unconditional write is only looked up, because a resend could overwrite newer data.
+//! 2. A refused resend says nothing about the first request. The following read decides: it uses
+//!    the same session and is as new as the refusal. `NotHeld` counts as final for both requests,
+//!    because an attempt does not regain a lost entry (but see [`RegisterWrite::if_held`]).
+//! 3. Recovery lasts for a request timeout after the first lost reply. Then the result is
+//!    [`ErrorKind::Indeterminate`]. A guarded write cannot be applied once its entry is gone, so it
+//!    is `Indeterminate` as soon as a read does not find it.
+//! 4. An update ([`Resource::update_within`]) reads, computes, and writes if the version is
+//!    unchanged. After a conflict it starts again, with exponential backoff and jitter to spread
+//!    the writers. Some writer always succeeds, because only an applied write causes a conflict.
+//! 5. An update with nothing to write ends after the read, which is never stale (`Session`
+//!    contract, clause 5).
+//! 6. A guarded write is registered with its hold until the outcome is known
+//!    ([`HoldState::begin_write`](crate::engine::held::HoldState::begin_write)). The service checks
+//!    only the entry, which several holders may use in turn.
+//! 7. These operations run in the caller's future. Dropping it starts no further write. A write
+//!    already started may still be applied, and the caller does not learn the outcome. Nothing else
+//!    remains at the service.
 
 use std::time::Duration;
 
@@ -49,45 +50,45 @@ use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::Backoff;
 
-/// What a write is made on.
+/// The register state that a write requires.
 #[derive(Clone, Copy)]
 pub(crate) enum Precondition<'a> {
-    /// Whatever is there.
+    /// Any state.
     Any,
-    /// This version; 0 means nothing.
+    /// This version. 0 means absent.
     Version(u64),
-    /// What was read.
+    /// The version of this record.
     Unchanged(&'a RegisterRecord),
 }
 
-/// What came of a write.
+/// The outcome of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteOutcome {
-    /// It was applied, and made this version.
+    /// The write was applied and created this version.
     Written { version: u64 },
-    /// It was not: the version is another.
+    /// The write was not applied.
     VersionDiffers,
 }
 
-/// What to make of a register that was read.
+/// The action to take after reading a register.
 pub(crate) enum Update<T> {
-    /// It is well as it is.
+    /// Leave the register unchanged.
     Keep(T),
-    /// It shall have this value.
+    /// Write this value.
     Write(Bytes, T),
 }
 
-/// What came of a change.
+/// The outcome of an update.
 pub(crate) enum UpdateOutcome<T> {
-    /// Nothing was to be written.
+    /// No write was needed.
     Kept(T),
-    /// It was written, and has this version.
+    /// The write created this version.
     Written(u64, T),
-    /// Others were faster each time.
+    /// Every try until the timeout lost to a concurrent writer.
     TimedOut,
 }
 
-/// Whether a write that failed like that may have been applied, or may still be.
+/// Returns `true` if the failed write may have been applied, or may still be applied.
 fn is_indeterminate(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Indeterminate | ErrorKind::DriverGone)
 }
@@ -96,13 +97,13 @@ impl Resource {
     /// Reads the register of this name.
     ///
     /// # Errors
-    /// As [`Resource::read_register`], and [`ErrorKind::Corrupt`] if the value is not of our making.
+    /// As [`Resource::read_register`], and [`ErrorKind::Corrupt`] for an invalid format.
     pub(crate) async fn read_record(&self, operation: &'static str) -> Result<RegisterRecord, Error> {
         let register = self.read_register(operation, &self.path(operation)?).await?;
         RegisterRecord::decode(register.as_ref()).ok_or_else(|| self.corrupt_register(operation))
     }
 
-    /// The error for a value that is not of our making.
+    /// Returns the error for a value that this recipe did not write.
     pub(crate) fn corrupt_register(&self, operation: &'static str) -> Error {
         self.error(
             ErrorKind::Corrupt,
@@ -111,11 +112,12 @@ impl Resource {
         )
     }
 
-    /// Writes the register of this name on condition of `precondition`, and of `held` if given, and finds out what came of it.
+    /// Writes the register if `precondition` is met and `held`, if given, is still held. Recovers
+    /// from a lost reply.
     ///
     /// # Errors
-    /// As [`Resource::write_register`]; [`ErrorKind::Lost`] if the hold is over, nothing written; for what `held` must be,
-    /// as [`Resource::held_condition`].
+    /// As [`Resource::write_register`] and [`Resource::held_condition`]. With [`ErrorKind::Lost`],
+    /// the hold has ended and nothing was written.
     pub(crate) async fn write_record(
         &self,
         operation: &'static str,
@@ -136,7 +138,7 @@ impl Resource {
             Precondition::Any | Precondition::Version(_) => encode_first(write_id, value),
         };
         let write = RegisterWrite { value, if_version, if_held };
-        // From here on the service may carry it out at any time, for as long as the entry is there.
+        // From here on, the service may apply the write at any time while the entry exists.
         let pending_write = match held {
             Some(held) => Some(held.state().begin_write().ok_or_else(|| self.lost_error(operation, held))?),
             None => None,
@@ -163,7 +165,7 @@ impl Resource {
             None => Err(self.error(
                 ErrorKind::Lost,
                 operation,
-                "the service reports a condition that was not asked for",
+                "the service reported a lost hold for a write that required none",
             )),
         };
         match self.write_register(operation, register, write.clone()).await {
@@ -181,7 +183,7 @@ impl Resource {
         }
     }
 
-    /// Finds out what became of a write whose reply was lost.
+    /// Determines the outcome of a write after a lost reply.
     async fn resolve_indeterminate(
         &self,
         operation: &'static str,
@@ -194,7 +196,7 @@ impl Resource {
         let deadline = Instant::now().checked_add(self.coordinator().engine().request_timeout);
         let mut backoff = transient_backoff(&self.coordinator().engine().random_source);
         loop {
-            // The service refuses the write from then on, so the next read decides.
+            // Without the entry, the service refuses the write, so the next read is final.
             let entry_is_gone = held.and_then(|held| held.state().end_reason()).is_some_and(|reason| {
                 use LossReason::{EntryRemoved, ForceReleased, SessionEnded};
                 matches!(reason, SessionEnded | EntryRemoved | ForceReleased)
@@ -206,7 +208,7 @@ impl Resource {
             match response {
                 Ok((Some(written @ RegisterWriteOutcome::Written { .. }), _)) => return Ok(written),
                 Ok((refused, value)) => {
-                    // Another one's value says nothing of the writes before it.
+                    // A value in a foreign format says nothing about earlier writes.
                     let status = RegisterRecord::decode(value.as_ref())
                         .map_or(WriteStatus::Unknown, |record| record.write_status(write_id));
                     match (status, refused) {
@@ -235,11 +237,11 @@ impl Resource {
         }
     }
 
-    /// Changes the register of this name to what `compute` makes of it, as often as that takes, until the timeout. `compute` is called
-    /// anew after each lost race.
+    /// Updates the register with the result of `compute`. After each conflict, calls `compute`
+    /// again, until the timeout.
     ///
     /// # Errors
-    /// As [`Resource::write_record`] and [`Resource::read_record`], and those of `compute`.
+    /// As [`Resource::write_record`] and [`Resource::read_record`], and errors from `compute`.
     pub(crate) async fn update_within<T>(
         &self,
         operation: &'static str,
@@ -274,7 +276,7 @@ impl Resource {
         }
     }
 
-    /// The same without a timeout.
+    /// Updates the register without a timeout.
     pub(crate) async fn update<T>(
         &self,
         operation: &'static str,
@@ -283,22 +285,25 @@ impl Resource {
     ) -> Result<T, Error> {
         match self.update_within(operation, AcquireTimeout::Never, held, compute).await? {
             UpdateOutcome::Kept(output) | UpdateOutcome::Written(_, output) => Ok(output),
-            UpdateOutcome::TimedOut => {
-                Err(self.error(ErrorKind::Unavailable, operation, "others were faster each time"))
-            }
+            UpdateOutcome::TimedOut => Err(self.error(
+                ErrorKind::Unavailable,
+                operation,
+                "every try conflicted with a concurrent write",
+            )),
         }
     }
 
-    /// Where the service finds what `held` stands for.
+    /// Returns the `if_held` condition for `held`.
     ///
     /// # Errors
-    /// [`ErrorKind::Unsupported`] if the service has no such writes, [`ErrorKind::InvalidArgument`] if it is held over another
-    /// coordinator, [`ErrorKind::Lost`] if it is known to be over.
+    /// [`ErrorKind::Unsupported`] if the service has no guarded writes,
+    /// [`ErrorKind::InvalidArgument`] if the hold belongs to another coordinator,
+    /// [`ErrorKind::Lost`] if the hold has ended.
     fn held_condition(&self, operation: &'static str, held: &Held) -> Result<(KeyPath, AttemptId), Error> {
         self.check_conditional_writes(operation)?;
         let state = held.state();
         if !state.belongs_to(self.coordinator().engine()) {
-            let detail = format!("{:?} is held over another coordinator", held.name());
+            let detail = format!("{:?} is held through another coordinator", held.name());
             return Err(self.error(ErrorKind::InvalidArgument, operation, &detail));
         }
         if state.end_reason().is_some() {
@@ -309,7 +314,7 @@ impl Resource {
     }
 
     /// # Errors
-    /// [`ErrorKind::Unsupported`] if the service cannot write on condition of a hold.
+    /// [`ErrorKind::Unsupported`] if the service has no guarded writes.
     pub(crate) fn check_conditional_writes(&self, operation: &'static str) -> Result<(), Error> {
         if self.coordinator().capabilities().conditional_writes {
             return Ok(());
@@ -318,21 +323,22 @@ impl Resource {
         Err(self.error(ErrorKind::Unsupported, operation, detail))
     }
 
-    /// The error of a write on condition of something that is held no longer.
+    /// Returns the error for a guarded write after the hold has ended.
     pub(crate) fn lost_error(&self, operation: &'static str, held: &Held) -> Error {
-        // The service may know it first.
+        // The service may know of the loss before the holder does.
         let reason = held.state().end_reason().unwrap_or(LossReason::EntryRemoved);
         self.add_context(Error::lost(operation, reason))
     }
 
-    /// The content of a register that is created with this value, if it is absent.
+    /// Encodes the content for creating an absent register with `value`.
     pub(crate) fn encode_initial(&self, operation: &'static str, value: &[u8]) -> Result<Bytes, Error> {
         Ok(encode_first(WriteId { base_version: Some(0), nonce: self.random_nonce(operation)? }, value))
     }
 
     fn random_nonce(&self, operation: &'static str) -> Result<u64, Error> {
         self.coordinator().engine().random_source.next_u64().map_err(|error| {
-            self.error(ErrorKind::Unavailable, operation, "the system gives no randomness").with_source(error)
+            self.error(ErrorKind::Unavailable, operation, "the operating system has no random numbers")
+                .with_source(error)
         })
     }
 }

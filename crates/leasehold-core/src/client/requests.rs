@@ -1,27 +1,25 @@
-//! Single requests of recipes to the service, beside the entries that acquisitions own.
+//! Requests that recipes send outside of acquisitions.
 //!
 //! # Implementation
 //!
-//! A request is a task on the driver's runtime, where backends expect to be called. It waits for a session that lives, asks, and
-//! where the session is lost or the service not reached asks again, within one timeout.
-//!
-//! - A *read* may be repeated whenever its answer was lost, and ends with its caller: dropping the future aborts the task.
-//! - A *write* is repeated only if it was certainly not applied; one whose answer was lost is
-//!   [`ErrorKind::Indeterminate`]. It goes on when its caller is gone, as far as its timeout goes: whoever drops the future does not know
-//!   whether it was applied. A shutdown waits for it.
-//! - A *wait* lasts until its condition is met, its timeout expires, the caller gives up, or the coordinator drains. While the service is not reached it
-//!   goes on. It reads, and waits for a version other than the one that it read; so no change is missed, and a waking without a change is
-//!   a read more and nothing else. It may create the register that it waits for. That is no write in the sense above: whoever else has
-//!   created it meanwhile, and whether or not a lost reply told so, the next read shows one.
-//!
-//! *A coordinator that drains* goes on to answer reads and writes for as long as it has its session: work under a guard that the shutdown waits for
-//! may have its last word to write. It opens no session for them, and ends the waits.
-//!
-//! *What the timeout bounds.* Nothing is begun after its end. A read under way is dropped then, a write under way is awaited, which the
-//! backend bounds by the request time-out: so a write takes at most two of them.
-//!
-//! *At each await.* The task is dropped only with its runtime, or by a caller who drops a read or a wait: both leave nothing. A write goes with its
-//! runtime only, and what became of it then nobody knows.
+//! 1. Each request runs as a task on the driver, as the backend contract requires. The task waits
+//!    for a live session. It retries within a single timeout if the session is lost or the service
+//!    is unreachable.
+//! 2. A *read* is also retried after a lost reply. Dropping the caller's future aborts the task.
+//! 3. A *write* is retried only if it was certainly not applied. A lost reply gives
+//!    [`ErrorKind::Indeterminate`]. If the caller's future is dropped, the write continues until
+//!    its timeout, with an unknown outcome. A shutdown waits for it.
+//! 4. A *wait* lasts until its condition is met, its timeout expires, the caller drops it, or the
+//!    coordinator drains. It survives outages. It reads and then waits for a different version, so
+//!    no change is missed. A spurious wake-up only costs another read.
+//! 5. A wait may create its register. This needs no recovery from a lost reply: the next read shows
+//!    whether the register exists, and the creator does not matter.
+//! 6. A draining coordinator serves reads and writes while its session lasts, so work under a guard
+//!    can write its final state. It opens no new session.
+//! 7. No request starts after the timeout. A read in flight is then dropped. A write in flight is
+//!    awaited, so a write takes at most two request timeouts.
+//! 8. A dropped read or wait leaves nothing behind. A write task is dropped only with its runtime,
+//!    and its outcome is then unknown.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -45,7 +43,7 @@ use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::sleep_until_deadline;
 
-/// Why a request has no answer.
+/// The reason why a request failed.
 pub(crate) enum RequestError {
     Backend(Arc<BackendError>),
     Closed,
@@ -54,7 +52,7 @@ pub(crate) enum RequestError {
 }
 
 impl RequestError {
-    /// The same of a request that changes nothing: there is nothing to be in doubt of.
+    /// Replaces `Indeterminate` with `TimedOut`, because a read has no uncertain effect.
     pub(crate) fn for_read_only(self) -> Self {
         match self {
             RequestError::Backend(error) if error.kind() == BackendErrorKind::Indeterminate => {
@@ -66,10 +64,11 @@ impl RequestError {
 }
 
 impl Resource {
-    /// Asks the service for something that changes nothing, for at most the request time-out.
+    /// Sends a read-only request, retrying until the request timeout.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if there was no answer in time, [`ErrorKind::Closed`], and what the service refuses with.
+    /// [`ErrorKind::Unavailable`] if no reply arrives in time, [`ErrorKind::Closed`], or the
+    /// service's error.
     pub(crate) async fn read_with_retry<T, F>(
         &self,
         operation: &'static str,
@@ -86,7 +85,7 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
-    /// The value of a register.
+    /// Reads a register.
     ///
     /// # Errors
     /// As [`Resource::read_with_retry`].
@@ -106,8 +105,9 @@ impl Resource {
     /// Writes a register, if the write's conditions are met.
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`], and [`ErrorKind::Indeterminate`] if it was sent and not answered. With all others it was certainly not applied, but for
-    /// [`ErrorKind::DriverGone`], which tells nothing.
+    /// As [`Resource::read_with_retry`], and [`ErrorKind::Indeterminate`] after a lost reply. With
+    /// [`ErrorKind::DriverGone`], the outcome is also unknown. With any other error, the write was
+    /// not applied.
     pub(crate) async fn write_register(
         &self,
         operation: &'static str,
@@ -121,8 +121,8 @@ impl Resource {
         .await
     }
 
-    /// Writes once more what was written before, where that makes no difference, and reads the register on the same session: what is
-    /// read is as new as what the write was answered.
+    /// Resends a write that is safe to repeat, then reads the register on the same session. The
+    /// read is at least as new as the write's reply.
     ///
     /// # Errors
     /// As [`Resource::write_register`].
@@ -143,7 +143,7 @@ impl Resource {
         .await
     }
 
-    /// Makes a request that may change something. It goes on when its caller is gone.
+    /// Sends a request that may change data. The request continues if the caller is dropped.
     async fn write_with_retry<T, F>(
         &self,
         operation: &'static str,
@@ -163,10 +163,10 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
-    /// Waits until the register's value is such that `check` answers something.
+    /// Waits until `check` returns `Some` for the register's value.
     ///
     /// # Errors
-    /// [`ErrorKind::Closed`] when the coordinator shuts down meanwhile, and what the service refuses with for good.
+    /// [`ErrorKind::Closed`] if the coordinator shuts down, or a permanent error of the service.
     pub(crate) async fn wait_for_register<T>(
         &self,
         operation: &'static str,
@@ -178,16 +178,20 @@ impl Resource {
     {
         match self.wait_for_register_within(operation, register, None, AcquireTimeout::Never, check).await? {
             Some(check) => Ok(check),
-            // Only a wait whose timeout expires is over without an answer.
+            // Only a timeout gives `None`.
             None => Err(self.error(ErrorKind::Closed, operation, "the wait was given up")),
         }
     }
 
-    /// The same until the timeout; `None` when it is over and the value was read, but was not such.
-    /// [`AcquireTimeout::Immediate`] looks once. A register that is absent is created first, if `initial_value` says how.
+    /// Waits until `check` returns `Some`. Returns `None` if the register was read, but `check` did
+    /// not accept it before the timeout.
+    ///
+    /// [`AcquireTimeout::Immediate`] checks once. An absent register is first created with
+    /// `initial_value`, if given.
     ///
     /// # Errors
-    /// As [`Resource::wait_for_register`], and [`ErrorKind::Unavailable`] if the value was not read within the timeout.
+    /// As [`Resource::wait_for_register`], and [`ErrorKind::Unavailable`] if no read succeeds
+    /// within the timeout.
     pub(crate) async fn wait_for_register_within<T>(
         &self,
         operation: &'static str,
@@ -223,7 +227,7 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
-    /// Takes steps until one answers something.
+    /// Waits until `condition` is met.
     ///
     /// # Errors
     /// As [`Resource::wait_for_register`].
@@ -238,7 +242,7 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
-    /// The same until a deadline at most; `None` when that passes.
+    /// Waits until `condition` is met. Returns `None` if the deadline passes first.
     ///
     /// # Errors
     /// As [`Resource::wait_for`].
@@ -259,10 +263,11 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
-    /// Carries out what consists of several requests, to its end also when the caller is gone. A shutdown waits for it.
+    /// Runs a sequence of requests to its end, even if the caller is dropped. A shutdown waits for
+    /// the sequence.
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`], and [`ErrorKind::Indeterminate`] if a request that changes something was not answered.
+    /// As [`Resource::read_with_retry`], and [`ErrorKind::Indeterminate`] if a write got no reply.
     pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         operation: &'static str,
@@ -272,10 +277,10 @@ impl Resource {
         self.map_request_error(operation, answer)
     }
 
-    /// Lets time pass, whatever runtime the caller is on.
+    /// Sleeps on the driver, so the caller needs no tokio runtime.
     pub(crate) async fn sleep(&self, time: Duration) {
         let driver = &self.coordinator().engine().driver;
-        // Without its runtime whatever is tried next fails, and says so.
+        // If the driver is gone, the next request reports the error.
         let _ = AbortOnDrop(driver.spawn(async move { sleep(time).await })).await;
     }
 
@@ -287,7 +292,7 @@ impl Resource {
         engine.spawn(task)
     }
 
-    /// `None`: the driver's runtime is gone.
+    /// Converts a task's result. `None` means that the driver's runtime has shut down.
     fn map_request_error<T>(
         &self,
         operation: &'static str,
@@ -311,28 +316,30 @@ impl Resource {
     }
 }
 
-/// One step of a wait: looks, and either answers or waits for a change.
+/// A condition to wait for.
 ///
-/// It may be dropped at each of its awaits and taken again, on another session too, and an error that may pass is followed by
-/// another step. So a step concludes nothing from the one before but what stays true.
+/// `check_or_wait` may be dropped at any await and called again, even on another session. It is
+/// also called again after a transient error. So state kept between calls must stay valid in these
+/// cases.
 #[async_trait]
 pub(crate) trait Condition: Send + 'static {
-    /// What the wait is for.
+    /// The result of the wait.
     type Output: Send + 'static;
 
-    /// `None`: something has changed, or may have.
+    /// Returns `Some` if the condition is met. Otherwise waits for a possible change and returns
+    /// `None`.
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError>;
 }
 
-/// Waits for a value of a register.
+/// A condition on a register's value.
 struct RegisterCondition<E> {
     register: KeyPath,
-    /// What it is created as, if it is absent.
+    /// The value for creating an absent register.
     initial_value: Option<Bytes>,
     check: E,
-    /// Only one look, which answers `None` if it is not enough.
+    /// `true` to check once, without waiting.
     once: bool,
-    /// Whether the value was read at all.
+    /// `true` once a read has succeeded.
     was_read: bool,
 }
 
@@ -361,7 +368,7 @@ where
     }
 }
 
-/// Takes steps until one answers something, or the coordinator drains.
+/// Checks `condition` until it is met or the coordinator drains.
 async fn poll_condition<S: Condition>(engine: &Engine, condition: &mut S) -> Result<S::Output, RequestError> {
     let steps = async {
         let mut backoff = transient_backoff(&engine.random_source);
@@ -396,7 +403,7 @@ fn no_session(error: NoSession) -> RequestError {
     }
 }
 
-/// A session that lives. A coordinator that drains does not get another one.
+/// Waits for a live session. A draining coordinator gets no new session.
 async fn session(engine: &Engine) -> Result<Arc<LiveSession>, RequestError> {
     tokio::select! {
         biased;
@@ -405,7 +412,8 @@ async fn session(engine: &Engine) -> Result<Arc<LiveSession>, RequestError> {
     }
 }
 
-/// One of the requests of [`Resource::run_to_completion`], which may be made again whatever became of it, for at most the request time-out.
+/// Sends an idempotent request, retrying until the request timeout. For use in
+/// [`Resource::run_to_completion`].
 pub(crate) async fn request_idempotent<T, F>(
     engine: &Engine,
     send: impl Fn(Arc<LiveSession>) -> F,
@@ -416,7 +424,7 @@ where
     request(engine, Idempotency::Idempotent, engine.request_timeout, send).await
 }
 
-/// Asks until there is an answer, for at most `timeout`.
+/// Sends a request, retrying until `timeout`.
 async fn request<T, F>(
     engine: &Engine,
     idempotency: Idempotency,
@@ -428,7 +436,7 @@ where
 {
     let deadline = Instant::now().checked_add(timeout);
     let mut backoff = transient_backoff(&engine.random_source);
-    // Why the last try failed, where that says more than that time is up.
+    // The error to report at the timeout.
     let mut last = RequestError::TimedOut;
     loop {
         let live = tokio::select! {
@@ -457,14 +465,15 @@ where
     }
 }
 
-/// What to say if there is no time to make the request again; an error if it must not be made again.
+/// Returns `Err` if the request must not be retried. Otherwise returns the error to report if no
+/// time is left.
 fn check_retryable(
     live: &LiveSession,
     error: BackendError,
     idempotency: Idempotency,
 ) -> Result<RequestError, RequestError> {
     match error.kind() {
-        // Decided before anything was done, and the next session may do it.
+        // The request was not applied, and may succeed on the next session.
         BackendErrorKind::SessionLost => {
             live.mark_ended();
             Ok(RequestError::TimedOut)
@@ -473,17 +482,17 @@ fn check_retryable(
         BackendErrorKind::Indeterminate if idempotency == Idempotency::Idempotent => {
             Ok(RequestError::Backend(Arc::new(error)))
         }
-        // What changes nothing, or as well the next time, was merely not answered.
+        // A lost reply to a read is just a timeout.
         BackendErrorKind::Indeterminate if idempotency == Idempotency::ReadOnly => Ok(RequestError::TimedOut),
         _ => Err(RequestError::Backend(Arc::new(error))),
     }
 }
 
-/// A task that nobody needs when nobody awaits it.
+/// A task handle that aborts the task when dropped.
 pub(crate) struct AbortOnDrop<T>(pub(crate) JoinHandle<T>);
 
 impl<T> Future for AbortOnDrop<T> {
-    /// `None`: the task's runtime is gone.
+    /// `None` if the task's runtime has shut down.
     type Output = Option<T>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {

@@ -1,23 +1,28 @@
 //! The contract between the engine and a coordination service.
 //!
-//! A backend is these three traits and nothing else: [`LockBackend`] opens [`Session`]s, a session opens [`Queue`]s and
-//! reads and writes registers. A backend holds no recipe; a recipe names no backend.
+//! A backend implements three traits. A [`LockBackend`] opens [`Session`]s. A session opens
+//! [`Queue`]s, and reads and writes registers. Backends know no recipes, and recipes know no
+//! specific backend.
 //!
-//! # How the recipes stand on it
+//! # Recipes in terms of the contract
 //!
-//! | recipe | from the contract |
-//! |---|---|
-//! | mutex | [`Mode::Exclusive`]; granted when first; waits for the entry next ahead |
-//! | read/write lock | readers wait for the nearest exclusive entry ahead; downgrade = `update_entry` with another mode |
-//! | semaphore | prefix sum of the weights (`p<count>of<limit>`, so that disagreeing limits show); the first in line watches the queue, the others their neighbour, which publishes its grant in its mode |
-//! | election | the mutex, with values: `update_entry` proclaims, `WatchTarget::Entry` with the version and `entries` observe |
-//! | barrier, latch | a register, compare-and-set and `register_changed` |
-//! | once | the mutex's queue, and a register that is written on condition of the place in it (`if_held`) |
-//! | double barrier | a group and a register; `left` is published before the entry is withdrawn, so that leaving differs from dying |
-//! | group, partitioner | a queue that nobody waits in: `entries`, `WatchTarget::Queue` |
-//! | versioned register, counter | `read`, `write` with `if_version`; with `if_held` on condition of a lock |
-//! | multi-lock | several queues in one order; each member has its own token |
-//! | administration | `queues`, `entries`; breaking a lock = `withdraw` of another's attempt, asking = `update_entry` into its entry |
+//! - **Mutex:** [`Mode::Exclusive`]. The first entry holds. Each waiter watches its predecessor.
+//! - **Read/write lock:** a reader waits for the nearest exclusive entry ahead. A downgrade is an
+//!   `update_entry` with a new mode.
+//! - **Semaphore:** a prefix sum of the permits. The mode `p<count>of<limit>` exposes conflicting
+//!   limits. The first waiter watches the queue. Later waiters watch their predecessor, which
+//!   announces its grant in its mode.
+//! - **Election:** a mutex with values. `update_entry` proclaims. Observers use `entries` and
+//!   `WatchTarget::Entry` with a version.
+//! - **Barrier, latch:** a register, compare-and-set and `register_changed`.
+//! - **Once:** a mutex queue, and a register written with `if_held`.
+//! - **Double barrier:** a group and a register. A party publishes `left` before withdrawing its
+//!   entry, to distinguish leaving from dying.
+//! - **Group, partitioner:** a queue without waiters: `entries` and `WatchTarget::Queue`.
+//! - **Register, counter:** `read`, and `write` with `if_version`. `if_held` also requires a lock.
+//! - **Multi-lock:** several queues, acquired in a fixed order. Each member has its own token.
+//! - **Administration:** `queues` and `entries`. A forced release is a `withdraw` of the holder's
+//!   attempt. A release request is an `update_entry` of the holder's entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,35 +39,40 @@ use crate::contract::server_report::ServerReport;
 use crate::contract::session_deadline::LivenessCell;
 use crate::util::environment::{Clock, RandomSource};
 
-/// A way to a coordination service.
+/// An adapter for a coordination service, which opens [`Session`]s.
 ///
 /// # Contract
 ///
-/// 1. All its methods, and those of its sessions and queues, are called on the runtime of the session's driver; they
-///    may spawn tasks there with `tokio::spawn`. Nothing else of the caller's is assumed.
-/// 2. `open_session` returns within the connect time-out, and leaves nothing behind when it fails or is dropped,
-///    but for what the service removes by itself within a TTL.
-/// 3. Every operation ends within the request time-out as done, as certainly not applied, or as
-///    [`Indeterminate`](crate::BackendErrorKind::Indeterminate). Only `changed`, `predecessor_changed` and `register_changed` wait longer.
-/// 4. Neither `Debug` nor an error shows a secret.
+/// 1. The engine calls all methods of the backend, its sessions and its queues in the context of
+///    the driver: the tokio runtime for the session's background tasks. The methods may use
+///    `tokio::spawn`, and must assume nothing else about the caller.
+/// 2. `open_session` returns within the connect timeout. If it fails or is dropped, it leaves only
+///    state that the service removes within a TTL.
+/// 3. Every operation ends within the request timeout. The result is done, certainly not applied,
+///    or [`Indeterminate`](crate::BackendErrorKind::Indeterminate). Only `changed`,
+///    `predecessor_changed` and `register_changed` wait longer.
+/// 4. `Debug` output and errors never contain a secret.
 #[async_trait]
 pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
-    /// What the service is called in errors: `memory`, `etcd`, `zookeeper`, …
+    /// Returns the backend's name for errors, such as `memory`, `etcd` or `zookeeper`.
     fn name(&self) -> &'static str;
 
-    /// Where the service is, for errors and status, without secrets.
+    /// Returns the service's address without secrets, for errors and status.
     fn endpoint(&self) -> String;
 
-    /// What it promises.
+    /// Returns the backend's guarantees and limits.
     fn capabilities(&self) -> Capabilities;
 
-    /// The clock of the deadlines; tests of a backend may count on another one.
+    /// Returns the clock for local deadlines. Tests may use a different clock.
     fn clock(&self) -> Clock {
         Clock::system()
     }
 
-    /// Asks the servers what they are, within `limit`, for people who look for what is wrong: see [`Coordinator::server_reports`](crate::Coordinator::server_reports).
-    /// A server that does not answer is reported with a finding. A backend that cannot ask answers nothing.
+    /// Queries the servers for diagnostic reports within `limit`. See
+    /// [`Coordinator::server_reports`](crate::Coordinator::server_reports).
+    ///
+    /// An unresponsive server gets a report with a finding. A backend without diagnostics returns
+    /// an empty list.
     ///
     /// # Errors
     /// As [`LockBackend::open_session`].
@@ -73,14 +83,15 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
         Ok(Vec::new())
     }
 
-    /// Opens a session, over a connection that is known to work.
+    /// Opens a session over a verified connection.
     ///
     /// # Errors
-    /// `Unavailable` (nobody answers), `Untrusted`, `Unauthenticated`, `PermissionDenied`, `InvalidConfig`, `Unsupported` (a version that is too
-    /// old). A session that ended before it was open may be `SessionLost`, which is taken for `Unavailable`.
+    /// `Unavailable` (no server replies), `Untrusted`, `Unauthenticated`, `PermissionDenied`,
+    /// `InvalidConfig`, or `Unsupported` (the server is too old). A session that ends while opening
+    /// may be reported as `SessionLost`, which the engine treats as `Unavailable`.
     ///
     /// # Cancel safety
-    /// What is left behind, the service removes by itself within a TTL (clause 2).
+    /// The service removes any remaining state within a TTL (clause 2).
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError>;
 }
 
@@ -98,66 +109,77 @@ pub fn random_id() -> Result<String, BackendError> {
     Ok(format!("{high:016x}{low:016x}"))
 }
 
-/// What a session is opened with.
+/// The options for opening a session.
 #[derive(Debug, Clone)]
 pub struct SessionOptions {
-    /// Where everything of the session goes. No key outside it is ever written, but for entries at a path in another client's
+    /// The prefix of all keys that the session writes, except for entries in another client's
     /// [layout](crate::ForeignQueueLayout).
     pub namespace: Namespace,
-    /// The TTL to ask for. What was granted is [`Session::ttl`].
+    /// The requested TTL. [`Session::ttl`] returns the granted TTL.
     pub ttl: Duration,
-    /// How long opening may take.
+    /// The timeout for opening the session.
     pub connect_timeout: Duration,
-    /// How long one request may take.
+    /// The timeout for each request.
     pub request_timeout: Duration,
-    /// The clock of the deadlines.
+    /// The clock for local deadlines.
     pub clock: Clock,
 }
 
-/// The unit of liveness at the service: an etcd lease, a ZooKeeper session.
+/// A lease at the service that expires unless renewed, such as an etcd lease or a ZooKeeper
+/// session.
+///
+/// A session gives access to [`Queue`]s and to *registers*, which are versioned values.
 ///
 /// # Contract
 ///
-/// 1. Every entry is tied to its session: when the session ends, the service removes the entry.
-/// 2. The session renews itself until it is closed or dropped, and reports to its [`LivenessCell`]: each acknowledged
-///    renewal with the time *before it was sent*, trouble as suspect at once, the service's word that it is over as
-///    [`SessionEnded`](crate::LossReason::SessionEnded).
-/// 3. One session uses one connection (and one watch stream where there are such) for any number of queues and waiters.
-/// 4. When `close` returns, everything of the session is gone from the service, or the service was not
-///    reached and removes it within the TTL. A session that is dropped stops renewing; it may end at once.
-/// 5. A register's version is 0 while it is absent and never returns to an earlier value while it exists. What a `read` shows is at least
-///    as new as all that any session was told before it was asked.
-/// 6. `write` decides its conditions and writes in one transaction of the service. A write whose reply was lost is
-///    `Indeterminate` and is never repeated by the backend.
+/// 1. Every entry belongs to a session. When the session ends, the service removes the entry.
+/// 2. The session renews itself until it is closed or dropped, and updates its [`LivenessCell`]:
+///    - It records each acknowledged renewal with the time *before the request was sent*.
+///    - It marks the cell as suspect as soon as a problem occurs.
+///    - It records [`SessionEnded`](crate::LossReason::SessionEnded) when the service reports the
+///      end of the session.
+/// 3. A session uses a single connection (and a single watch stream, if the service has them) for
+///    any number of queues and waiters.
+/// 4. When `close` returns, the service has removed the session and its entries. If the service was
+///    unreachable, it removes them within the TTL. A dropped session stops renewing and may end
+///    immediately.
+/// 5. An absent register has version 0. While a register exists, its version never returns to an
+///    earlier value. A `read` is at least as new as everything that any session observed before the
+///    call.
+/// 6. `write` checks its conditions and writes in a single transaction of the service. If the reply
+///    is lost, the backend returns `Indeterminate` and never repeats the write.
 ///
 /// # Errors
-/// Where nothing else is said, an operation ends with one of the *general* kinds: `Unavailable`, `Indeterminate`, `SessionLost`, `Untrusted`,
-/// `Unauthenticated`, `PermissionDenied`, `InvalidConfig`, `Corrupt`, `Unsupported`, and one that writes with `TooLarge` too. Of what changes
-/// nothing, `Indeterminate` says that it was not answered.
+/// Unless stated otherwise, operations fail with the *general* kinds: `Unavailable`,
+/// `Indeterminate`, `SessionLost`, `Untrusted`, `Unauthenticated`, `PermissionDenied`,
+/// `InvalidConfig`, `Corrupt`, `Unsupported` and, for writes, `TooLarge`. For a read-only
+/// operation, `Indeterminate` only means that no reply arrived.
 ///
 /// # Cancel safety
-/// Dropping a read or a wait changes nothing. A `write` that is dropped may have been sent, and be applied; a `close` that is dropped leaves the
-/// session to end within its TTL.
+/// Dropping a read or a wait has no effect. A dropped `write` may still be applied. After a dropped
+/// `close`, the session expires within its TTL.
 #[async_trait]
 pub trait Session: Send + Sync + 'static {
-    /// What the service calls the session, for people and administrators' tools.
+    /// Returns the service's id for the session, for people and administration tools.
     fn id(&self) -> String;
 
-    /// The granted TTL.
+    /// Returns the granted TTL.
     fn ttl(&self) -> Duration;
 
-    /// Whether the session lives.
+    /// Returns the session's liveness cell.
     fn liveness(&self) -> &Arc<LivenessCell>;
 
-    /// The handle of a queue. It costs no request; handles of one path share what they learn of the queue, also for some
-    /// seconds after the last one is dropped.
+    /// Returns a handle to a queue without sending a request. Handles for the same path share their
+    /// cached state, which is kept for some seconds after the last handle is dropped.
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue>;
 
-    /// The paths of one kind in the session's namespace whose queues have contenders, in the order of their text.
+    /// Lists the non-empty queues of a kind in the session's namespace, sorted by path.
     async fn queues(&self, kind: Kind) -> Result<Vec<KeyPath>, BackendError>;
 
-    /// The value of a register, at least as new as all that any session was told before, of registers and of queues. Recipes decide by it
-    /// that there is nothing to write.
+    /// Reads a register.
+    ///
+    /// The result is at least as new as every register or queue state that any session observed
+    /// earlier. Recipes rely on this when they decide to skip a write.
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
 
     /// Writes a register, if the conditions are met.
@@ -167,10 +189,12 @@ pub trait Session: Send + Sync + 'static {
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError>;
 
-    /// Resolves once the register's version differs from `seen` (0 = absent). It survives disconnections.
+    /// Waits until the register's version differs from `seen` (0 means absent). The wait survives
+    /// disconnections.
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError>;
 
-    /// Ends the session. If the service is not reached, this gives up after the request time-out, and may be called again.
+    /// Ends the session. If the service is unreachable, gives up after the request timeout and may
+    /// be called again.
     async fn close(&self);
 }
 
@@ -188,82 +212,105 @@ pub struct VersionedValue {
 pub struct RegisterWrite {
     /// The new value.
     pub value: Bytes,
-    /// Only if the version is this one; 0 means "only if it is absent".
+    /// Write only if the register has this version. 0 means absent.
     pub if_version: Option<u64>,
-    /// Only if this attempt still has its entry in this queue. An entry is known by its attempt: one that an administrator removed, and that an enqueue
-    /// which went unanswered brought back afterwards, satisfies it until its owner has noticed that and removed it.
+    /// Write only if this attempt still has an entry in this queue.
+    ///
+    /// Only the attempt id is compared. If an administrator removes the entry and a delayed enqueue
+    /// recreates it, the condition is true again until the owner notices and withdraws the entry.
     pub if_held: Option<(KeyPath, AttemptId)>,
 }
 
-/// What came of a conditional write.
+/// The outcome of a conditional write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegisterWriteOutcome {
-    /// It was written and has this version now.
+    /// The value was written.
     Written {
         /// The new version.
         version: u64,
     },
-    /// Nothing was written: the version is another.
+    /// Nothing was written, because the version differs.
     VersionDiffers,
-    /// Nothing was written: the attempt has no entry any more.
+    /// Nothing was written, because the attempt has no entry.
     NotHeld,
 }
 
-/// The ordered contenders for one name, as one session sees them.
+/// A session's handle to the ordered contenders for a name.
+///
+/// Each acquisition attempt has a unique [`AttemptId`] and adds an *entry* to the queue. The
+/// backend stores and watches the entries. The engine decides from their order and [`Mode`]s which
+/// entries hold the lock.
 ///
 /// # Contract
 ///
-/// 1. `enqueue` creates the entry at the queue's end, tied to the session, atomically and in one round trip
-///    where the service can. It is idempotent by attempt id: repeated, it answers the same place. `order` is greater than 0 and grows with
-///    every entry of the queue, whatever happened to earlier ones, also those of the same attempt.
-/// 2. `enqueue` with `only_if_free` answers [`EnqueueOutcome::Busy`] and leaves nothing unless the mode
-///    [is admitted](Contenders::admits) behind everybody who is there. Where the service can decide it in a transaction, a busy queue is not written to.
-///    To a mode of permits that answer comes with the contenders that were met: they show whether all agree on the limit.
-/// 3. `contenders` shows a state at least as new as every `enqueue`, `withdraw` and `update_entry` of this session that has
-///    returned and every `changed` that has resolved. It costs no request where a [replica](crate::replica) of the queue is kept.
-/// 4. `changed` never misses a change (it registers, then checks), may resolve early, survives disconnections,
-///    compaction and one-shot watches, and fails only when waiting on is in vain. A change wakes only those who are
-///    interested in it, and costs the service O(1) events a process. `predecessor` and `predecessor_changed` promise the same of what they show.
-/// 5. `withdraw` removes exactly that attempt's entry, of whatever session. Withdrawn is final: with
-///    [`EnqueueStatus::Unknown`], no enqueue of the attempt that is still on its way can create the entry afterwards.
-/// 6. `update_entry` changes mode or value in place: neither the position nor the token's order changes. The version of an entry is
-///    its order when it is created, and grows with every change. Into another session's entry the value is published, with the mode that it
-///    has; a service may refuse to change the mode too (`Unsupported`).
-/// 7. Foreign data beside the entries (keys or nodes that are not of our form) is ignored. At a path in another client's
-///    [layout](crate::ForeignQueueLayout) it is not: whatever that client counts as a contender is one, with an attempt that
-///    [stands for it](AttemptId::for_foreign_entry) and the mode that it has by that client's rules, and what the client would not take for
-///    sound is refused. An entry's value there is that of [`NewEntry`] and nothing else.
-/// 8. Dropping the future of an operation never leaves more behind than an ambiguous request.
+/// 1. `enqueue` appends an entry that belongs to the session: atomically and in a single round
+///    trip, if the service allows. It is idempotent: repeating an attempt id returns the same
+///    place. The entry's `order` is greater than 0 and greater than the order of every earlier
+///    entry of the queue. This includes removed entries, even of the same attempt.
+/// 2. With `only_if_free`, `enqueue` returns [`EnqueueOutcome::Busy`] and leaves no entry, unless
+///    the existing contenders [admit](Contenders::admits) the mode. If the service can check this
+///    in a transaction, nothing is written to a busy queue. For a permits mode, `Busy` includes the
+///    contenders, so the engine can detect conflicting limits.
+/// 3. `contenders` shows a state at least as new as every completed `enqueue`, `withdraw`,
+///    `update_entry` and `changed` of this session. It sends no request if the backend keeps a
+///    [replica](crate::replica) of the queue.
+/// 4. `changed` never misses a change: it registers first and then checks. It may return early. It
+///    survives disconnections, compaction and one-shot watches, and fails only if further waiting
+///    cannot succeed. A change wakes only the waiters that watch it, and costs the service O(1)
+///    events per process. `predecessor` and `predecessor_changed` give the same guarantees for the
+///    entries they show.
+/// 5. `withdraw` removes exactly the given attempt's entry, even from another session. A withdrawal
+///    is final: with [`EnqueueStatus::Unknown`], the backend also prevents an enqueue still in
+///    flight from creating the entry later.
+/// 6. `update_entry` changes the mode or value in place. Position and order stay the same. An
+///    entry's version starts at its order and increases with every change. Any session can update
+///    an entry's value while keeping the mode. A backend may refuse to change the mode of another
+///    session's entry (`Unsupported`).
+/// 7. Keys or nodes that are not in leasehold's format are ignored. The exception is a path in
+///    another client's [layout](crate::ForeignQueueLayout):
+///    - Everything the client counts as a contender is a contender. It gets a [derived attempt
+///      id](AttemptId::for_foreign_entry) and the mode given by the client's rules.
+///    - Data the client would consider invalid is refused.
+///    - An entry stores exactly the value from [`NewEntry`].
+/// 8. Dropping an operation's future leaves at most a request with an unknown outcome.
 ///
 /// # Errors
-/// Where nothing else is said, the general kinds of [`Session`].
+/// The general kinds listed for [`Session`], unless stated otherwise.
 ///
 /// # Cancel safety
-/// As clause 8 says; dropping a look or a wait changes nothing.
+/// See clause 8. Dropping a read or a wait has no effect.
 #[async_trait]
 pub trait Queue: Send + Sync + 'static {
     /// Creates the entry of an attempt.
     ///
     /// # Errors
-    /// `Withdrawn` if the attempt was withdrawn, `SessionLost` if the session has ended, and the general ones.
+    /// `Withdrawn` if the attempt was withdrawn, `SessionLost` if the session has ended, and the
+    /// general kinds.
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError>;
 
-    /// Shows the contenders to `visit`, exactly once if it answers `Ok`.
+    /// Passes the contenders to `visit`. On `Ok`, `visit` was called exactly once.
     async fn contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError>;
 
-    /// Resolves once what the caller is interested in is no longer as it saw it.
+    /// Waits until the queue or entry differs from the state in `target`.
     async fn changed(&self, target: WatchTarget) -> Result<(), BackendError>;
 
-    /// As [`Queue::contenders`], for whoever minds of all that are ahead only the one next ahead: every entry that was made through
-    /// this handle is shown, first if nobody is ahead of it, else right behind somebody who is or was ahead of it; of the others some may be missing, and some
-    /// be shown that are gone. A service that tells each session only what concerns its own entries has less to say by it than by a copy of the
-    /// whole queue in each.
+    /// Works like [`Queue::contenders`], but may show only part of the queue. For callers that need
+    /// only their predecessor.
+    ///
+    /// Every entry created through this handle is shown. Such an entry comes first if no entry is
+    /// ahead of it. Otherwise it directly follows an entry that is or was ahead. The remaining
+    /// entries may be missing, or may be shown after their removal.
+    ///
+    /// This lets a service notify each session only about its own entries, which is cheaper than a
+    /// full replica per session.
     async fn predecessor(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         self.contenders(visit).await
     }
 
-    /// As [`Queue::changed`], for an entry that [`Queue::predecessor`] shows. Of one that is not this session's it tells only that it is worth
-    /// looking again: at the latest when nobody is ahead any more.
+    /// Works like [`Queue::changed`], for an entry shown by [`Queue::predecessor`].
+    ///
+    /// For another session's entry, returning only means that the caller should read again. This
+    /// happens at the latest when no entry is ahead any more.
     async fn predecessor_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         self.changed(target).await
     }
@@ -275,84 +322,87 @@ pub trait Queue: Send + Sync + 'static {
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError>;
 
-    /// Changes an entry that exists.
+    /// Changes an existing entry.
     ///
     /// # Errors
-    /// `NoEntry` if it does not exist, and the general ones.
+    /// `NoEntry` if the entry does not exist, and the general kinds.
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError>;
 
-    /// One entry with its value, at least as new as everything that this session was told of it; `None` if there is none.
+    /// Reads an entry with its value, or returns `None` if there is no entry. The result is at
+    /// least as new as everything this session has observed about the entry.
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError>;
 
-    /// The entries with their values, in order. For people and for recipes with values: it may cost a request an entry.
+    /// Reads all entries with their values, in order. May cost a request per entry, so it is meant
+    /// for inspection and for recipes with values.
     async fn entries(&self) -> Result<Vec<Entry>, BackendError>;
 }
 
-/// Looks at the contenders; called under a lock of the backend, so it neither waits nor computes at length.
+/// A callback that reads the contenders. It runs under a backend lock, so it must return quickly.
 pub type VisitContenders<'a> = &'a mut (dyn FnMut(&Contenders) + Send);
 
 /// An entry to create.
 #[derive(Debug, Clone)]
 pub struct NewEntry {
-    /// Whose entry.
+    /// The attempt that owns the entry.
     pub attempt: AttemptId,
-    /// What it asks for.
+    /// The requested access.
     pub mode: Mode,
-    /// A small value that others can read: who holds it, what a candidate proclaims.
+    /// A small value visible to all clients, such as holder information or a proclamation.
     pub value: Bytes,
-    /// Only if it would be granted at once.
+    /// `true` to enqueue only if the entry would be granted immediately.
     pub only_if_free: bool,
 }
 
-/// What came of an enqueue.
+/// The outcome of an enqueue.
 #[derive(Debug)]
 pub enum EnqueueOutcome {
     /// The entry exists.
     Placed {
         /// The order of the entry, for its fencing token.
         order: u64,
-        /// The contenders as of the enqueue or later, where they came with the answer.
+        /// The contenders at or after the enqueue, if the reply included them.
         contenders: Option<Contenders>,
     },
-    /// Somebody is there, nothing was left.
+    /// The queue was not free, and no entry was left in it.
     Busy {
-        /// The contenders that were met, where they came with the answer; it does for permits.
+        /// The existing contenders, if the reply included them. Always present for permits.
         contenders: Option<Contenders>,
     },
 }
 
-/// What a waiter wants to hear of.
+/// The object to watch, with the state the caller last saw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WatchTarget {
-    /// That the entry is gone, or has another mode than this, or (where a version is given) another version.
+    /// An entry. The watch fires when the entry is removed, or its mode or given version differs.
     Entry {
-        /// Whose entry.
+        /// The attempt that owns the entry.
         attempt: AttemptId,
-        /// The mode that was seen.
+        /// The last seen mode.
         mode: Mode,
-        /// The version of the value that was seen, where the value matters.
+        /// The last seen version, or `None` to ignore changes of the value.
         version: Option<u64>,
     },
-    /// That membership or modes of the queue differ from the state with this [`Contenders::revision`].
+    /// The queue. The watch fires when entries or modes differ from the state at this
+    /// [`Contenders::revision`].
     Queue {
-        /// The revision that was seen.
+        /// The last seen revision.
         revision: u64,
     },
 }
 
-/// Whether anything of an attempt may still be on its way to the service.
+/// The state of an attempt's enqueue requests, for [`Queue::withdraw`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EnqueueStatus {
-    /// Every enqueue of the attempt was answered.
+    /// Every enqueue of the attempt got a reply.
     Confirmed,
-    /// An enqueue of the attempt went unanswered and may be applied later.
+    /// An enqueue of the attempt got no reply and may be applied later.
     Unknown,
 }
 
-/// What a withdrawal found.
+/// The outcome of a withdrawal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WithdrawOutcome {
-    /// The entry was there and is gone.
+    /// The entry existed and was removed.
     Removed,
     /// There was no entry.
     NotFound,
@@ -361,40 +411,40 @@ pub enum WithdrawOutcome {
 /// A change of an entry.
 #[derive(Debug, Clone)]
 pub struct UpdateEntry {
-    /// Whose entry.
+    /// The attempt that owns the entry.
     pub attempt: AttemptId,
-    /// The mode it shall have.
+    /// The new mode.
     pub mode: Mode,
-    /// The value it shall have.
+    /// The new value.
     pub value: Bytes,
-    /// Only if its version is this one.
+    /// Update only if the entry has this version.
     pub if_version: Option<u64>,
 }
 
-/// What came of a change of an entry.
+/// The outcome of an entry update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateEntryOutcome {
-    /// It was changed and has this version now.
+    /// The entry was changed.
     Done {
         /// The new version.
         version: u64,
     },
-    /// Nothing was changed: the version is another.
+    /// Nothing was changed, because the version differs.
     VersionDiffers,
 }
 
-/// One entry with its value.
+/// An entry with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Whose entry.
+    /// The attempt that owns the entry.
     pub attempt: AttemptId,
-    /// Its order, as in its fencing token.
+    /// The entry's order, as used in its fencing token.
     pub order: u64,
-    /// What it asks for.
+    /// The requested access.
     pub mode: Mode,
-    /// Its value.
+    /// The stored value.
     pub value: Bytes,
-    /// The version of mode and value: its order as long as nothing has changed it, and it grows with every change.
+    /// The version of mode and value. Starts at `order` and increases with every change.
     pub version: u64,
 }
 
@@ -425,33 +475,39 @@ impl<B: LockBackend + ?Sized> LockBackend for Arc<B> {
     }
 }
 
-/// What a backend promises. Differences between services are declared here and never hidden.
+/// The guarantees and limits of a backend. Differences between services are declared here, never
+/// hidden.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
-    /// Fencing tokens keep rising across restarts and failovers of the service.
+    /// `true` if fencing tokens keep increasing across restarts and failovers of the service.
     pub durable_tokens: bool,
-    /// The service cannot give a lock away before the holder's local deadline has passed, short of the known
-    /// server bugs that the backend's documentation lists.
+    /// `true` if the service cannot reassign a lock before the holder's local deadline, except for
+    /// the server bugs listed in the backend's documentation.
     pub safe_deadline: bool,
-    /// Contenders are granted in the order in which the service received them.
+    /// `true` if contenders are granted in the order in which the service received them.
     pub fifo: bool,
-    /// A register can be written on condition that an attempt still holds, decided by the service.
+    /// `true` if the service can write a register only while an attempt still holds its lock.
     pub conditional_writes: bool,
-    /// A request goes out on the thread that makes it, without a task of the client's in between. Then an acquisition is carried out by
-    /// the future that waits for it. Else the library's own thread does it, from which no request has far to go.
+    /// `true` if the calling thread sends requests itself, without a client task in between.
+    ///
+    /// If so, an acquisition starts inside the caller's future. Otherwise it runs on the driver,
+    /// next to the client task, which saves thread switches.
     pub direct_requests: bool,
-    /// The smallest TTL that the service grants; zero where it is not known beforehand.
+    /// The smallest TTL that the service grants, or zero if unknown in advance.
     pub min_ttl: Duration,
     /// The largest value of an entry or a register, in bytes.
     pub max_value_bytes: usize,
-    /// What can be shared with other programs' clients, in their layouts: see [`Coordinator::at`](crate::Coordinator::at).
+    /// The supported layouts of third-party clients. See
+    /// [`Coordinator::at`](crate::Coordinator::at).
     pub client_layouts: &'static [(ClientLayout, Kind)],
 }
 
 impl Capabilities {
-    /// The strongest: everything is promised, but for the layouts of other clients. A backend takes away what it cannot promise, and
-    /// [`direct_requests`](Self::direct_requests) if its client sends requests by a task.
+    /// Returns capabilities with all guarantees and no client layouts.
+    ///
+    /// A backend clears the guarantees it cannot give. It also clears
+    /// [`direct_requests`](Self::direct_requests) if its client sends requests through a task.
     pub const fn full(min_ttl: Duration, max_value_bytes: usize) -> Self {
         Self {
             durable_tokens: true,
@@ -465,7 +521,7 @@ impl Capabilities {
         }
     }
 
-    /// Whether this recipe can be shared with that client.
+    /// Returns `true` if the backend supports `recipe` in `layout`.
     pub fn supports_layout(&self, layout: ClientLayout, recipe: Recipe) -> bool {
         self.client_layouts.contains(&(layout, recipe.kind()))
     }

@@ -1,51 +1,53 @@
-//! What a backend's operation can fail with.
+//! The errors of backend operations.
 
 use std::error::Error as StdError;
 use std::fmt;
 
-/// How an operation of a backend failed, and so what the engine may do next.
+/// The category of a [`BackendError`], which determines how the engine continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BackendErrorKind {
-    /// The service was not reached, or refused before doing anything: certainly not applied, worth another try.
+    /// The service was unreachable or rejected the request early. The request was certainly not
+    /// applied and can be retried.
     Unavailable,
-    /// The request may have been applied, or may still be applied later: its reply was lost.
+    /// The reply was lost. The request may have been applied, or may still be applied later.
     Indeterminate,
-    /// The session is over.
+    /// The session has ended.
     SessionLost,
-    /// The attempt was withdrawn before; its enqueue has not been and will not be applied.
+    /// The attempt was already withdrawn. This enqueue was not applied and never will be.
     Withdrawn,
-    /// The attempt has no entry (any more).
+    /// The attempt has no entry.
     NoEntry,
-    /// The server could not prove to be the one that was meant: by its certificate.
+    /// The server's certificate was rejected.
     Untrusted,
-    /// The service does not accept who we are.
+    /// The service does not accept the credentials.
     Unauthenticated,
-    /// The service does not allow it to us.
+    /// The service denies this user the operation.
     PermissionDenied,
-    /// A value is larger than the service takes, the service is full, or the session has as many entries as it can have.
+    /// A value exceeds the service's size limit, the service is full, or the session has reached
+    /// its maximum number of entries.
     TooLarge,
-    /// The configuration cannot work: no such host name syntax, a TTL that the service refuses.
+    /// The configuration is invalid, such as a malformed host name or a TTL the service rejects.
     InvalidConfig,
-    /// The service answered something that breaks its protocol, or holds data that is not of our making.
+    /// The service violated its protocol, or stores data that leasehold did not write.
     Corrupt,
-    /// The service cannot do this; see the backend's capabilities.
+    /// The service does not support the operation. See the backend's capabilities.
     Unsupported,
 }
 
-/// What a request does at the service, and so what a lost reply means.
+/// The effect of a request, which determines how to handle a lost reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Idempotency {
-    /// It changes nothing.
+    /// The request changes nothing.
     ReadOnly,
-    /// It changes something, and its caller repeats it until there is an answer.
+    /// The request changes data. The caller repeats it until a reply arrives.
     Idempotent,
-    /// It changes something, and is not repeated unless it certainly was not applied.
+    /// The request changes data. It is repeated only if it was certainly not applied.
     AtMostOnce,
 }
 
 impl Idempotency {
-    /// Returns the kind of error of a request without an answer.
+    /// Returns the error kind for a request without a reply.
     pub fn no_response_kind(self) -> BackendErrorKind {
         match self {
             Idempotency::ReadOnly => BackendErrorKind::Unavailable,
@@ -56,7 +58,7 @@ impl Idempotency {
 
 /// The failure of a backend's operation.
 ///
-/// Every client error is mapped explicitly; what cannot be told apart from "applied" is
+/// A backend maps every client error explicitly. If the request may have been applied, the kind is
 /// [`BackendErrorKind::Indeterminate`], never [`BackendErrorKind::Unavailable`].
 pub struct BackendError {
     kind: BackendErrorKind,
@@ -65,33 +67,33 @@ pub struct BackendError {
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
 
-/// What systems and client crates say of a service that is not reached, and what helps.
+/// Fragments of connection errors from operating systems and client crates, with their remedies.
 const CONNECT_REMEDIES: [(&str, &str); 7] = [
-    ("failed to lookup address", "see how the host is spelt, and whether the DNS knows it"),
+    ("failed to lookup address", "check the spelling of the host name and its DNS record"),
     ("tls handshake eof", NO_TLS_REMEDY),
     ("ended before it was secured", NO_TLS_REMEDY),
     ("does not speak TLS", NO_TLS_REMEDY),
-    // What answers does not speak HTTP/2.
+    // The peer does not speak HTTP/2.
     ("frame with invalid size", WRONG_PROTOCOL_REMEDY),
     ("broken pipe", WRONG_PROTOCOL_REMEDY),
     ("Connection reset by peer", WRONG_PROTOCOL_REMEDY),
 ];
-const NO_TLS_REMEDY: &str = "see whether this port uses TLS, and whether the server takes more connections; without TLS the scheme of the URL has no s at its end";
+const NO_TLS_REMEDY: &str = "check whether this port uses TLS, and whether the server accepts more connections; without TLS, omit the final s of the URL's scheme";
 const WRONG_PROTOCOL_REMEDY: &str =
-    "see which program answers at this port; with TLS the scheme of the URL has an s at its end";
+    "check which program answers at this port; for TLS, append an s to the URL's scheme";
 
 impl BackendError {
-    /// An error that says what was tried and what went wrong. Secrets never belong into `message`.
+    /// Creates an error. `message` names the operation and the failure, and must contain no secret.
     pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), remedy: None, source: None }
     }
 
-    /// The error of an operation on a session that has ended.
+    /// Creates the error for an operation on an ended session.
     pub fn session_ended(operation: &str) -> Self {
         Self::new(BackendErrorKind::SessionLost, format!("{operation}: the session has ended"))
     }
 
-    /// Refuses a value that has more than `max_bytes` bytes.
+    /// Checks that `value` has at most `max_bytes` bytes.
     ///
     /// # Errors
     /// [`TooLarge`](BackendErrorKind::TooLarge).
@@ -99,18 +101,21 @@ impl BackendError {
         if value.len() <= max_bytes {
             return Ok(());
         }
-        let message = format!("{operation}: a value of {} bytes; the service takes {max_bytes}", value.len());
+        let message = format!(
+            "{operation}: a value of {} bytes exceeds the service's limit of {max_bytes}",
+            value.len()
+        );
         Err(Self::new(BackendErrorKind::TooLarge, message))
     }
 
-    /// The same with the client's error behind it.
+    /// Sets the underlying client error.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         self.source = Some(source.into());
         self
     }
 
-    /// Adds what helps, if the error is of this kind. It stands behind the message.
+    /// Sets the advice shown after the message, if the error has the given kind.
     #[must_use]
     pub fn with_remedy(mut self, kind: BackendErrorKind, remedy: &str) -> Self {
         if self.kind == kind && !remedy.is_empty() {
@@ -119,7 +124,7 @@ impl BackendError {
         self
     }
 
-    /// Adds what helps against a service that is not reached, by the words of systems and client crates, if nothing is known that helps.
+    /// Adds advice for a known connection error, unless the error already has advice.
     #[must_use]
     pub(crate) fn with_connect_remedy(mut self) -> Self {
         let known = CONNECT_REMEDIES.iter().find(|(words, _)| self.message.contains(words));
@@ -127,28 +132,28 @@ impl BackendError {
         self
     }
 
-    /// Returns what went wrong, without what helps.
+    /// Returns the message without the advice.
     pub fn message(&self) -> &str {
         &self.message
     }
 
-    /// The same kind and message, for another one who waits for the same. The client's error stays with the first.
+    /// Returns a copy without the source, to report the same failure to several waiters.
     #[must_use]
     pub fn duplicate(&self) -> Self {
         Self { remedy: self.remedy.clone(), ..Self::new(self.kind, self.message.clone()) }
     }
 
-    /// Returns what helps, where the backend knows it.
+    /// Returns the backend's advice, if any.
     pub fn remedy(&self) -> Option<&str> {
         self.remedy.as_deref()
     }
 
-    /// How it failed.
+    /// Returns the kind of the error.
     pub fn kind(&self) -> BackendErrorKind {
         self.kind
     }
 
-    /// Whether the same request may succeed later on the same session.
+    /// Returns `true` if the same request may succeed later on the same session.
     pub fn is_transient(&self) -> bool {
         matches!(self.kind, BackendErrorKind::Unavailable | BackendErrorKind::Indeterminate)
     }

@@ -1,14 +1,14 @@
-//! The layouts of other programs' clients.
+//! The lock layouts of third-party clients.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::contract::key_path::Kind;
 
-/// Another client's way to lay out a lock in a service.
+/// The format in which a third-party client stores its locks.
 ///
-/// The libraries of this list know nothing of ours. A lock that is shared with one of them lies at the path that the other program uses,
-/// in the form that it expects: see [`Coordinator::at`](crate::Coordinator::at).
+/// These clients do not know leasehold. To share a lock with them, leasehold uses their path and
+/// format: see [`Coordinator::at`](crate::Coordinator::at).
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -19,7 +19,8 @@ use crate::contract::key_path::Kind;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ClientLayout {
-    /// etcd's own: Go's package `concurrency`, `etcdctl lock` and `elect`, and the server's lock and election calls.
+    /// etcd: Go's `concurrency` package, `etcdctl lock` and `elect`, and the server's lock and
+    /// election API.
     EtcdV3,
     /// ZooKeeper: Apache Curator's recipes.
     Curator,
@@ -28,7 +29,7 @@ pub enum ClientLayout {
 }
 
 impl ClientLayout {
-    /// All of them.
+    /// All layouts.
     pub const ALL: [ClientLayout; 3] = [ClientLayout::EtcdV3, ClientLayout::Curator, ClientLayout::Kazoo];
 
     fn text(self) -> &'static str {
@@ -39,7 +40,7 @@ impl ClientLayout {
         }
     }
 
-    /// Whether that client's contenders for it enter the queue under a lock, one at a time.
+    /// Returns `true` if contenders must hold a gate lock to enter a queue of this kind.
     pub(crate) fn has_gate_lock(self, kind: Kind) -> bool {
         match self {
             ClientLayout::EtcdV3 => false,
@@ -47,20 +48,20 @@ impl ClientLayout {
         }
     }
 
-    /// Why no lock of that client is at this path, if so.
+    /// Returns the reason if `path` is invalid in this layout.
     pub(crate) fn invalid_path_reason(self, path: &str) -> Option<&'static str> {
         match self {
             // Any key may be the prefix.
             ClientLayout::EtcdV3 => None,
             ClientLayout::Curator | ClientLayout::Kazoo => {
                 let Some(below) = path.strip_prefix('/') else {
-                    return Some("a path of ZooKeeper begins with a slash");
+                    return Some("a ZooKeeper path must begin with a slash");
                 };
                 if below.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
-                    return Some("a path of ZooKeeper has no segment that is empty, \".\" or \"..\"");
+                    return Some("a ZooKeeper path must have no segment that is empty, \".\" or \"..\"");
                 }
                 let is_its_own = below.split('/').next() == Some("zookeeper");
-                is_its_own.then_some("what is below /zookeeper is ZooKeeper's own")
+                is_its_own.then_some("paths under /zookeeper are reserved")
             }
         }
     }
@@ -72,7 +73,7 @@ impl fmt::Display for ClientLayout {
     }
 }
 
-/// The text is not that of a [`ClientLayout`].
+/// The error from parsing an invalid [`ClientLayout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a client layout is etcd-v3, curator or kazoo")]
 pub struct ParseClientLayoutError;
@@ -85,34 +86,35 @@ impl FromStr for ClientLayout {
     }
 }
 
-/// How a queue at a verbatim path is laid out: what [`KeyPath::foreign_layout`](crate::KeyPath::foreign_layout) tells a backend.
+/// The layout of a queue at a verbatim path. Backends get it from
+/// [`KeyPath::foreign_layout`](crate::KeyPath::foreign_layout).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct ForeignQueueLayout {
-    /// Whose layout.
+    /// The client that defines the layout.
     pub client: ClientLayout,
-    /// What of it: the queue of a mutex is another one than that of a semaphore at the same path.
+    /// The kind of queue. A mutex and a semaphore at the same path have different queues.
     pub kind: Kind,
-    /// How many permits a semaphore has; the other client's entries do not say.
+    /// The semaphore's number of permits, which the client's entries do not store.
     pub limit: Option<u32>,
-    /// Whether it is the lock under which that client's contenders enter the queue one by one, and not the queue itself.
+    /// `true` for the queue's gate lock, which contenders hold to enter the queue one at a time.
     pub is_gate_lock: bool,
 }
 
 impl ForeignQueueLayout {
-    /// The layout of a queue without permits.
+    /// Creates the layout of a queue without permits.
     pub const fn new(client: ClientLayout, kind: Kind) -> Self {
         Self { client, kind, limit: None, is_gate_lock: false }
     }
 
-    /// The same for a semaphore with so many permits.
+    /// Sets the semaphore's number of permits.
     #[must_use]
     pub const fn with_limit(mut self, limit: u32) -> Self {
         self.limit = Some(limit);
         self
     }
 
-    /// That queue's gate lock.
+    /// Returns the layout of the queue's gate lock.
     #[must_use]
     pub const fn for_gate_lock(mut self) -> Self {
         self.is_gate_lock = true;

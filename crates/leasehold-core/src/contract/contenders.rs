@@ -1,4 +1,4 @@
-//! The contenders of one queue in their order: attempts, each with the mode that it asks for.
+//! The ordered contenders of a queue, with their attempt ids and modes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -9,21 +9,21 @@ use siphasher::sip::SipHasher24;
 
 use crate::util::environment::RandomSource;
 
-/// One entry of a queue, as far as it decides who is granted.
+/// The parts of an entry that decide grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Contender {
-    /// Whose entry it is.
+    /// The attempt that owns the entry.
     pub attempt: AttemptId,
-    /// Its place in the queue's order; smaller comes first. It means nothing outside one queue.
+    /// The place in the queue, smallest first. Comparable only within the same queue.
     pub position: u64,
-    /// What it asks for.
+    /// The requested access.
     pub mode: Mode,
 }
 
-/// The contenders of one queue in its order.
+/// The contenders of a queue, in order.
 ///
-/// Look-ups by attempt and steps along the queue cost O(log n), so that a handoff does not depend on the
-/// length of the queue. A backend keeps one up to date (a replica), or makes one from a listing.
+/// Finding an attempt or its neighbour costs O(log n), so handoffs stay fast in long queues. A
+/// backend maintains this value as a replica, or builds it from a listing.
 #[derive(Debug, Clone, Default)]
 pub struct Contenders {
     by_position: BTreeMap<(u64, AttemptId), Mode>,
@@ -32,14 +32,14 @@ pub struct Contenders {
 }
 
 impl Contenders {
-    /// Adds an entry, or changes the one of the same attempt.
+    /// Adds an entry, replacing any entry of the same attempt.
     pub fn insert(&mut self, contender: Contender) {
         self.remove(contender.attempt);
         self.positions.insert(contender.attempt, contender.position);
         self.by_position.insert((contender.position, contender.attempt), contender.mode);
     }
 
-    /// Removes the entry of `attempt`; whether there was one.
+    /// Removes the entry of `attempt`. Returns `true` if it existed.
     pub fn remove(&mut self, attempt: AttemptId) -> bool {
         match self.positions.remove(&attempt) {
             Some(position) => self.by_position.remove(&(position, attempt)).is_some(),
@@ -47,23 +47,23 @@ impl Contenders {
         }
     }
 
-    /// The entry of `attempt`.
+    /// Returns the entry of `attempt`.
     pub fn get(&self, attempt: AttemptId) -> Option<Contender> {
         let position = *self.positions.get(&attempt)?;
         self.by_position.get(&(position, attempt)).map(|mode| Contender { attempt, position, mode: *mode })
     }
 
-    /// The entry that comes first.
+    /// Returns the first entry.
     pub fn first(&self) -> Option<Contender> {
         self.iter().next()
     }
 
-    /// All entries in order.
+    /// Returns all entries in order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = Contender> + '_ {
         self.by_position.iter().map(as_contender)
     }
 
-    /// The entries ahead of `attempt`, the nearest first; nothing if it has no entry.
+    /// Returns the entries ahead of `attempt`, nearest first. Empty if `attempt` has no entry.
     pub fn ahead_of(&self, attempt: AttemptId) -> impl Iterator<Item = Contender> + '_ {
         let position = self.positions.get(&attempt).copied();
         position
@@ -72,17 +72,18 @@ impl Contenders {
             .map(as_contender)
     }
 
-    /// How many there are.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.by_position.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if there are no entries.
     pub fn is_empty(&self) -> bool {
         self.by_position.is_empty()
     }
 
-    /// Returns `true` if a contender of this mode would be granted at once if it joined the queue now. An enqueue with `only_if_free` depends on this.
+    /// Returns `true` if a new contender with `mode` would be granted immediately. This is the
+    /// condition of `only_if_free`.
     pub fn admits(&self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self.is_empty(),
@@ -94,12 +95,12 @@ impl Contenders {
         }
     }
 
-    /// The queue's revision that this state belongs to: it grows with every change of membership or mode.
+    /// Returns the revision of this state, which increases with every change of membership or mode.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Sets the revision that this state belongs to.
+    /// Sets the revision of this state.
     pub fn set_revision(&mut self, revision: u64) {
         self.revision = revision;
     }
@@ -109,10 +110,10 @@ fn as_contender((&(position, attempt), &mode): (&(u64, AttemptId), &Mode)) -> Co
     Contender { attempt, position, mode }
 }
 
-/// Of an attempt that comes several times the last one counts, as with [`Contenders::insert`].
+/// If an attempt occurs several times, its last entry wins, as with [`Contenders::insert`].
 impl FromIterator<Contender> for Contenders {
     fn from_iter<T: IntoIterator<Item = Contender>>(entries: T) -> Self {
-        // At once, since many a look lists a long queue anew.
+        // Build the maps in bulk, because long queues are often listed again.
         let entries: Vec<Contender> = entries.into_iter().collect();
         let positions: HashMap<_, _> = entries.iter().map(|entry| (entry.attempt, entry.position)).collect();
         let placed = entries.iter().map(|entry| ((entry.position, entry.attempt), entry.mode));
@@ -124,31 +125,30 @@ impl FromIterator<Contender> for Contenders {
     }
 }
 
-/// What a contender asks for.
+/// The access that a contender requests.
 ///
-/// The text of a mode (`x`, `s`, `p3of8`, `p3of8g`) holds only ASCII letters and digits, so that a backend can put it
-/// into the name of a node.
+/// The text form (`x`, `s`, `p3of8`, `p3of8g`) contains only ASCII letters and digits, so a backend
+/// can use it in a node name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Mode {
-    /// To be alone.
+    /// Exclusive access.
     Exclusive,
-    /// To be side by side with other shared contenders.
+    /// Access together with other shared contenders.
     Shared,
-    /// To have `count` of the `limit` permits of a semaphore. Both are at least 1 and `count` is at most `limit`.
+    /// `count` of a semaphore's `limit` permits, where `1 <= count <= limit`.
     Permits {
-        /// How many permits.
+        /// The number of requested permits.
         count: u32,
-        /// How many the semaphore has, as this contender believes.
+        /// The semaphore's total permits, as configured by this contender.
         limit: u32,
-        /// Whether the contender says that it has them. It says so only where somebody waits to see it, and it decides
-        /// nothing: whether it has them follows from the queue.
+        /// `true` if the contender has announced its grant to a waiter behind it. This is only a
+        /// hint: the queue alone decides grants.
         granted: bool,
     },
 }
 
 impl Mode {
-    /// Whether an entry of this mode claims the same as one of the other: both are, but for what a semaphore's contender
-    /// says of being granted, equal.
+    /// Returns `true` if the modes are equal except for the `granted` flag.
     pub(crate) fn requests_same_as(self, other: Mode) -> bool {
         let claim = |mode| match mode {
             Mode::Permits { count, limit, .. } => Mode::Permits { count, limit, granted: false },
@@ -157,8 +157,8 @@ impl Mode {
         claim(self) == claim(other)
     }
 
-    /// How many permits of a semaphore with `limit` of them a contender of this mode takes. One that has another idea of what
-    /// the queue is for takes them all: nobody is granted beside it.
+    /// Returns the number of permits this mode takes from a semaphore of size `limit`. A different
+    /// mode or limit takes all permits, so nothing is granted alongside it.
     pub(crate) fn weight(self, limit: u32) -> u64 {
         match self {
             Mode::Permits { count, limit: theirs, .. } if theirs == limit => count.into(),
@@ -179,7 +179,7 @@ impl fmt::Display for Mode {
     }
 }
 
-/// The text is not that of a [`Mode`].
+/// The error from parsing an invalid [`Mode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a mode is x, s, p<count>of<limit> or p<count>of<limit>g")]
 pub struct ParseModeError;
@@ -209,10 +209,10 @@ impl FromStr for Mode {
     }
 }
 
-/// Identifies one acquisition attempt, and so one entry of a queue.
+/// The unique id of an acquisition attempt and of its entry.
 ///
-/// It is the nonce of the session that makes the attempt and a number within that session; no two attempts
-/// share one, and it is never used again after its entry was withdrawn. Its text is 32 lower-case hexadecimal digits.
+/// It consists of the session's nonce and a sequence number, and is never reused, even after a
+/// withdrawal. The text form is 32 lower-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct AttemptId {
     session_nonce: u64,
@@ -220,13 +220,13 @@ pub struct AttemptId {
 }
 
 impl AttemptId {
-    /// The nonce of the session that made the attempt.
+    /// Returns the nonce of the session that made the attempt.
     pub fn session_nonce(self) -> u64 {
         self.session_nonce
     }
 
-    /// What stands for the attempt behind another program's entry, in a queue in that program's [layout](crate::ForeignQueueLayout): always
-    /// the same for the entry that `key` was when it was created with this `order`, and never that of another one.
+    /// Derives an id for another client's entry in a foreign [layout](crate::ForeignQueueLayout).
+    /// The id is stable and unique for the entry's `key` and creation `order`.
     pub fn for_foreign_entry(key: &[u8], order: u64) -> Self {
         Self { session_nonce: SipHasher24::new_with_keys(0, 0).hash(key), number: order }
     }
@@ -244,7 +244,7 @@ impl fmt::Debug for AttemptId {
     }
 }
 
-/// The text is not that of an [`AttemptId`].
+/// The error from parsing an invalid [`AttemptId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an attempt id is 32 lower-case hexadecimal digits")]
 pub struct ParseAttemptIdError;
@@ -253,7 +253,7 @@ impl FromStr for AttemptId {
     type Err = ParseAttemptIdError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        // By hand, for each look at a queue reads as many as there are contenders.
+        // Parsed by hand for speed: each listing of a queue parses an id per contender.
         let digits: &[u8; 32] = text.as_bytes().try_into().map_err(|_| ParseAttemptIdError)?;
         let id = digits.iter().try_fold(0_u128, |id, digit| match digit {
             b'0'..=b'9' => Ok(id << 4 | u128::from(digit - b'0')),
@@ -264,7 +264,7 @@ impl FromStr for AttemptId {
     }
 }
 
-/// Makes the attempt ids of one session.
+/// The generator of a session's attempt ids.
 #[derive(Debug)]
 pub struct AttemptIds {
     session_nonce: u64,
@@ -272,15 +272,15 @@ pub struct AttemptIds {
 }
 
 impl AttemptIds {
-    /// Starts with a fresh random nonce.
+    /// Creates a generator with a random nonce.
     ///
     /// # Errors
-    /// When the operating system has no randomness to give.
+    /// If the operating system provides no random numbers.
     pub fn new() -> std::io::Result<Self> {
         Self::with_random_source(&RandomSource::system())
     }
 
-    /// The same, with a nonce of that source.
+    /// Creates a generator with a nonce from `random_source`.
     ///
     /// # Errors
     /// As [`AttemptIds::new`].
@@ -288,7 +288,7 @@ impl AttemptIds {
         Ok(Self { session_nonce: random_source.next_u64()?, next: AtomicU64::new(1) })
     }
 
-    /// An id that was never given before.
+    /// Returns a new, unique id.
     pub fn next(&self) -> AttemptId {
         AttemptId { session_nonce: self.session_nonce, number: self.next.fetch_add(1, Ordering::Relaxed) }
     }
@@ -312,7 +312,7 @@ mod tests {
         assert_eq!(queue.ahead_of(b).count(), 0);
         queue.insert(Contender { mode: Mode::Shared, ..entry(a, 10) });
         assert_eq!((queue.len(), queue.get(a).unwrap().mode), (2, Mode::Shared));
-        // Collected is inserted one after the other.
+        // Collecting is equivalent to inserting in sequence.
         let twice =
             [entry(a, 10), entry(b, 20), entry(a, 30), Contender { mode: Mode::Shared, ..entry(b, 20) }];
         let collected: Contenders = twice.into_iter().collect();

@@ -5,18 +5,25 @@ use std::str::FromStr;
 
 /// A number that strictly increases over all grants of one name, in grant order.
 ///
-/// The holder hands it to the resource that the lock protects; the resource durably keeps the highest token
-/// it has seen and rejects lower ones, on reads as well as on writes. That is what keeps a
-/// paused or partitioned former holder from doing harm; no lease-based lock can promise it without
-/// (Kleppmann, "How to do distributed locking", 2016). How resources do it: [`fencing`](crate::fencing).
+/// The holder passes the token to the protected resource. The resource durably stores the highest
+/// token it has seen, and rejects reads and writes with a lower token. This stops a paused or
+/// partitioned former holder from doing harm. No lease-based lock can guarantee this without tokens
+/// (Kleppmann, "How to do distributed locking", 2016). See [`fencing`](crate::fencing) for the
+/// resource's side.
 ///
-/// It rises as long as the service does not forget: whether that holds over its restarts and failovers, is
-/// [`durable_tokens`](crate::Capabilities::durable_tokens). What readers and permits that are held side by side can do with theirs, see
+/// Tokens increase unless the service loses data.
+/// [`durable_tokens`](crate::Capabilities::durable_tokens) states whether they keep increasing
+/// across restarts and failovers. For the tokens of concurrent readers and permits, see
 /// [`RwLock`](crate::RwLock) and [`SemaphorePermit`](crate::SemaphorePermit).
 ///
-/// It has 128 bits: an epoch of 32 (set by the operator, raised when the service's own order restarts: a
-/// migration to another service, a restored backup), the backend's order of 64, and a sub-order of 32
-/// (handovers that the service does not see). Text and bytes have a fixed width and sort like the token.
+/// A token has 128 bits:
+///
+/// - The *epoch* (32 bits). The operator raises it when the service's order restarts, after a
+///   migration to another service or a restore from backup.
+/// - The backend's *order* (64 bits).
+/// - The *sub-order* (32 bits), which counts handovers that the service does not see.
+///
+/// The text and byte forms have a fixed width and sort like the token.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -30,40 +37,40 @@ use std::str::FromStr;
 pub struct FencingToken(u128);
 
 impl FencingToken {
-    /// Composes a token.
+    /// Creates a token from its parts.
     pub const fn new(epoch: u32, order: u64, sub_order: u32) -> Self {
         Self((epoch as u128) << 96 | (order as u128) << 32 | sub_order as u128)
     }
 
-    /// The operator's epoch.
+    /// Returns the epoch set by the operator.
     pub fn epoch(self) -> u32 {
         (self.0 >> 96) as u32
     }
 
-    /// The backend's order: a revision of etcd, a transaction id of ZooKeeper, a counter elsewhere.
+    /// Returns the backend's order: an etcd revision, a ZooKeeper transaction id, or a counter.
     pub fn order(self) -> u64 {
         (self.0 >> 32) as u64
     }
 
-    /// The sub-order within one entry of the service.
+    /// Returns the sub-order within the entry.
     pub fn sub_order(self) -> u32 {
         self.0 as u32
     }
 
-    /// The order alone, for a resource that has only 64-bit columns: `Some` while epoch and sub-order are
-    /// both 0 and the order fits a signed 64-bit number.
+    /// Returns the order alone, for a resource with only 64-bit columns.
     ///
-    /// Tokens that answer `Some` compare like their numbers.
+    /// Returns `None` unless epoch and sub-order are 0 and the order fits an `i64`. The returned
+    /// numbers compare like their tokens.
     pub fn as_i64(self) -> Option<i64> {
         if self.epoch() == 0 && self.sub_order() == 0 { i64::try_from(self.order()).ok() } else { None }
     }
 
-    /// 16 bytes, big-endian: they sort like the token.
+    /// Returns the token as 16 big-endian bytes, which sort like the token.
     pub fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
-    /// Reads [`FencingToken::to_bytes`] back.
+    /// Decodes the output of [`FencingToken::to_bytes`].
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(u128::from_be_bytes(bytes))
     }
@@ -81,7 +88,7 @@ impl fmt::Debug for FencingToken {
     }
 }
 
-/// The text is not that of a [`FencingToken`].
+/// The error from parsing an invalid [`FencingToken`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a fencing token is 32 lower-case hexadecimal digits")]
 pub struct ParseTokenError;

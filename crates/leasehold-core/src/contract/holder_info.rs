@@ -1,24 +1,24 @@
-//! Who holds or waits: what people read beside an entry.
+//! Information about the process behind an entry.
 
-/// Information about a holder, kept in its entry for people and tools. It decides nothing.
+/// Information about a holder, stored in its entry for people and tools. It never affects grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HolderInfo {
     /// The host's name.
     pub host: String,
     /// The process id.
     pub pid: u32,
-    /// What the lock is used for, in the application's words; empty if it gave none.
+    /// The application's description of the lock's purpose. May be empty.
     pub purpose: String,
 }
 
 impl HolderInfo {
-    /// This process.
+    /// Returns the host name and process id of this process.
     pub fn this_process() -> Self {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Self { host, pid: std::process::id(), purpose: String::new() }
     }
 
-    /// The same with a purpose.
+    /// Sets the purpose.
     #[must_use]
     pub fn with_purpose(mut self, purpose: impl Into<String>) -> Self {
         self.purpose = purpose.into();

@@ -6,13 +6,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 
 use crate::contract::client_layout::{ClientLayout, ForeignQueueLayout};
 
-/// The longest name and the longest namespace, in bytes of UTF-8.
+/// The maximum length of a name or a namespace, in bytes of UTF-8.
 pub const MAX_NAME_BYTES: usize = 255;
 
-/// What stays as it is inside one segment of a path; everything else is percent-encoded.
+/// The characters to percent-encode in a path segment.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// Why a name or a namespace was refused.
+/// The error for an invalid name or namespace.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NameError {
@@ -22,38 +22,38 @@ pub enum NameError {
     /// The name is longer than [`MAX_NAME_BYTES`].
     #[error("a name may have at most {MAX_NAME_BYTES} bytes, this one has {0}")]
     TooLong(usize),
-    /// The name holds NUL or another control character.
-    #[error("a name may not hold control characters, this one has U+{:04X} at byte {at}", *.character as u32)]
+    /// The name contains NUL or another control character.
+    #[error("a name must not contain control characters, found U+{:04X} at byte {at}", *.character as u32)]
     ControlCharacter {
         /// The character.
         character: char,
         /// Its byte offset in the name.
         at: usize,
     },
-    /// The client whose layout was asked for has nothing at such a path.
-    #[error("no path of the {layout} layout: {why}")]
+    /// The path is invalid in the requested client layout.
+    #[error("invalid path for the {layout} layout: {why}")]
     InvalidForLayout {
         /// The client layout.
         layout: ClientLayout,
-        /// What is wrong with it.
+        /// The reason.
         why: &'static str,
     },
-    /// A verbatim path that lies in the coordinator's own namespace, or has that below it.
+    /// A verbatim path is inside the coordinator's namespace, or contains the namespace.
     #[error("the path would share keys with the coordinator's own namespace {0:?}")]
     OwnNamespace(String),
 }
 
-/// A namespace: one to many segments that precede every key a coordinator writes.
+/// The prefix of every key that a coordinator writes: one or more path segments.
 ///
-/// Coordinators with different namespaces never meet, whatever names they use.
+/// Coordinators with different namespaces never contend, even for the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Namespace(String);
 
 impl Namespace {
-    /// Reads a namespace such as `prod` or `team/prod`; slashes at either end are ignored.
+    /// Parses a namespace such as `prod` or `team/prod`. Ignores leading and trailing slashes.
     ///
     /// # Errors
-    /// [`NameError`] if a segment is empty, the whole is too long, or there are control characters.
+    /// [`NameError`] if the text has an empty segment or a control character, or is too long.
     pub fn parse(text: &str) -> Result<Self, NameError> {
         let text = text.trim_matches('/');
         check_name(text)?;
@@ -62,7 +62,7 @@ impl Namespace {
         Ok(Self(segments.collect::<Result<Vec<_>, _>>()?.join("/")))
     }
 
-    /// The escaped path, without a slash at either end.
+    /// Returns the escaped path, without a leading or trailing slash.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -74,7 +74,7 @@ impl Default for Namespace {
     }
 }
 
-/// What kind of thing a key belongs to; kinds keep one name apart from another recipe's.
+/// The kind of object stored at a key. Kinds separate equal names of different recipes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Kind {
@@ -90,17 +90,17 @@ pub enum Kind {
     Group,
     /// The items that a group divides among its members.
     Partition,
-    /// Barriers: registers.
+    /// The registers of barriers.
     Barrier,
     /// The parties of double barriers.
     DoubleBarrier,
-    /// The rounds of double barriers: registers.
+    /// The registers for the rounds of double barriers.
     DoubleBarrierRound,
-    /// Count-down latches: registers.
+    /// The registers of count-down latches.
     Latch,
-    /// What was completed once and for all: registers.
+    /// The registers for the completions of `Once`.
     Once,
-    /// Who is about to complete something once and for all.
+    /// The queues of contenders to run the work of a `Once`.
     OnceRun,
     /// Versioned registers, and counters.
     Register,
@@ -119,7 +119,7 @@ impl Kind {
         Kind::OnceRun,
     ];
 
-    /// The segment that stands for the kind in a path.
+    /// Returns the path segment for this kind.
     pub fn segment(self) -> &'static str {
         match self {
             Kind::Lock => "locks",
@@ -139,19 +139,20 @@ impl Kind {
     }
 }
 
-/// One name from two parts, injectively: no two pairs give the same one.
+/// Joins two parts into a name. Different pairs give different names.
 pub(crate) fn join_names(first: &str, second: &str) -> String {
     format!("{}/{second}", first.replace('%', "%25").replace('/', "%2F"))
 }
 
-/// Where a queue or a register lives in the service: `<namespace>/<kind>/<escaped name>`, or a verbatim path in another client's layout.
+/// The location of a queue or register in the service.
 ///
-/// The last segment is an injective encoding of the name, so no name's path is a prefix directory of
-/// another's (`a` and `a/b` are neighbours). A path holds only ASCII letters, digits, `-_.~%` and the slashes
-/// between segments; it neither begins nor ends with a slash, and no segment is `.` or `..`.
+/// A normal path is `<namespace>/<kind>/<escaped name>`. Each name is escaped to a distinct single
+/// segment, so no name's path is a parent of another (`a` and `a/b` are siblings). A path contains
+/// only ASCII letters, digits, `-_.~%` and slashes between segments. It has no leading or trailing
+/// slash, and no segment is `.` or `..`.
 ///
-/// A path with a [`ForeignQueueLayout`] is what the other program calls it, and none of that holds. It lies outside the namespace, and is a
-/// queue's.
+/// These rules do not apply to a path with a [`ForeignQueueLayout`]. Such a path is taken verbatim
+/// from another client, lies outside the namespace, and always names a queue.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct KeyPath {
     text: String,
@@ -159,20 +160,22 @@ pub struct KeyPath {
 }
 
 impl KeyPath {
-    /// The path of `name`.
+    /// Returns the path of `name`.
     ///
     /// # Errors
-    /// [`NameError`] if the name is empty, longer than [`MAX_NAME_BYTES`] or holds a control character.
+    /// [`NameError`] if the name is empty, is longer than [`MAX_NAME_BYTES`], or contains a control
+    /// character.
     pub fn new(namespace: &Namespace, kind: Kind, name: &str) -> Result<Self, NameError> {
         check_name(name)?;
         Ok(Self { text: format!("{}{}", Self::prefix(namespace, kind), escape(name)), foreign_layout: None })
     }
 
-    /// The path of a queue in another client's layout, as that client is given it. `namespace` is where the coordinator's own keys are:
-    /// the two must not share any.
+    /// Returns the path of a queue in another client's layout. Pass `path` exactly as that client
+    /// gets it. The queue must share no keys with the coordinator's `namespace`.
     ///
     /// # Errors
-    /// [`NameError`] as [`KeyPath::new`], if the client layout has no such path, and if it is within the namespace or above it.
+    /// [`NameError`] as for [`KeyPath::new`], if the path is invalid in the layout, or if it is
+    /// inside or above the namespace.
     pub fn verbatim(
         namespace: &Namespace,
         layout: ForeignQueueLayout,
@@ -182,7 +185,7 @@ impl KeyPath {
         if let Some(why) = layout.client.invalid_path_reason(path) {
             return Err(NameError::InvalidForLayout { layout: layout.client, why });
         }
-        // Services that take paths for absolute do not tell `/a` from `a`.
+        // Services with absolute paths do not distinguish `/a` from `a`.
         let (own, other) = (format!("{}/", namespace.as_str()), format!("{}/", path.trim_matches('/')));
         if own.starts_with(&other) || other.starts_with(&own) || other == "/" {
             return Err(NameError::OwnNamespace(namespace.as_str().to_owned()));
@@ -190,12 +193,12 @@ impl KeyPath {
         Ok(Self { text: path.to_owned(), foreign_layout: Some(layout) })
     }
 
-    /// The layout of what is there, if it is another client's.
+    /// Returns the layout, if the path belongs to another client.
     pub fn foreign_layout(&self) -> Option<ForeignQueueLayout> {
         self.foreign_layout
     }
 
-    /// The segment of the kind of queue that is there.
+    /// Returns the path segment of the queue's kind.
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     pub(crate) fn kind_segment(&self) -> &'static str {
         if let Some(layout) = self.foreign_layout {
@@ -205,17 +208,17 @@ impl KeyPath {
         Kind::QUEUES.map(Kind::segment).into_iter().find(|known| *known == segment).unwrap_or("others")
     }
 
-    /// What the paths of all names of a kind begin with, the last slash included.
+    /// Returns the common prefix of all paths of a kind, including the trailing slash.
     pub fn prefix(namespace: &Namespace, kind: Kind) -> String {
         format!("{}/{}/", namespace.as_str(), kind.segment())
     }
 
-    /// The path as text.
+    /// Returns the path as text.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// The name that the last segment stands for; a verbatim path is its own name.
+    /// Returns the unescaped name. The name of a verbatim path is the whole path.
     pub fn name(&self) -> String {
         if self.foreign_layout.is_some() {
             return self.text.clone();
@@ -223,8 +226,8 @@ impl KeyPath {
         percent_decode_str(self.last_segment()).decode_utf8_lossy().into_owned()
     }
 
-    /// Reads back a path made by [`KeyPath::new`] from the prefix and the escaped last segment, as an
-    /// administrator's listing finds them; `None` if the segment is not of our making.
+    /// Rebuilds a path from the escaped last segment in a listing. Returns `None` if
+    /// [`KeyPath::new`] cannot have produced the segment.
     pub fn from_listing(namespace: &Namespace, kind: Kind, segment: &str) -> Option<Self> {
         let name = percent_decode_str(segment).decode_utf8().ok()?;
         let path = Self::new(namespace, kind, &name).ok()?;
@@ -264,8 +267,8 @@ fn check_name(name: &str) -> Result<(), NameError> {
     }
 }
 
-/// Escapes one segment injectively. A segment of dots only has its first dot escaped too, because services
-/// treat `.` and `..` as relative paths.
+/// Escapes a segment reversibly. If the segment has only dots, escapes the first dot too, because
+/// services treat `.` and `..` as relative paths.
 fn escape(segment: &str) -> String {
     let escaped = utf8_percent_encode(segment, ESCAPED).to_string();
     if escaped.bytes().all(|b| b == b'.') { format!("%2E{}", &escaped[1..]) } else { escaped }
@@ -339,7 +342,7 @@ mod tests {
         assert_eq!(new("\n"), Err(NameError::ControlCharacter { character: '\n', at: 0 }));
         assert_eq!(
             new("a\u{85}").unwrap_err().to_string(),
-            "a name may not hold control characters, this one has U+0085 at byte 1"
+            "a name must not contain control characters, found U+0085 at byte 1"
         );
     }
 

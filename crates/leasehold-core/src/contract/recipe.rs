@@ -4,9 +4,9 @@ use std::fmt;
 
 use crate::contract::key_path::Kind;
 
-/// A recipe whose names have contenders, for [`Admin`](crate::Admin).
+/// A recipe with a queue of contenders, for [`Admin`](crate::Admin).
 ///
-/// One name of two recipes is two names.
+/// Equal names in different recipes are independent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Recipe {
@@ -18,18 +18,18 @@ pub enum Recipe {
     Semaphore,
     /// Elections: the candidates.
     Election,
-    /// Groups: the members, who all hold.
+    /// Groups: the members, which are all holders.
     Group,
-    /// The items that a group divides among its members: who has an item.
+    /// Partitions: the owner of an item.
     Partition,
-    /// Double barriers: the parties, who all hold.
+    /// Double barriers: the parties, which are all holders.
     DoubleBarrier,
-    /// What is done once and for all: who is doing it.
+    /// `Once`: the process running the work.
     Once,
 }
 
 impl Recipe {
-    /// All of them.
+    /// All recipes with contenders.
     pub const ALL: [Recipe; 8] = [
         Recipe::Mutex,
         Recipe::RwLock,

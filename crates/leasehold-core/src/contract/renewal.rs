@@ -1,17 +1,22 @@
-//! The renewals of a session, or of a hold without one, over a service that renews on request.
+//! The renewal loop for a session, or for a hold without a session.
 //!
 //! # Implementation
 //!
-//! [`keep_renewed`] is one loop, the only writer of renewals into the liveness.
+//! [`keep_renewed`] is the only code that records renewals in its [`LivenessCell`].
 //!
-//! 1. A renewal is due when a third of the TTL has passed since the last answered one was sent, at once when `renew_now` is notified, and soon after
-//!    one that failed.
-//! 2. While no answer comes, another renewal is sent every `resend_interval`, and the earlier ones stay open. So a session outlives a broken
-//!    connection, a slow service, and a service that renews only at some moments.
-//! 3. The session is suspect after an error, and from the first resend after the [timeout](renewal_timeout).
-//! 4. An answer counts from the time before its own request was sent. After it, the answers to earlier renewals can only prolong the session.
+//! 1. A renewal is due a third of the TTL after the newest acknowledged renewal was sent. It is due
+//!    immediately when `renew_now` is notified, and soon after a failure.
+//! 2. Until a reply arrives, another renewal is sent every `resend_interval`. Earlier requests stay
+//!    in flight. So a session survives a broken connection, a slow service, and a service that
+//!    renews only intermittently.
+//! 3. The session becomes suspect after an error, or at the first resend after the
+//!    [timeout](renewal_timeout).
+//! 4. An acknowledgement counts the TTL from just before its own request was sent.
+//! 5. A reply is *stale* if a later renewal is already acknowledged. A stale reply never moves the
+//!    deadline or ends the session. A stale acknowledgement clears the suspect state, a stale error
+//!    is ignored, and a stale "session ended" triggers an immediate renewal.
 //!
-//! The loop ends with the session. Dropped, it leaves nothing but renewals that were sent.
+//! The loop ends with the session. Dropping it leaves only the requests already sent.
 
 use std::time::Duration;
 
@@ -23,24 +28,27 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
 use crate::util::environment::Backoff;
 
-/// Returns the time after which a renewal without an answer makes its session suspect.
+/// Returns the time after which a renewal without a reply makes its session suspect.
 pub fn renewal_timeout(ttl: Duration) -> Duration {
     // A busy machine needs more than a round trip now and then.
     const MIN_TIMEOUT: Duration = Duration::from_millis(250);
     (ttl / 6).max(MIN_TIMEOUT)
 }
 
-/// Renews until the session is lost, for a backend whose service renews on request.
+/// Renews a session until it is lost, for services that need explicit renewal requests.
 ///
-/// `renew` sends one renewal. It answers why the session is over, if the service says so. It should wait for an answer as long as the TTL, and
-/// leave a silent connection to others after the [timeout](renewal_timeout). `renew_now` makes a renewal due, for instance when a
-/// connection has broken.
+/// `renew` sends a renewal, and returns `Some` if the service reports that the session has ended.
+/// It should wait up to a TTL for the reply. After the [timeout](renewal_timeout), later requests
+/// should stop using the silent connection.
 ///
-/// `resend_interval` is the pause between renewals while none is answered. Pass [`renewal_timeout`] if the service answers in order. A shorter
-/// interval helps only where a later renewal can overtake an earlier one.
+/// Notify `renew_now` to renew immediately, for example after a connection breaks.
+///
+/// `resend_interval` is the delay between renewals while no reply arrives. Pass [`renewal_timeout`]
+/// if the service replies in order. A shorter interval helps only if renewals can overtake each
+/// other.
 ///
 /// # Cancel safety
-/// Dropped, it renews no more. A renewal that was sent may still arrive.
+/// Dropping the future stops the renewals. A renewal already sent may still arrive.
 pub async fn keep_renewed<R>(
     liveness: &LivenessCell,
     ttl: Duration,
@@ -67,10 +75,10 @@ pub async fn keep_renewed<R>(
                     answered = answered.max(Some(sent_at));
                     waits_since = None;
                     backoff = Backoff::between_renewals(ttl);
-                    // Answers that take long would make each next one due at once.
+                    // Without the lower bound, each slow reply would trigger a renewal at once.
                     next = next_renewal_at(liveness, ttl).max(sent + resend_interval.min(ttl / 6));
                 }
-                // A server that was replaced may know less. A true end is told again.
+                // A replaced server may have stale data. The next renewal confirms a real end.
                 Ok(Some(_)) if answered > Some(sent_at) => next = Instant::now(),
                 Ok(Some(reason)) => return liveness.end(reason),
                 Err(_) if answered > Some(sent_at) => {}
@@ -96,7 +104,7 @@ pub async fn keep_renewed<R>(
     }
 }
 
-/// When a third of the TTL has passed since the last renewal.
+/// Returns the time when two thirds of the TTL remain until the local deadline.
 fn next_renewal_at(liveness: &LivenessCell, ttl: Duration) -> Instant {
     let left = match liveness.current() {
         Liveness::Live { until } | Liveness::Suspect { until } => {
@@ -119,7 +127,8 @@ mod tests {
 
     const TTL: Duration = Duration::from_secs(15);
 
-    /// Renews over a service that answers the renewal of this number after that time; answers for how long the session lived, up to an hour.
+    /// Returns the session's lifetime (at most an hour) and the number of renewals. `answer`
+    /// produces the reply to the nth renewal.
     async fn session_lifetime(
         answer: impl AsyncFn(u32) -> Result<Option<LossReason>, BackendError>,
     ) -> (Duration, u32) {
@@ -184,7 +193,7 @@ mod tests {
         assert_eq!(lived, Duration::from_secs(3600));
     }
 
-    /// A former primary that was frozen, and whose copy of the session has expired.
+    /// Simulates a frozen former primary on which the session has expired.
     #[tokio::test(start_paused = true)]
     async fn stale_session_ended_response_triggers_another_renewal() {
         let (lived, _) = session_lifetime(async |number| {
@@ -213,7 +222,7 @@ mod tests {
         assert!((3600 / 5..3600 / 4).contains(&sent), "{sent}");
     }
 
-    /// The timeout is longer than such a TTL.
+    /// The renewal timeout is too long to pace renewals at these TTLs.
     #[tokio::test(start_paused = true)]
     async fn a_session_with_a_short_ttl_is_renewed_in_time() {
         for ttl in [100, 300].map(Duration::from_millis) {

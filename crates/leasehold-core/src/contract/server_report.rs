@@ -1,63 +1,63 @@
-//! What the servers behind a backend say of themselves, for people who look for what is wrong.
+//! Diagnostic reports about the servers of a service.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 
-/// What one server says of itself. No decision of this library depends on it.
+/// A diagnostic report about a server. The library bases no decision on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerReport {
-    /// Where it is, without secrets.
+    /// The server's address, without secrets.
     pub endpoint: String,
-    /// Its version, such as `3.5.16`, where it told.
+    /// The server's version, such as `3.5.16`, if reported.
     pub version: Option<String>,
-    /// What it is among its kind, such as `leader`, where it told.
+    /// The server's role, such as `leader`, if reported.
     pub role: Option<String>,
-    /// How its wall clock stands to this machine's, where it told.
+    /// The offset of the server's wall clock, if reported.
     pub clock_skew: Option<ClockSkew>,
-    /// What deserves attention, the worst first as a rule.
+    /// The findings, usually the most severe first.
     pub findings: Vec<Finding>,
 }
 
 impl ServerReport {
-    /// Of a server that has told nothing yet.
+    /// Creates an empty report.
     pub fn new(endpoint: impl Into<String>) -> Self {
         Self { endpoint: endpoint.into(), version: None, role: None, clock_skew: None, findings: Vec::new() }
     }
 }
 
-/// How a server's wall clock stands to this machine's, as far as a request can tell.
+/// The offset of a server's wall clock from this machine's, measured with a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockSkew {
-    /// They agree within the time that the request took.
+    /// The clocks agree within the duration of the request.
     InSync,
-    /// The server's is ahead by this at least.
+    /// The server's clock is ahead by at least this duration.
     Ahead(Duration),
-    /// The server's is behind by this at least.
+    /// The server's clock is behind by at least this duration.
     Behind(Duration),
 }
 
-/// Something that deserves attention, and what helps.
+/// An issue found on a server, with its remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity of the issue.
     pub severity: Severity,
-    /// What was found.
+    /// The description of the issue.
     pub description: String,
-    /// What helps.
+    /// The recommended action.
     pub remedy: String,
 }
 
 impl Finding {
-    /// From its parts.
+    /// Creates a finding.
     pub fn new(severity: Severity, description: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { severity, description: description.into(), remedy: remedy.into() }
     }
 
-    /// That one server of several did not say what it is, and what helps against such an error.
+    /// Creates a finding, with a remedy, for a server that could not be queried.
     pub fn from_error(error: BackendError) -> Self {
         let error = error.with_connect_remedy();
         if let Some(remedy) = error.remedy() {
@@ -65,30 +65,28 @@ impl Finding {
         }
         let remedy = match error.kind() {
             BackendErrorKind::Untrusted => {
-                "see the authorities that are trusted (tls_ca), and this server's certificate: its hosts, its dates, who signed it, and whether it may be used as a server certificate"
+                "check the trusted authorities (tls_ca) and this server's certificate: its hosts, dates and issuer, and whether it may be used as a server certificate"
             }
             BackendErrorKind::Unauthenticated | BackendErrorKind::PermissionDenied => {
                 "check the user, password and client certificate in the URL, and what this user may do"
             }
-            BackendErrorKind::InvalidConfig => {
-                "see whether that port of this server speaks TLS, as the URL says"
-            }
+            BackendErrorKind::InvalidConfig => "check whether this port uses TLS as the URL says",
             _ => {
-                "see whether this server runs and reaches a majority of its cluster, whether this port is reached from here and is its port, and whether it uses TLS as the URL says"
+                "check that this server runs and reaches a majority of its cluster, and that the port is correct, is reachable from here, and uses TLS as the URL says"
             }
         };
         Self::new(Severity::Problem, error.message(), remedy)
     }
 }
 
-/// How bad something is.
+/// The severity of a [`Finding`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Severity {
-    /// Good to know.
+    /// Information only.
     Note,
-    /// It takes away something that is promised elsewhere, or will do so one day.
+    /// A guarantee does not hold, now or in the future.
     Warning,
-    /// It does not work.
+    /// The server or its configuration does not work.
     Problem,
 }
 

@@ -1,20 +1,19 @@
-//! Whether a session still lives, as far as this process may believe it; and the tasks that end with it.
+//! The local deadline of a session, and the tasks that end with the session.
 //!
 //! # Implementation
 //!
-//! One [`LivenessCell`] a session, written by the backend's renewals and read by everybody. States:
-//! `Live{until}` ⇄ `Suspect{until}` → `Lost`, and never back out of `Lost`. `until` is the local deadline: the time
-//! *before sending* the last acknowledged renewal, plus the TTL, less a margin for the drift of two clocks.
-//! The service counts the TTL from when the renewal *arrived*, which is later, so the deadline passes here before
-//! it passes there.
-//!
-//! Every transition happens under the lock of one `watch` channel and looks at the clock first. So a renewal
-//! whose answer comes after the deadline does not revive the session, whichever of reader, timer and renewal
-//! notices first; they all reach the same verdict.
-//!
-//! Two kinds wait for the end. [`LivenessCell::lost`] has a timer of its own and enforces the deadline: the session manager and the
-//! backend's tasks do that, a few a session. [`LivenessCell::wait_loss_noticed`] has none and is woken by whoever notices, and by nothing
-//! else: that is for the many who wait or hold in a session that somebody keeps.
+//! 1. Each session has a [`LivenessCell`], updated by the backend's renewals. Its states are
+//!    `Live{until}` ⇄ `Suspect{until}` → `Lost`. `Lost` is final.
+//! 2. `until` is the local deadline: the time *before sending* the last acknowledged renewal, plus
+//!    the TTL, minus a margin for clock drift. The service counts the TTL from the renewal's
+//!    *arrival*, which is later. So the local deadline passes before the session expires.
+//! 3. Every transition runs under the lock of a `watch` channel and checks the clock first. So a
+//!    reply after the deadline cannot revive the session. Readers, timers and renewals all agree,
+//!    in whatever order they run.
+//! 4. [`LivenessCell::lost`] has its own timer and enforces the deadline. Only a few tasks per
+//!    session use it: the session manager and the backend's tasks.
+//! 5. The many waiters and holders use [`LivenessCell::wait_loss_noticed`], which has no timer.
+//!    They wake only when another task notices the loss.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,47 +25,48 @@ use tokio_util::sync::CancellationToken;
 use crate::contract::backend_error::BackendError;
 use crate::util::environment::{Clock, Timestamp};
 
-/// The longest that [`LivenessCell::lost`] sleeps: timers stop while the machine is suspended and the
-/// deadline's clock does not, so a sleep is cut into pieces.
+/// The longest single sleep in [`LivenessCell::lost`]. Timers stop while the machine is suspended,
+/// but the deadline's clock keeps running.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
-/// What may be believed of a session.
+/// The state of a session, as known to this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Liveness {
-    /// The service answers. What the session holds is held at least until then.
+    /// The service replies. The session's locks are held at least until the deadline.
     Live {
         /// The local deadline.
         until: Timestamp,
     },
-    /// The service does not answer at the moment. What the session holds is still held until then.
+    /// The service is not replying. The session's locks are still held until the deadline.
     Suspect {
         /// The local deadline.
         until: Timestamp,
     },
-    /// The session is over, for good.
+    /// The session has ended permanently.
     Lost(LossReason),
 }
 
-/// Why something that was held is held no longer.
+/// The reason why a hold or a session ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LossReason {
     /// The local deadline passed without an acknowledged renewal.
     DeadlinePassed,
-    /// The service no longer has the session: it expired, an administrator ended it, or the service lost its data.
+    /// The service no longer has the session: the session expired, an administrator ended it, or
+    /// the service lost its data.
     SessionEnded,
-    /// The entry is gone from the service while its session seems to live: an administrator deleted it, changed it into one that
-    /// claims something else, or ended the session a moment ago.
+    /// The entry is gone although its session still appears alive. An administrator deleted the
+    /// entry, changed its mode, or has just ended the session.
     EntryRemoved,
-    /// An administrator, or another process of the application, released it by force.
+    /// An administrator or another process released the lock by force.
     ForceReleased,
-    /// It was held for as long as its holder may hold it at most.
+    /// The maximum hold time has passed.
     MaxHoldPassed,
-    /// The coordinator was shut down, or its last handle dropped, while this was held.
+    /// The coordinator was shut down, or its last handle was dropped, during the hold.
     ShutDown,
-    /// Its guard was released or dropped.
+    /// The guard was released or dropped.
     Released,
-    /// The runtime of the session's driver is gone.
+    /// The driver's runtime has shut down.
     DriverGone,
 }
 
@@ -85,7 +85,7 @@ impl fmt::Display for LossReason {
     }
 }
 
-/// The liveness of one session: backends write it, everybody reads it.
+/// The shared [`Liveness`] of a session, updated by the backend.
 #[derive(Debug)]
 pub struct LivenessCell {
     clock: Clock,
@@ -95,20 +95,22 @@ pub struct LivenessCell {
 }
 
 impl LivenessCell {
-    /// Starts as live: the session was opened (or last renewed) by a request sent at `sent_at` and acknowledged with `ttl`.
+    /// Creates a live cell. The request that opened or last renewed the session was sent at
+    /// `sent_at` and acknowledged with `ttl`.
     pub fn new(clock: Clock, sent_at: Timestamp, ttl: Duration) -> Self {
         let until = local_deadline(sent_at, ttl);
         let (state, ended) = (watch::Sender::new(Liveness::Live { until }), CancellationToken::new());
         Self { clock, state, ended }
     }
 
-    /// The clock of the deadline.
+    /// Returns the clock for the deadline.
     pub fn clock(&self) -> &Clock {
         &self.clock
     }
 
-    /// A renewal sent at `sent_at` was acknowledged with `ttl`. Answers whether the session lives: a renewal
-    /// that comes after the deadline does not bring it back.
+    /// Records a renewal sent at `sent_at` and acknowledged with `ttl`.
+    ///
+    /// Returns `true` if the session is alive. A reply after the deadline does not revive it.
     pub fn record_renewal(&self, sent_at: Timestamp, ttl: Duration) -> bool {
         self.transition(|state| match *state {
             Liveness::Live { until } | Liveness::Suspect { until } => {
@@ -119,7 +121,7 @@ impl LivenessCell {
         !matches!(*self.state.borrow(), Liveness::Lost(_))
     }
 
-    /// The service stopped answering.
+    /// Records that the service stopped replying.
     pub fn mark_suspect(&self) {
         self.transition(|state| {
             if let Liveness::Live { until } = *state {
@@ -128,7 +130,7 @@ impl LivenessCell {
         });
     }
 
-    /// The session is over. The first reason stays.
+    /// Marks the session as lost. The first reason is kept.
     pub fn end(&self, reason: LossReason) {
         self.transition(|state| {
             if !matches!(state, Liveness::Lost(_)) {
@@ -137,7 +139,7 @@ impl LivenessCell {
         });
     }
 
-    /// The state now. A deadline that has passed is noticed here, and for good.
+    /// Returns the current state. Marks the session as lost if the deadline has passed.
     pub fn current(&self) -> Liveness {
         let seen = *self.state.borrow();
         match seen {
@@ -149,12 +151,12 @@ impl LivenessCell {
         }
     }
 
-    /// Whether the session may still be believed to live.
+    /// Returns `true` unless the session is lost.
     pub fn is_alive(&self) -> bool {
         !matches!(self.current(), Liveness::Lost(_))
     }
 
-    /// Refuses an operation on a session that has ended.
+    /// Checks that the session is alive before an operation.
     ///
     /// # Errors
     /// [`SessionLost`](crate::BackendErrorKind::SessionLost).
@@ -162,7 +164,7 @@ impl LivenessCell {
         if self.is_alive() { Ok(()) } else { Err(BackendError::session_ended(operation)) }
     }
 
-    /// The same as [`LivenessCell::is_alive`], and nobody is told: for those who must not wake anybody.
+    /// Returns the same as [`LivenessCell::is_alive`], but changes no state and wakes no task.
     pub(crate) fn is_alive_unchecked(&self) -> bool {
         match *self.state.borrow() {
             Liveness::Live { until } | Liveness::Suspect { until } => self.clock.now() < until,
@@ -170,19 +172,21 @@ impl LivenessCell {
         }
     }
 
-    /// Follows the states.
+    /// Subscribes to state changes.
     pub fn subscribe(&self) -> watch::Receiver<Liveness> {
         self.state.subscribe()
     }
 
-    /// Resolves when the session is lost. Whoever awaits it also enforces the deadline, within milliseconds,
-    /// or after a suspend of the machine within a second of its waking.
+    /// Waits until the session is lost.
+    ///
+    /// The future also enforces the deadline: within milliseconds, or within a second after the
+    /// machine resumes from suspend.
     ///
     /// # Panics
-    /// When it is polled outside of a tokio runtime with timers.
+    /// If polled outside a tokio runtime with timers.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub async fn lost(&self) -> LossReason {
         let mut states = self.state.subscribe();
         loop {
@@ -196,8 +200,8 @@ impl LivenessCell {
         }
     }
 
-    /// Resolves when somebody has noticed that the session is lost. It enforces nothing: somebody must await
-    /// [`LivenessCell::lost`] meanwhile.
+    /// Waits until the loss of the session is noticed. Has no timer, so another task must await
+    /// [`LivenessCell::lost`].
     pub(crate) async fn wait_loss_noticed(&self) -> LossReason {
         loop {
             if let Liveness::Lost(reason) = self.current() {
@@ -225,22 +229,22 @@ impl LivenessCell {
     }
 }
 
-/// The time until which a renewal sent at `sent_at` and granted for `ttl` may be believed.
+/// Returns the local deadline after a renewal sent at `sent_at` and granted for `ttl`.
 ///
-/// The margin, 1 % of the TTL and 10 ms, covers what two clocks drift apart in a TTL and the
-/// resolution of timers.
+/// A margin of 1 % of the TTL plus 10 ms covers clock drift and timer resolution.
 pub fn local_deadline(sent_at: Timestamp, ttl: Duration) -> Timestamp {
     sent_at + ttl.saturating_sub(ttl / 100 + Duration::from_millis(10))
 }
 
-/// Runs the tasks of a session until it is closed, dropped or lost. The first task that ends also ends the others.
+/// The background tasks of a session. All tasks stop when the session is closed, dropped or lost,
+/// or when any task ends.
 #[derive(Debug)]
 pub struct SessionTasks {
     closing: CancellationToken,
 }
 
 impl SessionTasks {
-    /// Watches over a session that was opened.
+    /// Creates the task set of an open session, with a task that enforces the deadline.
     ///
     /// # Panics
     /// Outside of a runtime.
@@ -336,7 +340,6 @@ mod tests {
         assert!(clock.now() >= until && late <= Duration::from_millis(2), "{late:?}");
     }
 
-    /// Counts how often it is woken.
     #[derive(Default)]
     struct WakeCounter(AtomicU64);
 
@@ -361,7 +364,11 @@ mod tests {
         assert!(!cell.is_alive());
         assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
         assert_eq!(noticed.await, LossReason::DeadlinePassed);
-        assert_eq!(cell.wait_loss_noticed().await, LossReason::DeadlinePassed, "nor is it too late to ask");
+        assert_eq!(
+            cell.wait_loss_noticed().await,
+            LossReason::DeadlinePassed,
+            "a later wait also sees the loss"
+        );
     }
 
     #[tokio::test(start_paused = true)]

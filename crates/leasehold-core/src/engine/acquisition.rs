@@ -1,42 +1,49 @@
-//! One acquisition, from the call to the grant: the contention engine. What follows the grant is [`crate::engine::hold_task`].
+//! An acquisition, from the call to the grant. [`crate::engine::hold_task`] continues from there.
+//!
+//! An acquisition adds an entry to the lock's queue and waits until the recipe's [`GrantRule`]
+//! grants the entry. If the session or the entry is lost before the grant, a new *attempt* starts,
+//! with a new entry at the end of the queue.
+//!
+//! ```text
+//! get a session → enqueue → (read queue ⇄ wait) → hold → withdraw
+//!       ↑____________|__________________|
+//!       session or entry lost: new attempt
+//! ```
 //!
 //! # Implementation
 //!
-//! **Who owns what.** An acquisition is one task, which its caller carries out at first and the driver's runtime soon
-//! ([`crate::engine::inline_task`]). It alone talks to the service about its entry: it enqueues, waits, holds and withdraws. The caller's
-//! future owns nothing but the receiving end of a channel, the guard nothing but the sending end of another. So whatever the
-//! application drops, at whatever await, is a closed channel here, seen by the task, which then withdraws the entry: the
-//! cleanup exists before the request that creates the entry is sent, and no drop has to do anything but close. Dropping
-//! needs no runtime and never blocks.
-//!
-//! **States.**
-//!
-//! ```text
-//! find a session → enqueue → look ⇄ wait → hold → withdraw → end
-//!        ↑___________|__________|_____|  session lost, or entry removed: again, as a new attempt, at the queue's end
-//! ```
-//!
-//! **Who wakes whom.** While waiting, the task is woken by the change that its rule named (for a mutex: the entry next
-//! ahead), by a change of its own entry (an administrator removed it), by the loss of its session, by its caller's
-//! end (dropped, out of time, coordinator draining). After every waking it looks at the queue again; nothing is
-//! concluded from the waking itself. Where the rule names a change that somebody may fail to make
-//! ([`Decision::WaitOrPoll`]), the task also looks again by itself: once soon after the enqueue, then slowly. The watch of the own entry is
-//! armed only after a second: whoever is woken looks for its own entry first, so that until then a removal is found out when it matters, and a
-//! wait costs no more than its enqueue, what it waits for, and its withdrawal.
-//!
-//! **A grant** needs three things, in this order: the rule grants by a look at the queue that contains the entry; the session's local
-//! deadline has not passed; the caller still listens (the guard travels in the channel, and is
-//! dropped with it, that is withdrawn, if nobody receives it). A session that is lost while waiting is never a grant.
-//!
-//! **At each await.** The task is dropped only with its runtime. Then the guard is told by `EndOnDrop`, and the service
-//! removes the entry with the session. An enqueue is never dropped in flight: if the caller ends meanwhile, the caller is
-//! answered at once, the enqueue is awaited (the backend bounds it by the request time-out), and the entry withdrawn. The same goes for a
-//! withdrawal that is under way when the caller ends.
-//! An enqueue that went unanswered even once marks the attempt as ambiguous for its whole life: it might be applied after the
-//! withdrawal, and the backend must prevent that (`EnqueueStatus::Unknown`).
-//!
-//! **Withdrawing** goes on, with a backoff, until the service confirms it or the session is lost. These tasks are what a
-//! shutdown waits for.
+//! 1. **A single task owns the entry.** It enqueues, waits, holds and withdraws. The task may start
+//!    inside the caller's future, and soon moves to the driver ([`crate::engine::inline_task`]).
+//! 2. **Cancelling closes a channel.** The caller's future owns the receiver of the reply channel.
+//!    The guard owns the sender of the command channel. When the application drops either, the task
+//!    sees the closed channel and withdraws the entry. So the cleanup exists before the entry does.
+//!    Dropping needs no runtime and never blocks.
+//! 3. **A wake-up proves nothing.** The task reads the queue again and asks the rule. It wakes
+//!    when:
+//!    - the target named by the rule changes (for a mutex, the predecessor);
+//!    - its own entry changes, for example because an administrator removed it;
+//!    - a recheck is due. For [`Decision::WaitOrPoll`], the expected change may never come, so the
+//!      task rechecks soon after the enqueue and then at long intervals.
+//! 4. **The wait ends without a grant** if the session is lost or the caller *stops*. The caller
+//!    stops when its future is dropped, its timeout expires, or the coordinator drains (begins to
+//!    shut down).
+//! 5. **The task watches its own entry only after a second**, which saves a watch for short waits.
+//!    This is safe, because every read of the queue first checks that the entry exists.
+//! 6. **A grant has three conditions**, checked in this order:
+//!    - The rule grants the entry, in a state of the queue that contains the entry.
+//!    - The session is alive and its local deadline has not passed.
+//!    - The caller is still waiting. Otherwise the [`Grant`] is dropped with the reply channel,
+//!      which withdraws the entry.
+//! 7. **A stopping caller never interrupts an enqueue or a withdrawal.** The caller gets its result
+//!    immediately. The task awaits the enqueue, which the request timeout bounds, and then
+//!    withdraws the entry. Only the loss of the session abandons an enqueue.
+//! 8. **An enqueue without a reply** may be applied later, even after the withdrawal. So the
+//!    attempt is permanently marked `EnqueueStatus::Unknown`, which requires the backend to prevent
+//!    this.
+//! 9. **A withdrawal is retried** with backoff until the service confirms it or the session is
+//!    lost. A shutdown waits for these tasks during its grace period.
+//! 10. **The task is dropped only with its runtime.** Then `EndOnDrop` ends the hold, and the entry
+//!     expires with the session.
 
 use std::any::Any;
 use std::future::Future;
@@ -68,32 +75,33 @@ use crate::rules::{Decision, GrantRule};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{Backoff, RandomSource, sleep_until_deadline};
 
-/// What to acquire, and how.
+/// The parameters of an acquisition.
 pub(crate) struct AcquireRequest {
     pub(crate) operation: &'static str,
     pub(crate) name: Arc<str>,
     pub(crate) path: KeyPath,
     pub(crate) rule: &'static dyn GrantRule,
     pub(crate) mode: Mode,
-    /// What the entry says for the application.
+    /// The application's value in the entry.
     pub(crate) payload: Bytes,
     pub(crate) timeout: AcquireTimeout,
-    /// Without waiting for anybody, however long the service may take to answer.
+    /// `true` to give up instead of waiting for contenders. `timeout` still limits the wait for the
+    /// service.
     pub(crate) only_if_free: bool,
     pub(crate) limits: HoldLimits,
-    /// Where it shows whether others are ahead, if somebody wants to know that.
+    /// An optional flag, set when the acquisition starts to wait behind contenders.
     pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
-    /// Where its outcome is counted.
+    /// The recorder for the acquisition's outcome.
     pub(crate) outcome_stats: Arc<StatsRecorder>,
-    /// Where its hold is counted.
+    /// The recorder for the hold.
     pub(crate) stats: Arc<StatsRecorder>,
-    /// What the entry needs as long as it is there, beyond what its guard keeps: a session that nobody closes.
+    /// A reference that keeps the session open while the entry outlives its guard.
     pub(crate) _keep_alive: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 pub(crate) type AcquireResult = Result<Option<Grant>, Error>;
 
-/// Acquires by a task on the driver; `None` when somebody else was there, until the request's timeout.
+/// Runs an acquisition in its own task. Returns `None` if the lock stayed busy until the timeout.
 pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> AcquireResult {
     let (operation, name, backend) = (request.operation, request.name.clone(), engine.backend_name);
     let (reply, answer) = oneshot::channel();
@@ -108,7 +116,7 @@ pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> Ac
     }
 }
 
-/// The caller's side of an acquisition as the task sees it.
+/// The task's view of the caller.
 struct Caller {
     reply: Option<oneshot::Sender<AcquireResult>>,
     since: Instant,
@@ -116,31 +124,31 @@ struct Caller {
     phase: AcquirePhase,
     reporter: Reporter,
     attempt: Option<AttemptId>,
-    /// Why the latest request of this attempt has failed, if that may pass.
+    /// The latest transient error of this attempt.
     last_error: Option<BackendError>,
 }
 
-/// Why the caller does not wait any longer.
+/// The reason why the caller stopped waiting.
 enum AbortReason {
     Cancelled,
     TimedOut,
     Draining,
 }
 
-/// How an attempt ended.
+/// The outcome of an attempt.
 enum AttemptOutcome {
-    /// The caller has its answer and nothing is left to do.
+    /// The caller has its result, and no further attempt follows.
     Done,
-    /// Without a grant, through no doing of the caller's: again.
+    /// The session or the entry was lost before the grant, so a new attempt follows.
     Retry,
 }
 
-/// Where an acquisition stands, which decides what running out of time means.
+/// The progress of an attempt, which determines the result of a timeout.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AcquirePhase {
-    /// The service has not answered yet.
+    /// The service has not replied yet. A timeout is an error.
     Enqueuing,
-    /// It has, and others are ahead.
+    /// Contenders are ahead in the queue. A timeout returns `None`.
     Waiting,
 }
 
@@ -150,7 +158,7 @@ struct Acquisition {
 }
 
 impl Caller {
-    /// Resolves when the caller stops waiting; never again once it was answered.
+    /// Waits until the caller stops. Never completes once the caller has its result.
     async fn wait_stopped(&mut self, engine: &Engine) -> AbortReason {
         let Some(reply) = &mut self.reply else { return std::future::pending().await };
         tokio::select! {
@@ -163,7 +171,7 @@ impl Caller {
     fn respond(&mut self, answer: AcquireResult) {
         let outcome = match &answer {
             Ok(Some(_)) => AcquireOutcome::Acquired(self.since.elapsed()),
-            // A time-out is a wait that the caller has cut, a busy try is none.
+            // A try on a busy lock never waited, so it does not count as a timeout.
             Ok(None) if self.phase == AcquirePhase::Waiting => AcquireOutcome::TimedOut,
             Ok(None) => AcquireOutcome::Contended,
             Err(_) => AcquireOutcome::Failed,
@@ -174,9 +182,9 @@ impl Caller {
     fn respond_with_outcome(&mut self, outcome: AcquireOutcome, answer: AcquireResult) {
         if let Some(reply) = self.reply.take() {
             let token = answer.as_ref().map(|grant| grant.as_ref().map(|grant| grant.held().fencing_token()));
-            // Recorded first, so that the caller finds itself counted.
+            // Record first, so the caller sees its acquisition in the statistics.
             self.reporter.acquisition_ended(self.attempt, self.since.elapsed(), outcome, token);
-            // A guard that nobody receives is dropped here, which gives up its hold.
+            // If the caller is gone, the grant is dropped here, which releases the lock.
             let _ = reply.send(answer);
         }
     }
@@ -186,12 +194,12 @@ impl Caller {
     }
 }
 
-/// When a waiter first looks again although nobody has said anything: when no copy of the queue that others decide by is older
-/// than its entry, if all is well.
+/// The delay before a polling waiter's first recheck. By then, the replicas of all contenders
+/// normally contain the waiter's entry.
 const FIRST_RECHECK_DELAY: Duration = Duration::from_millis(200);
 
-/// When it does so from then on, for the case that somebody else is not well: between a quarter and a half of the TTL later; never, where no
-/// clock reaches that.
+/// Returns the time of the next recheck, a quarter to half of the TTL from now, or `None` on
+/// overflow. Rechecks cover contenders that fail to announce their grant.
 fn next_recheck_at(ttl: Duration, random_source: &RandomSource) -> Option<Instant> {
     Instant::now()
         .checked_add(Backoff::with_random_source(ttl / 2, ttl / 2, random_source.clone()).next_delay())
@@ -200,7 +208,7 @@ fn next_recheck_at(ttl: Duration, random_source: &RandomSource) -> Option<Instan
 impl Acquisition {
     async fn run(self, reply: oneshot::Sender<AcquireResult>) {
         let timeout = match self.request.timeout {
-            // There is nobody to wait for, but the service must answer in some time.
+            // A try waits for no contender, but must wait for the service's reply.
             AcquireTimeout::Immediate => Some(self.engine.request_timeout),
             AcquireTimeout::After(timeout) => Some(timeout),
             AcquireTimeout::Never => None,
@@ -225,7 +233,7 @@ impl Acquisition {
                 }
                 Err(NoSession::Refused(error)) => return caller.respond(Err(self.backend_error(error))),
                 Err(NoSession::Closed) => return caller.respond(Err(self.closed_error())),
-                // As if nobody answered.
+                // `acquire` reports the closed reply channel as `DriverGone`.
                 Err(NoSession::DriverGone) => return,
             }
         }
@@ -252,11 +260,11 @@ impl Acquisition {
         let order = own.order;
         let token = FencingToken::new(self.engine.epoch, order, 0);
         let state = HoldState::new(&self.engine, self.subject(), self.request.path.clone(), &own, token);
-        // As long as nobody has changed the entry, its version is its order.
+        // An entry's initial version is its order.
         let (grant, mut hold_task) =
             HoldTask::begin(self.engine.clone(), own, state, (value, order), self.request.limits);
         caller.respond(Ok(Some(grant)));
-        // The caller goes on first: a hold that ends at once needs nobody to watch for its other ends.
+        // Let the caller run first. If it releases immediately, the hold needs no watches.
         match announce {
             None if is_polled_inline() => hold_task.park().await,
             _ => yield_now().await,
@@ -278,7 +286,8 @@ impl Acquisition {
         }
     }
 
-    /// Sees to it that there is no entry and none can come to be. A caller that stops meanwhile is answered at once.
+    /// Ensures that the entry neither exists nor can appear later. A caller that stops meanwhile
+    /// gets its result immediately.
     async fn withdraw_entry(&self, own: &QueueEntry, caller: &mut Caller) {
         if !own.may_exist() {
             return;
@@ -295,7 +304,7 @@ impl Acquisition {
         }
     }
 
-    /// Creates the entry, and answers what came with it.
+    /// Creates the entry. Returns the contenders if the reply included them.
     async fn enqueue(
         &self,
         own: &mut QueueEntry,
@@ -316,7 +325,7 @@ impl Acquisition {
             let enqueued = tokio::select! {
                 biased;
                 enqueued = &mut enqueue => enqueued,
-                // What is still on its way belongs to a session that is over.
+                // An entry created by the abandoned request ends with the lost session.
                 _ = own.live.liveness().wait_loss_noticed() => return Err(AttemptOutcome::Retry),
                 reason = caller.wait_stopped(&self.engine) => {
                     self.respond_aborted(caller, reason);
@@ -348,7 +357,7 @@ impl Acquisition {
         }
     }
 
-    /// Answers a try that met others: why they cannot agree, if the rule objects.
+    /// Responds to a try on a busy queue: `Mismatch` if the rule finds a conflict, else `None`.
     fn respond_busy(&self, own: &QueueEntry, contenders: Option<&Contenders>, caller: &mut Caller) {
         if caller.is_answered() {
             return;
@@ -360,7 +369,7 @@ impl Acquisition {
         });
     }
 
-    /// Waits until the rule grants, and answers what it announces.
+    /// Waits until the rule grants the entry. Returns the mode to announce, if any.
     async fn wait_for_grant(
         &self,
         own: &QueueEntry,
@@ -376,7 +385,7 @@ impl Acquisition {
                 None => self.unless_stopped(own, caller, pin!(own.evaluate(rule))).await?,
             };
             let target = match decision {
-                // The deadline is looked at last: a grant is never born stale.
+                // Check the deadline last, so an expired session never gets a grant.
                 Ok(Decision::Granted { announce }) if own.live.liveness().is_alive() => return Ok(announce),
                 Ok(Decision::Granted { .. } | Decision::NotQueued) => return Err(AttemptOutcome::Retry),
                 Ok(Decision::Refused(conflict)) => {
@@ -414,8 +423,10 @@ impl Acquisition {
         }
     }
 
-    /// Waits for `output` as long as the session lives and the caller waits. It is pinned by whoever calls, since a future that is handed on
-    /// takes its room twice, and every waiter has that.
+    /// Waits for `output`, unless the session is lost or the caller stops.
+    ///
+    /// `output` is passed pinned, because a future passed by value would take twice its size in
+    /// every waiter.
     async fn unless_stopped<T>(
         &self,
         own: &QueueEntry,
@@ -432,8 +443,8 @@ impl Acquisition {
         }
     }
 
-    /// Decides what an error means: `Ok` to try again on this session, after a delay; `Err` to end the attempt, the
-    /// caller answered if it is not to be made again.
+    /// Handles a backend error. Returns `Ok` after a delay if the request should be repeated on
+    /// this session. Returns `Err` to end the attempt; with `Done`, the caller has its result.
     async fn handle_error(
         &self,
         own: &QueueEntry,
@@ -458,9 +469,9 @@ impl Acquisition {
         }
     }
 
-    /// Answers a caller that stops waiting.
+    /// Responds to a caller that has stopped waiting.
     fn respond_aborted(&self, caller: &mut Caller, reason: AbortReason) {
-        // An acquisition leaves no doubt, whatever became of its requests.
+        // Never report `Indeterminate`: the caller certainly does not hold the lock.
         let unavailable = |error: BackendError| {
             BackendError::new(BackendErrorKind::Unavailable, error.to_string()).with_source(error)
         };

@@ -1,4 +1,4 @@
-//! A service for the engine's own tests: one queue, and a script of what happens to the changes of its entries.
+//! A backend for the engine's tests, with a single queue and scripted faults for entry updates.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,20 +26,20 @@ use crate::util::sync::Mutex;
 /// Longer than any test, so that there are no renewals.
 const TTL: Duration = Duration::from_secs(1 << 20);
 
-/// What somebody else writes.
+/// A write by another client.
 type ForeignWrite = Box<dyn FnOnce(&mut Entry) + Send>;
 
-/// What happens to a publication.
+/// A fault for an `update_entry` call.
 pub(crate) enum UpdateFault {
-    /// It fails like that and is not applied.
+    /// The update fails and is not applied.
     Fail(BackendErrorKind),
-    /// It is applied, and its answer is lost.
+    /// The update is applied, but the reply is lost.
     LoseReply,
-    /// It is applied and its answer lost, and then somebody else writes.
+    /// Like `LoseReply`, followed by another client's write.
     LoseReplyThen(ForeignWrite),
-    /// Somebody else writes before it arrives.
+    /// Another client writes before the update arrives.
     ForeignWriteFirst(ForeignWrite),
-    /// It is never answered.
+    /// The update never gets a reply.
     Stall,
 }
 
@@ -48,14 +48,14 @@ pub(crate) struct FakeBackend(Arc<Inner>);
 
 struct Inner {
     state: Mutex<FakeState>,
-    /// Sent to after each change.
+    /// Notified after each change.
     changed: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct FakeState {
     order: u64,
-    /// Of the queue's membership.
+    /// The revision of the queue's membership.
     revision: u64,
     entries: Vec<Entry>,
     script: VecDeque<UpdateFault>,
@@ -71,7 +71,7 @@ impl FakeBackend {
         builder.connect().await.unwrap()
     }
 
-    /// What happens to the next publications, one after the other.
+    /// Queues faults for the next updates.
     pub(crate) fn script(&self, script: impl IntoIterator<Item = UpdateFault>) {
         self.0.state.lock().script.extend(script);
     }
@@ -80,7 +80,7 @@ impl FakeBackend {
         self.0.state.lock().entries.first().cloned()
     }
 
-    /// Somebody else writes into the first entry.
+    /// Changes the first entry, as another client would.
     pub(crate) fn write(&self, write: impl FnOnce(&mut Entry)) {
         self.0.state.lock().write(None, write);
         self.0.changed.send_replace(());
@@ -88,7 +88,7 @@ impl FakeBackend {
 }
 
 impl FakeState {
-    /// Changes the entry of an attempt, or the first one.
+    /// Changes the entry of `attempt`, or the first entry for `None`.
     fn write(&mut self, attempt: Option<AttemptId>, write: impl FnOnce(&mut Entry)) {
         self.order += 1;
         let order = self.order;
@@ -288,7 +288,6 @@ impl Queue for FakeBackend {
     }
 }
 
-/// Writes a value as it is.
 pub(crate) fn set_raw_value(value: &'static [u8]) -> impl FnOnce(&mut Entry) + Send {
     move |entry| entry.value = Bytes::from_static(value)
 }

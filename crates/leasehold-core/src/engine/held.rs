@@ -2,15 +2,15 @@
 //!
 //! # Implementation
 //!
-//! `HoldState` is shared by the guard, the clones of [`Held`] and the acquisition's task. It ends once: whoever calls
-//! [`HoldState::end`] first gives the reason, and everybody sees the same. [`Held::is_held`] does not wait to be told: it looks
-//! at the session's local deadline itself, so a holder whose driver is starved does not believe longer than it may.
-//!
-//! *The token for the work* (`stop_token`) is made when somebody asks for it, since few do. Whoever ends the hold writes the reason and then looks
-//! whether there is a token; whoever makes the token puts it there and then looks for a reason. Both have a fence between their two
-//! steps, so one of them cancels it.
-//!
-//! A hold can be one of several turns on one entry ([`local_turn`]). It ends with the entry's hold, if not before.
+//! 1. The guard, the clones of [`Held`] and the acquisition task share a `HoldState`.
+//! 2. A hold ends once. The first call of [`HoldState::end`] sets the reason for all observers.
+//! 3. [`Held::is_held`] checks the session's local deadline itself. So it returns `false` in time
+//!    even if the driver is starved.
+//! 4. The cancellation token is created on demand, because few holders use it. `end` stores the
+//!    reason and then checks for a token. `stop_token` stores the token and then checks for a
+//!    reason. Both have a fence between their steps, so at least one cancels the token.
+//! 5. Several holds can take turns on the same entry ([`local_turn`]). A turn ends at the latest
+//!    with the entry's hold.
 
 mod local_turn;
 
@@ -39,24 +39,24 @@ use local_turn::ParentHold;
 
 pub(crate) struct HoldState {
     reporter: Reporter,
-    /// The entry that is held, for writes on condition of it.
+    /// The queue of the held entry, for guarded writes.
     path: KeyPath,
     attempt: AttemptId,
     engine: Weak<Engine>,
     token: FencingToken,
     liveness: Arc<LivenessCell>,
-    /// Decides why the hold is over.
+    /// The reason why the hold ended. The first writer wins.
     reason: OnceLock<LossReason>,
-    /// Tells it.
+    /// A copy of `reason` that tasks can wait for.
     ended: SetOnce<LossReason>,
-    /// Cancelled before `end_reason` tells, and when the coordinator drains.
+    /// Cancelled before `ended` is set, or when the coordinator drains.
     stop: OnceLock<CancellationToken>,
-    /// The words of the caller that asks the holder to release, if there is one.
+    /// The requester of the first release request.
     release_requested_by: SetOnce<Arc<str>>,
-    /// Whether the application has got it.
+    /// `true` once the application has received the guard.
     delivered: AtomicBool,
     since: Instant,
-    /// What it shares its entry with, if it does.
+    /// The entry's hold, if this hold is a turn.
     parent: Option<ParentHold>,
 }
 
@@ -86,9 +86,9 @@ impl HoldState {
         }
     }
 
-    /// Notes that the application has it.
     pub(crate) fn mark_delivered(&self) {
-        // Whoever gives it up closes a channel or sends through it afterwards, which orders this before what is done about it.
+        // Relaxed is enough: the task reads the flag only after the guard has sent on or closed the
+        // command channel.
         self.delivered.store(true, Ordering::Relaxed);
     }
 
@@ -96,12 +96,11 @@ impl HoldState {
         self.delivered.load(Ordering::Relaxed)
     }
 
-    /// Notes that somebody asks the holder to give up; the first one stays.
+    /// Records a release request. The first requester is kept.
     pub(crate) fn request_release(&self, requester: &str) {
         let _ = self.release_requested_by.set(requester.into());
     }
 
-    /// What is held.
     pub(crate) fn reporter(&self) -> &Reporter {
         &self.reporter
     }
@@ -110,28 +109,26 @@ impl HoldState {
         self.token
     }
 
-    /// Where the entry is that is held.
     pub(crate) fn entry(&self) -> (&KeyPath, AttemptId) {
         (&self.path, self.attempt)
     }
 
-    /// Whether it is held over this coordinator.
     pub(crate) fn belongs_to(&self, engine: &Arc<Engine>) -> bool {
         std::ptr::eq(self.engine.as_ptr(), Arc::as_ptr(engine))
     }
 
-    /// Ends the hold; the reason that stays is the first one.
+    /// Ends the hold unless it has already ended. Returns the first reason.
     pub(crate) fn end(&self, reason: LossReason) -> LossReason {
         let mut held = None;
         let reason = *self.reason.get_or_init(|| {
             held = Some(self.since.elapsed());
             reason
         });
-        // Not within: whoever records it may ask this hold something.
+        // Report outside `get_or_init`, because a subscriber may call back into this hold.
         if let Some(held) = held {
             self.reporter.hold_ended(self.attempt, self.token, held, reason);
         }
-        // In this order: who is woken by the end sees everything ended.
+        // Cancel the token first, so tasks woken by `ended` see it cancelled.
         fence(Ordering::SeqCst);
         if let Some(stop) = self.stop.get() {
             stop.cancel();
@@ -145,7 +142,7 @@ impl HoldState {
         let stop = self.stop.get_or_init(|| match (&self.parent, self.engine.upgrade()) {
             (Some(parent), _) => parent.entry().stop_token().child_token(),
             (None, Some(engine)) => engine.draining.child_token(),
-            // The hold went with it.
+            // The hold has ended with the engine.
             (None, None) => CancellationToken::new(),
         });
         fence(Ordering::SeqCst);
@@ -155,7 +152,7 @@ impl HoldState {
         stop
     }
 
-    /// Why the hold is over, if it is.
+    /// Returns the reason if the hold has ended. Also checks the local deadline.
     pub(crate) fn end_reason(&self) -> Option<LossReason> {
         if let Some(reason) = self.reason.get() {
             return Some(*reason);
@@ -168,12 +165,13 @@ impl HoldState {
         over.map(|reason| self.end(reason))
     }
 
-    /// Whether the hold goes on, by the clock. Unlike [`HoldState::ended`], it wakes no task.
+    /// Returns `true` if the hold and its deadline are still valid. Unlike
+    /// [`HoldState::end_reason`], wakes no task.
     pub(crate) fn is_held_unchecked(&self) -> bool {
         self.reason.get().is_none() && self.liveness.is_alive_unchecked()
     }
 
-    /// How long it is held, if nothing is heard of the service any more.
+    /// Returns the time until the local deadline, or zero if the hold has ended.
     pub(crate) fn remaining(&self) -> Duration {
         match (self.end_reason(), self.liveness.current()) {
             (None, Liveness::Live { until } | Liveness::Suspect { until }) => {
@@ -183,7 +181,7 @@ impl HoldState {
         }
     }
 
-    /// Resolves when the hold has been ended, with the reason.
+    /// Waits until the hold has ended, and returns the reason.
     pub(crate) async fn wait_ended(&self) -> LossReason {
         let ended = self.ended.wait();
         match &self.parent {
@@ -196,17 +194,15 @@ impl HoldState {
         }
     }
 
-    /// Asks the work to come to its end; the hold goes on.
+    /// Asks the work to stop, without ending the hold.
     pub(crate) fn request_stop(&self) {
         self.stop_token().cancel();
     }
 
-    /// Whether it is held in that session.
     pub(crate) fn is_in_session(&self, live: &LiveSession) -> bool {
         Arc::ptr_eq(&self.liveness, live.liveness())
     }
 
-    /// The error of a release that nobody confirmed.
     pub(crate) fn unconfirmed_release_error(&self) -> Error {
         self.add_context(Error::new(
             ErrorKind::Unavailable,
@@ -224,10 +220,11 @@ impl HoldState {
     }
 }
 
-/// The fact of holding something: owned, `'static`, cheap to clone, to be handed to the tasks that work under a lock.
+/// A handle for observing a hold. It is `'static` and cheap to clone, so it can be passed to tasks
+/// that work under the lock.
 ///
-/// It does not keep the lock: the guard does, and when the guard is released or dropped every clone of its
-/// `Held` says so. Once it is not held any more it never is again.
+/// Only the guard keeps the lock. When the guard is released or dropped, every clone of its `Held`
+/// reports the end. An ended hold never resumes.
 #[derive(Clone)]
 pub struct Held {
     state: Arc<HoldState>,
@@ -242,66 +239,73 @@ impl Held {
         &self.state
     }
 
-    /// The name of what is held.
+    /// Returns the lock name.
     pub fn name(&self) -> &str {
         self.state.reporter.name()
     }
 
-    /// The token to hand to the resource with every read and write; see [`FencingToken`].
+    /// Returns the token to pass to the resource with every read and write. See [`FencingToken`].
     pub fn fencing_token(&self) -> FencingToken {
         self.state.token
     }
 
-    /// Whether it is held, by the local deadline: `false` before the service can give the lock to somebody else,
-    /// provided that this host's clock runs as fast as the service's (within 1 %) and that the service keeps its word, which not every one can
-    /// promise ([`safe_deadline`](crate::Capabilities::safe_deadline)).
+    /// Returns `true` if the lock is still held, according to the local deadline.
     ///
-    /// It needs nobody to tell it: it looks at the clock itself, also where the driver does not come to run.
+    /// The result becomes `false` before the service can reassign the lock, on two conditions. This
+    /// host's clock must run at the speed of the service's clock (within 1 %). The service must not
+    /// end sessions early ([`safe_deadline`](crate::Capabilities::safe_deadline)).
     ///
-    /// What it cannot promise: that it is still held when the caller *acts* on the answer. The
-    /// process may be paused in between; only the fencing token, checked by the resource, closes that gap.
+    /// This method reads the clock itself, so it works even if the driver is blocked.
+    ///
+    /// The process may be paused between this check and its next action, and lose the lock. Only a
+    /// fencing token checked by the resource closes this gap.
     pub fn is_held(&self) -> bool {
         self.state.end_reason().is_none()
     }
 
-    /// Resolves when the hold is over, with the reason; [`LossReason::Released`] if its guard gave it up.
+    /// Waits until the hold ends, and returns the reason. The reason is [`LossReason::Released`] if
+    /// the guard was released or dropped.
     ///
-    /// A deadline that passes is noticed by the session's driver, or by whoever asks [`Held::is_held`]. The library's own thread does so in time;
-    /// on a [runtime of the application's](crate::CoordinatorBuilder::runtime) that is blocked it is told only when that runs again. The same goes
-    /// for [`Held::cancellation_token`], and for [`Held::while_held`] while its work waits.
+    /// The driver, or a call of [`Held::is_held`], detects a passed deadline. The library's own
+    /// driver thread does so in time. If the driver is a blocked [application
+    /// runtime](crate::CoordinatorBuilder::runtime), the notification waits until the runtime runs
+    /// again. The same applies to [`Held::cancellation_token`], and to [`Held::while_held`] while
+    /// its work is waiting.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
         let state = self.state.clone();
         async move { state.wait_ended().await }
     }
 
-    /// Whether somebody has asked the holder to give up; see [`Held::asked_to_release`].
+    /// Returns `true` if a release request has arrived. See [`Held::asked_to_release`].
     pub fn is_asked_to_release(&self) -> bool {
         self.state.entry_hold().release_requested_by.initialized()
     }
 
-    /// Resolves when somebody asks the holder to give up, with who asks in that one's own words. It is a request and no more: the
-    /// hold goes on until it is released. Pending for ever if nobody asks.
+    /// Waits for a release request, and returns the name that the requester gave.
     ///
-    /// It is heard within about a round trip, some 50 ms after the grant at the earliest.
+    /// The request does not end the hold. It arrives within about a round trip, but no earlier than
+    /// about 50 ms after the grant. Without a request, the future never completes.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub fn asked_to_release(&self) -> impl Future<Output = String> + Send + 'static {
         let state = self.state.clone();
         async move { state.entry_hold().release_requested_by.wait().await.to_string() }
     }
 
-    /// Cancelled when the work should stop: the hold is over, or the coordinator is shutting down (or
-    /// [`Election::lead`](crate::Election::lead) is asked to) and waits for the work to end. In the second case
-    /// [`Held::is_held`] still holds, so that work can be brought to a proper end.
+    /// Returns a token that is cancelled when the work should stop.
+    ///
+    /// This happens when the hold ends. It also happens when the coordinator or
+    /// [`Election::lead`](crate::Election::lead) shuts down and waits for the work. Then
+    /// [`Held::is_held`] stays `true`, so the work can finish cleanly.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.state.stop_token().clone()
     }
 
-    /// Makes the work and runs it for as long as the hold lasts. It is not even made if the hold is over.
+    /// Calls `work` and runs its future while the hold lasts. Skips the call if the hold has ended.
     pub(crate) async fn run_work<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -310,12 +314,14 @@ impl Held {
         self.while_held(async { work(self.clone()).await }).await
     }
 
-    /// Runs `work` for as long as the hold lasts. It looks at the clock before each poll of `work`. After a pause beyond the deadline, `work` runs at
-    /// most to its next await that has to wait. Then it is dropped.
+    /// Runs `work` while the hold lasts.
+    ///
+    /// Checks the clock before each poll of `work`. If the process is paused past the deadline,
+    /// `work` runs at most until its next pending await and is then dropped.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the hold ended before `work` did; then `work` was dropped at
-    /// the await it was at. What it had sent away by then still happens: fence it.
+    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the hold ends first. `work` is dropped at its
+    /// current await. Requests already sent can still take effect, so use the fencing token.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
@@ -325,8 +331,10 @@ impl Held {
     }
 }
 
-/// Returns the output of `work`, or the reason of the loss if the hold ends first. `ended` resolves at the end of the hold. `loss` looks at the clock, before
-/// each poll of the work: after a pause, the runtime may poll the work before the task that reports the loss.
+/// Returns the output of `work`, or the loss reason if the hold ends first.
+///
+/// `ended` completes when the hold ends. `loss` checks the clock before each poll of the work:
+/// after a pause, the runtime may poll the work before the task that reports the loss.
 pub(crate) async fn work_while_held<L, F: Future>(
     loss: impl Fn() -> Option<L>,
     ended: impl Future<Output = L>,
@@ -346,7 +354,7 @@ pub(crate) async fn work_while_held<L, F: Future>(
     .await
 }
 
-/// Resolves when one of these is held no longer; never, if there are none.
+/// Waits until any of the holds ends. Never completes if `holds` is empty.
 pub(crate) async fn any_lost(holds: impl Iterator<Item = &Held>) {
     let ends: Vec<_> = holds.map(|held| held.lost().boxed()).collect();
     if ends.is_empty() {

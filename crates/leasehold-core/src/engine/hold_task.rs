@@ -1,40 +1,51 @@
-//! The hold of a granted entry: from the grant to the confirmed end of the entry.
+//! A hold, from the grant to the confirmed withdrawal of the entry.
+//!
+//! After the grant, the acquisition task continues in [`HoldTask::run`]. It executes the guard's
+//! commands, detects a loss of the lock, and finally withdraws the entry.
 //!
 //! # Implementation
 //!
-//! **Who owns what.** The acquisition's task goes on as [`HoldTask::run`] and stays the only one that talks to the service
-//! about its entry. A hold that ends soon may see nobody but its guard carry that task out ([`HoldTask::park`],
-//! [`crate::engine::inline_task`]). The guard owns a [`Grant`]: the sending end of a command channel. Commands are carried out one after
-//! the other, so a release is never overtaken by a change of the entry that was asked for before it. A closed channel is a
-//! guard that was dropped.
+//! 1. **The task still owns the entry** and sends all requests for it. A short hold may never reach
+//!    the driver, because the guard's `release` polls the task inline ([`HoldTask::park`],
+//!    [`crate::engine::inline_task`]).
+//! 2. **The guard sends commands** through the channel in its [`Grant`]. Commands run in order, so
+//!    a change never starts after a later release. A closed channel means that the guard was
+//!    dropped.
+//! 3. **The first of these events ends the hold.** In every case, [`HoldState::end`] notifies the
+//!    holder *before* the task withdraws the entry.
+//!    - The guard is released or dropped.
+//!    - The session is lost.
+//!    - Another client removes the entry, changes the access it requests, or marks it for a forced
+//!      release.
+//!    - The maximum hold time passes.
+//!    - The coordinator abandons the hold at the end of a shutdown's grace period.
+//! 4. **The end of the hold interrupts a running change**, so a stalled change cannot delay a
+//!    release. The abandoned request may still arrive. It then finds no entry, or an entry about to
+//!    be withdrawn. During a change, the entry is not watched: the change checks the entry itself.
+//! 5. **If a release races with another end**, [`HoldState::end`] picks the winner. A winning guard
+//!    sends its command, or closes the channel, without an await in between. So the task can wait
+//!    for the command and report the outcome of the withdrawal.
+//! 6. **The minimum hold time** counts from the grant, and applies only if the application received
+//!    the guard. After an early release, the entry stays for the remaining time, and
+//!    [`_keep_alive`] keeps the coordinator open. A loss from step 3 ends this wait. A shutdown
+//!    waits up to its grace period, and then leaves the entry to end with the session.
+//! 7. **The task watches the entry's mode and version**, starting about 50 ms after the grant. So a
+//!    short hold costs only an enqueue and a withdrawal. Earlier changes are still detected,
+//!    because the initial version is known: it equals the order. After each notification, the task
+//!    reads the entry. A different order means that the granted entry is gone (see
+//!    [`crate::engine::queue_entry`]).
+//! 8. **An entry has several writers.** The holder owns the mode and the payload. Clients that
+//!    request or force a release own the fields `asked` and `broken`. All writers use
+//!    compare-and-set, and read again and merge after a conflict. After a lost reply, a read shows
+//!    whether the change was applied.
+//! 9. **The task is dropped only with its runtime.** Then [`EndOnDrop`] notifies the holder, and
+//!    the entry expires with the session.
+//! 10. **The command channel is not tokio's.** A waiting guard learns of a dropped task when its
+//!     command, which contains the reply sender, is dropped. If a send races with the drop of the
+//!     receiver, tokio's channel keeps the command while a sender exists. The guard is that sender,
+//!     so it would wait forever.
 //!
-//! **What ends a hold**, whichever comes first: the guard's release or drop; the loss of the session; the entry's
-//! removal by somebody else, or its change into one that claims something else; a mark in the entry that it is about to be
-//! removed by force; the end of the maximum hold; the coordinator that abandons it. All but the first are told to the holders by
-//! [`HoldState::end`] *before* the entry is withdrawn. While a command is carried out, all but the entry are still heard, and the
-//! entry is looked at by the command itself: a change that nobody awaits any more does not keep a release waiting. Given up in
-//! flight it can still arrive, and then changes an entry that is about to go or finds none.
-//!
-//! *A release that races another end.* [`HoldState::end`] decides which was first. If that is the release, its command (or the
-//! closing of the channel) follows without an await in between, so the task takes it before it goes, and answers what became
-//! of the entry.
-//!
-//! **The minimum hold** begins with the grant, and counts once the guard was handed over to the application. The entry of a hold that ends early by its guard stays for the *rest* of the time; its coordinator is kept
-//! for as long ([`AcquireRequest::_keep_alive`](crate::engine::acquisition::AcquireRequest::_keep_alive)). The rest ends early by what ends a hold: a lost session, an entry that
-//! was removed or is broken. A shutdown waits for it within its grace; abandoned after that, the entry goes with the session.
-//!
-//! **What is watched.** The entry's mode and version, from some 50 ms after the grant on, so that a short hold costs no
-//! more than its enqueue and its withdrawal. An entry's first version is its order, so that a change between enqueue and
-//! watch is not missed. An entry of another order is not the one that was granted (see [`crate::engine::queue_entry`]). After each change the entry is read, and nothing is concluded from the change itself.
-//!
-//! **Writers of one entry** are its holder and whoever asks it to give up. Both compare versions, and who finds another one
-//! than it knew reads the entry again and merges: the holder owns mode and payload, the others the fields `asked` and `broken`. A
-//! change that went unanswered is found out by reading the entry.
-//!
-//! **At each await.** The task is dropped only with its runtime: [`EndOnDrop`] tells the holders, and the service
-//! removes the entry with the session. The callers of a command own nothing but a reply channel. It closes with the command, wherever that
-//! is: so the channel of the commands has to drop also the one that is sent while its receiver is dropped. Tokio's keeps that one for as
-//! long as there is a sender, and the sender is the guard that waits for the reply.
+//! [`_keep_alive`]: crate::engine::acquisition::AcquireRequest::_keep_alive
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,29 +68,29 @@ use crate::error::{Error, ReleaseError};
 use crate::observability::Span;
 use crate::util::environment;
 
-/// A grant on its way to a guard, and what a guard is made of. Dropping it gives up the hold.
+/// The guard's side of a hold. Dropping it releases the lock.
 pub(crate) struct Grant {
     held: Held,
     commands: mpsc::UnboundedSender<HoldCommand>,
-    /// The task that keeps the hold, where somebody carries it out himself at first.
+    /// The hold's task, which the guard polls while the task is inline.
     task: Option<Arc<InlineTask>>,
 }
 
-/// What a guard asks of the task that keeps its hold.
+/// A command from the guard to the hold task.
 enum HoldCommand {
     Release(oneshot::Sender<ReleaseOutcome>),
-    /// Boxed: the channel of every hold has room for a command, and most holds are never changed.
+    /// Boxed, because every hold's channel allocates space for a command, and changes are rare.
     Change(Box<EntryPatch>, oneshot::Sender<Result<(), ChangeError>>),
 }
 
-/// A change of the entry. What is `None` stays.
+/// A change of the entry. `None` leaves a field unchanged.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EntryPatch {
     pub(crate) mode: Option<Mode>,
     pub(crate) payload: Option<Bytes>,
 }
 
-/// How long a hold lasts at least and at most.
+/// The minimum and maximum hold time.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct HoldLimits {
     pub(crate) min: Duration,
@@ -87,11 +98,11 @@ pub(crate) struct HoldLimits {
 }
 
 impl HoldLimits {
-    /// Why nothing can be held within these limits.
+    /// Returns the reason if the limits are invalid.
     pub(crate) fn invalid_reason(&self) -> Option<&'static str> {
         match self.max {
-            Some(max) if max.is_zero() => Some("a maximum hold of zero"),
-            Some(max) if max < self.min => Some("a maximum hold that is shorter than the minimum"),
+            Some(max) if max.is_zero() => Some("the maximum hold must not be zero"),
+            Some(max) if max < self.min => Some("the maximum hold is shorter than the minimum"),
             _ => None,
         }
     }
@@ -107,7 +118,6 @@ impl Grant {
         self
     }
 
-    /// What the task answers.
     async fn wait_for_reply<T>(&self, answer: oneshot::Receiver<T>) -> Option<T> {
         match &self.task {
             Some(task) => poll_until_done(task, answer).await,
@@ -115,17 +125,17 @@ impl Grant {
         }
     }
 
-    /// The application has it from now on. What nobody ever had, because the caller was gone at that moment or needed more than
-    /// this, is given up without a minimum.
+    /// Records that the application received the grant, which enables the minimum hold time. A
+    /// grant stays undelivered if the caller is gone or a larger acquisition fails.
     pub(crate) fn mark_delivered(&self) {
         self.held.state().mark_delivered();
     }
 
-    /// Gives up the hold and waits for the service's word.
+    /// Releases the lock and waits for the service's confirmation.
     pub(crate) async fn release(self) -> Result<(), ReleaseError> {
         let state = self.held.state();
         let error = |reason| state.error("release", reason);
-        // One look and one step: a loss in between stays a loss.
+        // `end` keeps the first reason, so a loss between the two calls is still reported.
         match state.end_reason().unwrap_or_else(|| state.end(LossReason::Released)) {
             LossReason::Released => {}
             reason => return Err(ReleaseError::Lost(error(reason))),
@@ -142,7 +152,7 @@ impl Grant {
         }
     }
 
-    /// Changes the entry, and waits until the service has confirmed it, or the hold is over.
+    /// Changes the entry. Waits until the service confirms the change or the hold ends.
     pub(crate) async fn change(&self, operation: &'static str, change: EntryPatch) -> Result<(), Error> {
         let state = self.held.state();
         if let Some(reason) = state.end_reason() {
@@ -164,7 +174,7 @@ impl Grant {
 impl Drop for Grant {
     fn drop(&mut self) {
         let state = self.held.state();
-        // A loss that nobody has noticed yet stays one.
+        // Check first, so a passed deadline is recorded as a loss and not as a release.
         if state.end_reason().is_none() {
             state.end(LossReason::Released);
         }
@@ -174,29 +184,29 @@ impl Drop for Grant {
     }
 }
 
-/// A hold as the task keeps it.
+/// The task's side of a hold.
 pub(crate) struct HoldTask {
     engine: Arc<Engine>,
     own_entry: QueueEntry,
     state: Arc<HoldState>,
     commands: mpsc::UnboundedReceiver<HoldCommand>,
-    /// The entry as this task knows it.
+    /// The last known value of the entry.
     value: EntryValue,
     version: u64,
     since: Instant,
     min_hold: Duration,
-    /// When somebody wants to be told that it is still held.
+    /// The time of the `HeldLong` alert, if pending.
     alert_at: Option<Instant>,
     end_conditions: EndConditions,
     _fail_closed: EndOnDrop,
 }
 
-/// What ends a hold without a word of its guard or of its entry.
+/// The ends of a hold that come from neither the guard nor the entry.
 #[derive(Clone)]
 struct EndConditions {
     engine: Arc<Engine>,
     liveness: Arc<LivenessCell>,
-    /// When the maximum hold is over; a time that no clock reaches is no limit.
+    /// The end of the maximum hold time. `None` without a limit or on overflow.
     max_hold_deadline: Option<Instant>,
 }
 
@@ -211,7 +221,6 @@ impl EndConditions {
     }
 }
 
-/// What happened to a hold.
 enum HoldEvent {
     Command(Option<HoldCommand>),
     Ended(LossReason),
@@ -219,14 +228,13 @@ enum HoldEvent {
     EntryChanged(Option<Entry>),
 }
 
-/// Why an entry was not changed.
 enum ChangeError {
     HoldEnded(LossReason),
     Refused(BackendError),
 }
 
 impl HoldTask {
-    /// Begins the hold of an entry that was granted. `version` is the one that `value` and the entry's mode have.
+    /// Begins the hold of a granted entry. `version` is the version of `value` and the mode.
     pub(crate) fn begin(
         engine: Arc<Engine>,
         mut own_entry: QueueEntry,
@@ -263,12 +271,12 @@ impl HoldTask {
         (grant, hold_task)
     }
 
-    /// What it is traced in.
     pub(crate) fn span(&self) -> Span {
         Span::hold(self.state.reporter(), self.own_entry.attempt, self.state.token())
     }
 
-    /// Leaves the hold alone until its guard says something, or its session is lost, or the driver takes it.
+    /// Waits without watching the entry, until the guard polls the task, an end condition is
+    /// reached, or the task moves to the driver.
     pub(crate) async fn park(&self) {
         tokio::select! {
             biased;
@@ -277,10 +285,10 @@ impl HoldTask {
         }
     }
 
-    /// Keeps the hold until it is over and its entry is gone.
+    /// Runs the hold until it ends, then withdraws the entry.
     pub(crate) async fn run(&mut self, announce: Option<Mode>) {
         if let Some(mode) = announce {
-            // Refused, it is a hint that the others do without.
+            // Ignore a refusal: the announcement is only a hint for the waiters.
             let announced = self.change(EntryPatch { mode: Some(mode), ..EntryPatch::default() }).await;
             if let Some(reason) = loss_reason(&announced) {
                 return self.end(reason).await;
@@ -295,11 +303,11 @@ impl HoldTask {
                 HoldEvent::Command(Some(HoldCommand::Change(change, reply))) => {
                     let outcome = self.change(*change).await;
                     let end_reason = loss_reason(&outcome);
-                    // Told first, so that whoever sees the error sees the loss as well.
+                    // End the hold first, so a caller that sees the error also sees the loss.
                     if let Some(reason) = end_reason {
                         self.state.end(reason);
                     }
-                    // Whoever asked may be gone.
+                    // The caller may be gone.
                     let _ = reply.send(outcome);
                     end_reason
                 }
@@ -333,13 +341,13 @@ impl HoldTask {
         }
     }
 
-    /// Changes the entry, however often that has to be tried, as long as the hold lasts.
+    /// Changes the entry, retrying while the hold lasts.
     async fn change(&mut self, change: EntryPatch) -> Result<(), ChangeError> {
         let (end_conditions, state) = (self.end_conditions.clone(), self.state.clone());
         tokio::select! {
             biased;
             reason = state.wait_ended() => Err(ChangeError::HoldEnded(reason)),
-            // Boxed: every acquisition has room for what its task may come to, and few holds are changed.
+            // Boxed, because this rarely used future would enlarge every acquisition task.
             outcome = Box::pin(self.update_entry(change)) => outcome,
             reason = end_conditions.reached() => Err(ChangeError::HoldEnded(reason)),
         }
@@ -370,7 +378,7 @@ impl HoldTask {
                     sleep(backoff.next_delay()).await;
                 }
             }
-            // Somebody else has changed the entry, or nobody knows whether this has.
+            // Another client changed the entry, or the outcome of the update is unknown.
             match self.own_entry.queue.entry(self.own_entry.attempt).await {
                 Ok(entry) => {
                     let done =
@@ -391,7 +399,7 @@ impl HoldTask {
         }
     }
 
-    /// Whether a request of a change is to be made again.
+    /// Returns `Ok` if the failed request should be repeated.
     fn check_retryable(&self, error: BackendError) -> Result<(), ChangeError> {
         match error.kind() {
             BackendErrorKind::NoEntry => Err(ChangeError::HoldEnded(LossReason::EntryRemoved)),
@@ -405,17 +413,18 @@ impl HoldTask {
         ValueFormat::of(self.state.entry().0)
     }
 
-    /// Takes over what others have written into the entry, as it is now.
+    /// Adopts the service's state of the entry. Returns `Err` if this state ends the hold.
     fn apply_remote_entry(&mut self, entry: Option<Entry>) -> Result<(), LossReason> {
         let Some(entry) = entry else { return Err(LossReason::EntryRemoved) };
         if entry.order != self.own_entry.order || !entry.mode.requests_same_as(self.own_entry.mode) {
-            // Others are granted by what it says and where it stands, so what was granted to this holder is not there any more.
+            // Contenders are granted based on this entry's mode and position. If either differs,
+            // the original grant is no longer protected.
             return Err(LossReason::EntryRemoved);
         }
         self.own_entry.mode = entry.mode;
         self.version = entry.version;
         let Some(value) = self.value_format().decode(&entry.value) else {
-            // Not of our making, or in another program's words; the next change that this holder makes replaces it.
+            // The value is not in leasehold's format. The holder's next change replaces it.
             return Ok(());
         };
         if value.force_released_by.is_some() {
@@ -428,12 +437,12 @@ impl HoldTask {
         Ok(())
     }
 
-    /// The guard has given up the hold: removes the entry, when it has been there for long enough.
+    /// Withdraws the entry after a release or drop, once the minimum hold time has passed.
     async fn release(&mut self, reply: Option<oneshot::Sender<ReleaseOutcome>>) {
         match self.wait_min_hold().await {
             None => self.own_entry.withdraw(&self.engine, reply).await,
             Some(LossReason::ForceReleased) => {
-                // The minimum was cut short, which whoever waits for its end wants to know.
+                // Report to the caller that the minimum hold was cut short.
                 send_reply(reply, ReleaseOutcome::Lost(LossReason::ForceReleased));
                 self.withdraw_entry(LossReason::ForceReleased, None).await;
             }
@@ -441,12 +450,12 @@ impl HoldTask {
         }
     }
 
-    /// Waits for the end of the minimum hold; why it is over before, if it is.
+    /// Waits until the minimum hold time has passed. Returns the reason if the lock is lost first.
     async fn wait_min_hold(&mut self) -> Option<LossReason> {
         if !self.state.is_delivered() {
             return None;
         }
-        // Never, where no clock reaches it.
+        // `None` (overflow) means waiting forever.
         let until = self.since.checked_add(self.min_hold);
         while until.is_none_or(|until| until > Instant::now()) {
             tokio::select! {
@@ -463,15 +472,15 @@ impl HoldTask {
         None
     }
 
-    /// Tells the holders that the hold is over, and sees to the entry.
+    /// Ends the hold, which notifies the holder, and then withdraws the entry.
     async fn end(&mut self, reason: LossReason) {
         if self.state.end(reason) != LossReason::Released {
-            // Whoever has asked for a change meanwhile is told at once.
+            // Drop queued changes, so their callers fail immediately.
             self.commands.close();
             while self.commands.next().await.is_some() {}
             return self.withdraw_entry(reason, None).await;
         }
-        // The guard gave up first, and may want to hear how that went: it says so, or closes the channel, in the same breath.
+        // The release won the race. The guard is about to send its command or close the channel.
         let reply = loop {
             match self.commands.next().await {
                 Some(HoldCommand::Release(reply)) => break Some(reply),
@@ -482,18 +491,19 @@ impl HoldTask {
         self.withdraw_entry(reason, reply).await;
     }
 
-    /// Removes the entry if it may still be there and is this hold's.
+    /// Withdraws the entry, unless a shutdown abandoned the hold.
     async fn withdraw_entry(&self, reason: LossReason, reply: Option<oneshot::Sender<ReleaseOutcome>>) {
         match reason {
-            // It goes with the session.
+            // The entry ends with the session.
             LossReason::ShutDown => send_reply(reply, ReleaseOutcome::Unknown),
-            // Nothing is asked of a session that is lost. An entry that is gone could come back by an enqueue that went unanswered.
+            // Withdraw even a removed entry, because a delayed enqueue could recreate it.
+            // `withdraw` sends nothing on a lost session.
             _ => self.own_entry.withdraw(&self.engine, reply).await,
         }
     }
 }
 
-/// How the hold ended while the entry was to be changed. A guard that was given up is no loss: its command is the next.
+/// Returns the loss that interrupted a change. A release is not a loss: its command follows.
 fn loss_reason(outcome: &Result<(), ChangeError>) -> Option<LossReason> {
     match outcome {
         Err(ChangeError::HoldEnded(reason)) if *reason != LossReason::Released => Some(*reason),
@@ -503,12 +513,12 @@ fn loss_reason(outcome: &Result<(), ChangeError>) -> Option<LossReason> {
 
 fn send_reply(reply: Option<oneshot::Sender<ReleaseOutcome>>, outcome: ReleaseOutcome) {
     if let Some(reply) = reply {
-        // Whoever asked may be gone.
+        // The caller may be gone.
         let _ = reply.send(outcome);
     }
 }
 
-/// Tells the holders when the task that keeps watch for them is gone.
+/// A drop guard that ends the hold when the hold task is dropped.
 struct EndOnDrop(Arc<HoldState>);
 
 impl Drop for EndOnDrop {
@@ -517,7 +527,6 @@ impl Drop for EndOnDrop {
     }
 }
 
-/// The value that a new entry gets.
 pub(crate) fn value_of_new_entry(engine: &Engine, payload: &Bytes) -> EntryValue {
     EntryValue::new(engine.holder.clone(), engine.options.clock.wall_time(), payload.clone())
 }

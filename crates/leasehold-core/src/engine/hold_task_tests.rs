@@ -1,4 +1,4 @@
-//! Changes of a held entry, and what others write into it meanwhile.
+//! Tests for changes of a held entry, with concurrent writes by other clients.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ fn stored_value(fake: &FakeBackend) -> EntryValue {
     EntryValue::decode(&fake.first_entry().unwrap().value).unwrap()
 }
 
-/// On paused time a sleep ends when everything else is idle.
+/// Waits until all tasks are idle. On paused time, a sleep ends only then.
 async fn run_until_idle() {
     tokio::time::sleep(Duration::from_secs(2)).await;
 }
@@ -74,7 +74,7 @@ async fn release_flag_written_before_a_change_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_whose_reply_is_lost_is_made_once() {
+async fn entry_change_with_a_lost_reply_is_applied_once() {
     let fake = FakeBackend::new();
     let guard = held(&fake).await;
     let before = fake.first_entry().unwrap().version;
@@ -84,7 +84,7 @@ async fn a_change_whose_reply_is_lost_is_made_once() {
         (&stored_value(&fake).payload[..], fake.first_entry().unwrap().version),
         (&b"a"[..], before + 1)
     );
-    // And with a mark on top of it, which makes the entry differ from what was written.
+    // A release request follows, so the entry differs from the written value.
     fake.script([UpdateFault::LoseReplyThen(request_release())]);
     set_payload(&guard, "b").await.unwrap();
     assert_eq!(
@@ -143,7 +143,7 @@ async fn change_after_force_release_returns_lost() {
         assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(LossReason::ForceReleased)));
         assert!(!guard.held().is_held());
         run_until_idle().await;
-        assert_eq!(fake.first_entry(), None, "it has given up its entry");
+        assert_eq!(fake.first_entry(), None, "the holder withdraws its entry");
         assert!(guard.release().await.unwrap_err().is_lost());
     }
 }
@@ -178,7 +178,7 @@ async fn a_release_comes_after_the_changes_before_it() {
     assert_eq!(fake.first_entry(), None);
 }
 
-/// The hold is over for another reason before the task comes to the release: the release is answered all the same.
+/// The release must get a reply even if the task first sees another end of the hold.
 #[tokio::test(start_paused = true)]
 async fn release_succeeds_behind_a_stalled_change() {
     let fake = FakeBackend::new();
@@ -211,10 +211,10 @@ async fn entry_changed_to_another_mode_is_a_loss() {
         assert_eq!(!guard.held().is_held(), lost, "{mode} turned into {written}");
         if lost {
             assert_eq!(guard.held().lost().await, LossReason::EntryRemoved);
-            assert_eq!(fake.first_entry(), None, "what it claims now is nobody's");
+            assert_eq!(fake.first_entry(), None, "the modified entry is withdrawn");
         } else {
             set_payload(&guard, "a").await.unwrap();
-            assert_eq!(fake.first_entry().unwrap().mode, written, "a change leaves it");
+            assert_eq!(fake.first_entry().unwrap().mode, written, "a change keeps the mode");
         }
     }
 }
@@ -230,7 +230,7 @@ async fn foreign_value_is_no_loss_and_is_replaced() {
     assert_eq!(&stored_value(&fake).payload[..], b"a");
 }
 
-/// The holder and others write in every order that the runtime comes up with.
+/// Varies the order of the holder's and the requester's writes.
 #[tokio::test(start_paused = true)]
 async fn concurrent_writers_of_one_entry_lose_no_update() {
     for round in 0..200_u64 {

@@ -1,37 +1,38 @@
-//! A task that whoever waits for it carries out himself, and the driver where he does not.
+//! A task that starts inside the caller's future and moves to the driver when needed.
+//!
+//! Switching to the driver thread and back costs more than most of an acquisition. So an
+//! acquisition starts as an [`InlineTask`]. The future that awaits its reply, the *poller*, polls
+//! the task on the caller's thread. Timers and sockets still belong to the driver's runtime.
+//! Correctness never depends on where the task is polled.
+//!
+//! Some clients send every request through a task on the driver thread. Inline polling would then
+//! add thread switches, so the task is spawned immediately
+//! ([`Capabilities::direct_requests`](crate::Capabilities::direct_requests)).
 //!
 //! # Implementation
 //!
-//! The way to the driver's thread and back costs more than most of what an acquisition does. So its task is not spawned at once: it begins
-//! as an [`InlineTask`], polled by the future that waits for its answer, on that one's thread, within the driver's runtime (timers and sockets
-//! are the driver's). The task is the same wherever it is polled, and nothing is concluded from where that is. Where each request
-//! goes to a task of the client's on the driver's thread and comes back from there, that would be two ways instead of one, and it is
-//! spawned at once ([`Capabilities::direct_requests`](crate::Capabilities::direct_requests)).
-//!
-//! **States.** *Here*: `work` holds the future. *Gone*: it runs on the driver, or has ended; it never comes back. A *poller* may attach to
-//! an inline task that is here ([`poll_until_done`]), which is one future at a time: where there is one, whoever comes second hands the inline task over, and
-//! both wait as one waits for any task.
-//!
-//! **Who wakes whom.** The inline task is the waker of its future as long as it is here. A wake-up goes to the poller. If there is none, the
-//! inline task is handed over to the driver, which looks after it from then on. A wake-up that came after the last poll of a poller that
-//! has left counts as one without a poller (`woken`). So no wake-up is lost, and none waits for the application.
-//!
-//! **When it is handed over**, at the latest: when the poller is dropped before the answer; when something wakes it while
-//! it has no poller; when the guard of its hold is dropped; and in any case [`MAX_INLINE_TIME`] after its beginning, by the move timer, because the
-//! application may hold a future that it does not poll, or block its runtime. Then the poller is woken, to wait for the answer as one
-//! waits for that of any task.
-//!
-//! **Handing over while it is polled** (by another thread, or from within its own poll) sets `move_requested`, and whoever has the lock of
-//! `work` sees to it after he has let go of it ([`InlineTask::finish_move`]). Both have a fence between their two steps (to ask and to try the lock;
-//! to let go of it and to look), so one of the two sees the other. The lock is held for one poll, never across an await; nobody else waits
-//! for it but the end of the runtime.
-//!
-//! **The end of the driver's runtime** drops the move timer, which ends the inline tasks that are here, and waits for a poll that is going on. None
-//! is here without a move timer that the runtime has, so none is polled without the runtime: as long as the move timer of the first one has not begun
-//! to run, those that begin beside it are spawned; so are those that begin when the runtime is gone, which drops them. Either way the
-//! answer's channel closes, as it does for a task.
-//!
-//! **A panic** in a poll ends the inline task, as it ends a task: whoever waits finds that there is no answer.
+//! 1. **States.** The task is *inline* while `work` contains its future. After moving to the driver
+//!    or ending, it never becomes inline again.
+//! 2. **Pollers.** At most one poller is attached ([`poll_until_done`]). A second poller moves the
+//!    task to the driver, and both then just wait for their replies.
+//! 3. **Wake-ups.** While inline, the `InlineTask` is its future's waker and forwards wake-ups to
+//!    the poller. Without a poller, a wake-up moves the task to the driver. So does a wake-up
+//!    between a poller's last poll and its detaching (`woken`). No wake-up is lost, or left waiting
+//!    for a new poller.
+//! 4. **More reasons to move.** The task also moves when the poller is dropped before the reply, or
+//!    the guard is dropped. The move timer moves it after [`MAX_INLINE_TIME`] at the latest,
+//!    because the application may stop polling or block its runtime. A move wakes the poller, which
+//!    then waits on the reply channel.
+//! 5. **A move during a poll**, from another thread or from the poll itself. The requester sets
+//!    `move_requested` and then tries to lock `work`. The lock's owner unlocks and then checks the
+//!    flag ([`InlineTask::finish_move`]). Both have a fence between their steps, so one of them
+//!    performs the move. The lock is held for a single poll, never across an await. Only a runtime
+//!    shutdown waits for a poll.
+//! 6. **Runtime shutdown** drops the move timer, which waits for running polls and drops all inline
+//!    tasks. Every inline task has a move timer on the runtime, so no task is polled without the
+//!    runtime. To ensure this, new tasks are spawned directly while the timer is still starting,
+//!    and after the shutdown (which drops them). A dropped task closes its reply channel.
+//! 7. **A panic** in a poll ends only the task. The poller gets no reply.
 
 use std::cell::Cell;
 use std::fmt;
@@ -50,7 +51,7 @@ use tokio::time::sleep;
 use crate::engine::Driver;
 use crate::util::sync::Mutex;
 
-/// How long an inline task stays with its poller.
+/// The maximum time a task stays inline.
 const MAX_INLINE_TIME: Duration = Duration::from_millis(40);
 
 type TaskFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -64,15 +65,14 @@ pub(crate) struct InlineTask {
 
 #[derive(Default)]
 struct PollerState {
-    /// A poller is attached.
     attached: bool,
-    /// Of the poller, since its first poll.
+    /// The poller's waker, set by its first poll.
     waker: Option<Waker>,
-    /// Whether there was a wake-up since the last poll began.
+    /// `true` if a wake-up arrived since the last poll began.
     woken: bool,
 }
 
-/// The inline tasks of one driver that began lately.
+/// A driver's recently started inline tasks.
 #[derive(Default)]
 pub(crate) struct RecentTasks(Mutex<RecentTasksState>);
 
@@ -82,20 +82,19 @@ struct RecentTasksState {
     timer: MoveTimerState,
 }
 
-/// What is known of the move timer.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum MoveTimerState {
     #[default]
     Idle,
-    /// It was spawned, or is about to be, and has not run yet.
+    /// The timer is being spawned and has not run yet.
     Starting,
     Running,
-    /// It was dropped: the runtime is gone.
+    /// The timer was dropped with its runtime.
     Dropped,
 }
 
 impl InlineTask {
-    /// Begins an inline task. Nothing of it runs before a poller attaches, or the driver has it.
+    /// Creates an inline task, which first runs when a poller attaches or it moves to the driver.
     pub(crate) fn start(driver: &Driver, work: impl Future<Output = ()> + Send + 'static) -> Arc<Self> {
         let work: TaskFuture = match driver.poll_hook() {
             Some(poll_hook) => Box::pin(poll_hook.clone().wrap(work)),
@@ -123,7 +122,7 @@ impl InlineTask {
             MoveTimerState::Running => {}
             MoveTimerState::Idle => {
                 let timer = MoveTimer { recent_tasks: recent_tasks.clone(), older: Vec::new(), ended: false };
-                // On a runtime that is gone it is dropped at once, which ends the inline task.
+                // A runtime that has shut down drops the timer, which ends the task.
                 driver.spawn(timer.run());
             }
             MoveTimerState::Starting | MoveTimerState::Dropped => task.move_to_driver(),
@@ -131,7 +130,7 @@ impl InlineTask {
         task
     }
 
-    /// One that the driver has from the beginning.
+    /// Creates a task that runs on the driver from the start.
     pub(crate) fn spawn_on_driver(
         driver: &Driver,
         work: impl Future<Output = ()> + Send + 'static,
@@ -145,14 +144,13 @@ impl InlineTask {
         })
     }
 
-    /// The driver has it from now on.
     pub(crate) fn move_to_driver(&self) {
         self.move_requested.store(true, Ordering::SeqCst);
         self.finish_move();
     }
 
-    /// Does what was asked for while somebody else had the lock. Whoever lets go of the lock calls it afterwards: what was asked for
-    /// before is seen by one of the two.
+    /// Performs a requested move if `work` is unlocked. Must be called after unlocking `work` (step
+    /// 5 in the module documentation).
     fn finish_move(&self) {
         loop {
             fence(Ordering::SeqCst);
@@ -171,7 +169,6 @@ impl InlineTask {
         }
     }
 
-    /// The poller is to look again.
     fn wake_poller(&self) {
         let waker = self.poller.lock().waker.clone();
         if let Some(waker) = waker {
@@ -179,7 +176,7 @@ impl InlineTask {
         }
     }
 
-    /// Somebody is there for it; false if somebody else is already, and then it goes to the driver.
+    /// Attaches a poller. If another poller is attached, moves the task and returns `false`.
     fn attach_poller(&self) -> bool {
         let is_first = !std::mem::replace(&mut self.poller.lock().attached, true);
         if !is_first {
@@ -188,7 +185,7 @@ impl InlineTask {
         is_first
     }
 
-    /// Polls it for the poller; whether it is still here.
+    /// Polls the task for the poller. Returns `true` if the task is still inline.
     fn poll(self: &Arc<Self>, context: &Context<'_>) -> bool {
         {
             let mut poller = self.poller.lock();
@@ -211,12 +208,12 @@ impl InlineTask {
         is_inline
     }
 
-    /// Polls it once, and gives it back unless it has ended. It is polled, and dropped, as one of the driver's tasks is: within the driver's runtime.
+    /// Polls the future, and returns it if still pending. The future is polled and dropped in the
+    /// context of the driver's runtime, like a spawned task.
     fn poll_once(self: &Arc<Self>, mut work: TaskFuture) -> Option<TaskFuture> {
         let _runtime = self.driver.handle().enter();
         let _scope = InlinePollScope::enter();
         let waker = Waker::from(self.clone());
-        // A panic ends it.
         let ended = catch_unwind(AssertUnwindSafe(move || {
             let polled = work.as_mut().poll(&mut Context::from_waker(&waker));
             polled.is_pending().then_some(work)
@@ -224,7 +221,6 @@ impl InlineTask {
         ended.unwrap_or(None)
     }
 
-    /// Detaches the poller.
     fn detach_poller(&self, answered: bool) {
         let woken = {
             let mut poller = self.poller.lock();
@@ -237,13 +233,13 @@ impl InlineTask {
     }
 
     fn check_inline(&self) -> bool {
-        // It is locked while somebody polls it.
+        // A locked `work` means that the task is being polled inline.
         let is_inline = self.work.try_lock().is_none_or(|work| work.is_some());
         self.finish_move();
         is_inline
     }
 
-    /// The runtime is gone.
+    /// Drops the task when the runtime shuts down.
     fn abort(&self) {
         let ended = self.work.lock().take();
         drop(ended);
@@ -269,9 +265,10 @@ impl Wake for InlineTask {
     }
 }
 
-/// Waits for what the inline task answers, and carries it out as long as it is here. `None` if it will not answer.
+/// Waits for the task's reply, polling the task while it is inline. Returns `None` if the reply
+/// channel closes.
 ///
-/// Dropped before that, it hands the inline task over.
+/// Dropping the future early moves the task to the driver.
 pub(crate) async fn poll_until_done<T>(
     task: &Arc<InlineTask>,
     mut answer: oneshot::Receiver<T>,
@@ -291,7 +288,7 @@ pub(crate) async fn poll_until_done<T>(
     let mut guard = PollerGuard { task, answered: false };
     poll_fn(|context| {
         let answered = if task.poll(context) {
-            // As long as it is here, only the poll above answers, and nobody has to be woken.
+            // While the task is inline, only the poll above can reply, so no waker is needed.
             match answer.try_recv() {
                 Ok(answer) => Poll::Ready(Some(answer)),
                 Err(TryRecvError::Empty) => Poll::Pending,
@@ -310,13 +307,13 @@ thread_local! {
     static POLLED_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether what is polled at the moment is an inline task with a poller, rather than a task of the driver's.
+/// Returns `true` if a poller, rather than the driver, is polling the current task.
 pub(crate) fn is_polled_inline() -> bool {
     POLLED_INLINE.get()
 }
 
-/// Stays until something wakes the inline task, a poller attaches again, or the driver takes it. A task of the driver's goes on at once: nothing
-/// would wake it.
+/// Suspends an inline task until it is woken, gets a new poller, or moves to the driver. Returns
+/// immediately on the driver, where nothing would wake the task.
 pub(crate) async fn park_if_inline() {
     let mut paused = !is_polled_inline();
     poll_fn(|_| if std::mem::replace(&mut paused, true) { Poll::Ready(()) } else { Poll::Pending }).await;
@@ -342,10 +339,10 @@ impl Drop for InlinePollScope {
     }
 }
 
-/// Hands over what has been here for long.
+/// The timer that moves old inline tasks to the driver.
 struct MoveTimer {
     recent_tasks: Arc<RecentTasks>,
-    /// What was here at the last look.
+    /// The tasks that were inline at the previous tick.
     older: Vec<Arc<InlineTask>>,
     ended: bool,
 }
@@ -357,11 +354,11 @@ impl MoveTimer {
             sleep(MAX_INLINE_TIME / 2).await;
             self.older.drain(..).for_each(|task| task.move_to_driver());
             self.older = std::mem::take(&mut self.recent_tasks.0.lock().tasks);
-            // Not under that lock: this may wake somebody.
+            // Outside the `recent_tasks` lock, because this may wake a poller.
             self.older.retain(|task| task.check_inline());
             let mut state = self.recent_tasks.0.lock();
             if self.older.is_empty() && state.tasks.is_empty() {
-                // What begins from now on has a move timer of its own.
+                // The next inline task starts a new timer.
                 state.timer = MoveTimerState::Idle;
                 self.ended = true;
                 return;

@@ -1,4 +1,4 @@
-//! Who carries an inline task out, and that somebody always does.
+//! Tests that an inline task always runs, and on the right thread.
 
 use std::sync::atomic::AtomicUsize;
 use std::thread::{self, ThreadId};
@@ -14,14 +14,13 @@ fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 
-/// A driver on a thread of its own.
 fn driver_on_own_thread() -> (Runtime, Driver) {
     let runtime = runtime();
     let driver = Driver::on_runtime(runtime.handle().clone());
     (runtime, driver)
 }
 
-/// Tells on which threads it is polled, until it ends.
+/// Records the thread of each poll of `future`.
 async fn traced<F: Future>(seen: Arc<Mutex<Vec<ThreadId>>>, future: F) -> F::Output {
     let mut future = Box::pin(future);
     poll_fn(|context| {
@@ -44,7 +43,7 @@ fn task_spawned_on_the_driver_never_runs_inline() {
     assert_eq!(block_on(poll_until_done(&task, answer)), Some(false));
     let here = thread::current().id();
     assert!(seen.lock().iter().all(|thread| *thread != here));
-    // Nor does it need anybody.
+    // The task also runs without a poller.
     let (reply, answer) = oneshot::channel();
     drop(InlineTask::spawn_on_driver(&driver, async move {
         let _ = reply.send(());
@@ -55,7 +54,7 @@ fn task_spawned_on_the_driver_never_runs_inline() {
 
 #[test]
 fn inline_task_runs_on_the_thread_of_its_poller() {
-    // One that does not run, so that it takes nothing over.
+    // This runtime never runs, so it cannot take the task over.
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let driver = Driver::on_runtime(runtime.handle().clone());
     let seen = Arc::default();
@@ -118,7 +117,7 @@ async fn task_continues_after_its_poller_is_dropped() {
     let began = Instant::now();
     go_on.notify_one();
     ended.notified().await;
-    assert_eq!(began.elapsed(), Duration::ZERO, "nothing is waited for");
+    assert_eq!(began.elapsed(), Duration::ZERO, "the task continues without delay");
 }
 
 #[tokio::test(start_paused = true)]
@@ -155,7 +154,7 @@ async fn wake_up_while_the_poller_detaches_is_not_lost() {
         let ended = ended.clone();
         async move {
             let mut reply = Some(reply);
-            // It answers, and wakes itself in the same poll.
+            // Reply and wake in the same poll.
             poll_fn(|context| match reply.take() {
                 Some(reply) => {
                     let _ = reply.send(());
@@ -304,7 +303,7 @@ async fn panic_ends_the_inline_task_but_not_its_poller() {
     assert!(!task.check_inline() && !is_polled_inline());
 }
 
-/// Ends after so many wake-ups, each of which comes from another thread.
+/// A future that completes after `left` wake-ups from another thread.
 struct WakeCountdown {
     left: usize,
     wakers: mpsc::UnboundedSender<Waker>,
@@ -323,7 +322,7 @@ impl Future for WakeCountdown {
     }
 }
 
-/// Everybody at once: wakers, pollers that attach and leave, those who hand over, and the move timer.
+/// Races wakers, attaching and detaching pollers, explicit moves and the move timer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn every_task_ends_once_under_concurrent_polls_and_moves() {
     const TASKS: usize = 4000;
@@ -369,7 +368,7 @@ async fn every_task_ends_once_under_concurrent_polls_and_moves() {
             if number % 2 == 0 {
                 assert_eq!(poll_until_done(&task, again).await, Some(number));
             } else {
-                // The move timer sees to it.
+                // The move timer moves the task to the driver.
                 assert_eq!(again.await, Ok(number));
             }
         });
@@ -380,7 +379,7 @@ async fn every_task_ends_once_under_concurrent_polls_and_moves() {
             caller.unwrap();
         }
     };
-    timeout(Duration::from_secs(60), all).await.expect("one was forgotten");
+    timeout(Duration::from_secs(60), all).await.expect("every task should end");
     assert_eq!(ended.load(Ordering::SeqCst), TASKS);
     waking.join().unwrap();
     runtime.shutdown_background();

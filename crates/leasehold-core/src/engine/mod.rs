@@ -1,4 +1,4 @@
-//! What the tasks of one coordinator share, and the driver: the thread or runtime that they run on.
+//! The shared state of a coordinator's tasks, and the driver: the runtime on which they run.
 
 pub(crate) mod acquisition;
 #[cfg(test)]
@@ -34,7 +34,8 @@ use crate::util::environment::RandomSource;
 use crate::util::poll_hook::PollHook;
 use crate::util::sync::Mutex;
 
-/// What the tasks of one coordinator share. It holds no handle of the coordinator, so that it does not keep it alive.
+/// The shared state of a coordinator's tasks. It has no coordinator handle, so it does not keep the
+/// coordinator alive.
 pub(crate) struct Engine {
     pub(crate) backend: Arc<dyn LockBackend>,
     pub(crate) backend_name: &'static str,
@@ -49,11 +50,12 @@ pub(crate) struct Engine {
     pub(crate) alerts: Option<Alerts>,
     pub(crate) current_session: watch::Receiver<CurrentSession>,
     pub(crate) status: watch::Sender<Status>,
-    /// Every acquisition from its enqueue to the confirmed end of its entry, and every request beside them.
+    /// The tasks that a shutdown waits for: acquisitions, until their entries are withdrawn, and
+    /// single requests.
     pub(crate) acquisitions: TaskTracker,
-    /// Nothing new is accepted, and holders are asked to stop.
+    /// Cancelled when a shutdown begins: new acquisitions fail and holders are asked to stop.
     pub(crate) draining: CancellationToken,
-    /// What is still there is given up without a withdrawal.
+    /// Cancelled when a shutdown stops waiting: remaining entries are left without a withdrawal.
     pub(crate) abandon: CancellationToken,
 }
 
@@ -69,7 +71,8 @@ impl LiveSession {
         self.session.liveness()
     }
 
-    /// Notes that the service says that the session is over, and answers why: the backend may have told more of it before.
+    /// Records that the service ended the session. Returns the loss reason, which the backend may
+    /// have set earlier.
     pub(crate) fn mark_ended(&self) -> LossReason {
         self.liveness().end(LossReason::SessionEnded);
         match self.liveness().current() {
@@ -79,21 +82,21 @@ impl LiveSession {
     }
 }
 
-/// What acquisitions see of the session manager.
+/// The session manager's published state.
 #[derive(Clone, Default)]
 pub(crate) struct CurrentSession {
     pub(crate) live: Option<Arc<LiveSession>>,
-    /// Why there is none, if the last try to open one failed.
+    /// The error, if the last attempt to open a session failed.
     pub(crate) error: Option<Arc<BackendError>>,
 }
 
-/// Why there is no session to be had.
+/// The reason why no session is available.
 pub(crate) enum NoSession {
-    /// Opening one failed for a reason that waiting does not cure.
+    /// Opening a session failed with a permanent error.
     Refused(Arc<BackendError>),
     /// The coordinator is shut down.
     Closed,
-    /// The session manager is gone with its runtime, and so is whoever asks, soon.
+    /// The driver's runtime is shutting down, and will soon drop the calling task too.
     DriverGone,
 }
 
@@ -107,7 +110,7 @@ impl Engine {
         self.driver.spawn(self.acquisitions.track_future(task))
     }
 
-    /// Begins a task that a shutdown waits for, for a caller that polls it inline.
+    /// Starts a task that a shutdown waits for, inline if the backend has direct requests.
     pub(crate) fn start_inline(&self, task: impl Future<Output = ()> + Send + 'static) -> Arc<InlineTask> {
         let task = self.acquisitions.track_future(task);
         match self.direct_requests {
@@ -116,7 +119,7 @@ impl Engine {
         }
     }
 
-    /// The session, once there is one that lives.
+    /// Waits for a live session.
     pub(crate) async fn live_session(&self) -> Result<Arc<LiveSession>, NoSession> {
         let mut sessions = self.current_session.clone();
         loop {
@@ -131,14 +134,14 @@ impl Engine {
                 }
             }
             if sessions.changed().await.is_err() {
-                // A session manager that ends by itself has drained before.
+                // The session manager always drains before a normal exit.
                 let is_closed = self.draining.is_cancelled();
                 return Err(if is_closed { NoSession::Closed } else { NoSession::DriverGone });
             }
         }
     }
 
-    /// Why there is no session at the moment, where that is known.
+    /// Returns the error if the last attempt to open a session failed.
     pub(crate) fn connection_error(&self) -> Option<Arc<BackendError>> {
         self.current_session.borrow().error.clone()
     }
@@ -161,8 +164,10 @@ impl fmt::Debug for Engine {
     }
 }
 
-/// The runtime of the library's own thread, for what a backend offers beside its sessions and has to keep up while the
-/// application blocks its own runtime.
+/// Returns the runtime of the library's own thread.
+///
+/// Backends use it for work outside a session that must continue while the application's runtime is
+/// blocked.
 ///
 /// # Errors
 /// [`ErrorKind::DriverGone`] if the thread cannot be started.
@@ -170,7 +175,7 @@ pub fn driver_runtime() -> Result<Handle, Error> {
     Ok(Driver::global()?.handle)
 }
 
-/// The runtime that a coordinator's sessions are driven on.
+/// The runtime that runs a coordinator's background tasks.
 #[derive(Debug, Clone)]
 pub(crate) struct Driver {
     handle: Handle,
@@ -179,7 +184,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// The library's own thread.
+    /// Returns the driver on the library's own thread, which starts on first use.
     pub(crate) fn global() -> Result<Self, Error> {
         static OWN: Mutex<Option<Driver>> = Mutex::new(None);
         let mut own = OWN.lock();
@@ -189,19 +194,18 @@ impl Driver {
         })
     }
 
-    /// A runtime of the application's.
     pub(crate) fn on_runtime(handle: Handle) -> Self {
         Self { handle, poll_hook: None, recent_tasks: Arc::default() }
     }
 
-    /// The same, whose tasks pass that poll hook.
     pub(crate) fn with_poll_hook(self, poll_hook: PollHook) -> Self {
         Self { poll_hook: Some(poll_hook), ..self }
     }
 
     /// Starts a task.
     ///
-    /// Boxed: what a runtime does with its tasks is compiled for each type of them, in every program that uses this crate.
+    /// The task is boxed, because tokio's task code is compiled once per future type, in every
+    /// program that uses this crate.
     pub(crate) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -222,7 +226,6 @@ impl Driver {
         &self.handle
     }
 
-    /// The inline tasks that began lately.
     pub(crate) fn recent_tasks(&self) -> &Arc<RecentTasks> {
         &self.recent_tasks
     }

@@ -1,19 +1,20 @@
-//! The entry of one attempt, as the acquisition that owns it handles it.
+//! The entry of an attempt, and the format of its value.
 //!
 //! # Implementation
 //!
-//! Owned by one acquisition's task, which awaits one of these futures at a time (beside other wake-ups); what drops at
-//! an await is described there.
+//! 1. The acquisition task owns the [`QueueEntry`] and awaits one of its operations at a time.
+//!    [`crate::engine::acquisition`] describes cancellation.
+//! 2. A removed entry can reappear. An enqueue gets no reply, its retry succeeds, and another
+//!    client removes the entry. Then the first request arrives and creates a new entry for the same
+//!    attempt, at the end of the queue.
+//! 3. The new entry has a different order. So it is never granted ([`QueueEntry::evaluate`]) and
+//!    never counts as held (`HoldTask::apply_remote_entry`). The owner must withdraw it.
+//! 4. [`QueueEntry::withdraw`] continues without its caller. Its request is dropped in flight only
+//!    when the outcome no longer matters.
 //!
-//! *An entry that came back.* The entry of an attempt whose enqueue was answered once can be removed by somebody else, and an enqueue that
-//! went unanswered before can then arrive and make another one of the same attempt, at the queue's end. It has another order, by which it is told:
-//! nothing is granted by it ([`QueueEntry::evaluate`]) and nothing is held by it (`HoldTask::apply_remote_entry`). Removing it is this owner's business.
-//!
-//! [`QueueEntry::withdraw`] runs until the service confirms or the session is lost, whatever becomes of
-//! the one who asked for it; a request of it is dropped in flight only when nothing depends on its outcome any more.
-//!
-//! The value of an entry is a list of `name=value` pairs, percent-encoded, so that people can read it with any tool of the service. An entry
-//! has several writers, which may be of different versions: fields that a later version adds are kept as they are.
+//! The value is a list of percent-encoded `name=value` pairs, readable with the service's own
+//! tools. Unknown fields are preserved, because an entry's writers may run different versions of
+//! leasehold.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -35,40 +36,39 @@ use crate::observability;
 use crate::rules::{Decision, GrantRule};
 use crate::util::environment::{Backoff, RandomSource};
 
-/// How long after its enqueue a waiter begins to watch its own entry, beside what it waits for. A removal that it would miss until then
-/// delays nobody: it is found out when its turn may have come.
+/// The delay before a waiter starts to watch its own entry. An earlier removal blocks no contender,
+/// and is detected at the waiter's next read.
 const WAITER_WATCH_DELAY: Duration = Duration::from_secs(1);
 
-/// How long after the grant a holder does: a short hold costs no more than its enqueue and its withdrawal.
+/// The delay before a holder starts to watch its entry, so short holds need no watch.
 const HOLDER_WATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// One entry, or what may become one.
+/// The entry of an attempt, which may not exist at the service yet.
 pub(crate) struct QueueEntry {
     pub(crate) live: Arc<LiveSession>,
     pub(crate) queue: Arc<dyn Queue>,
     pub(crate) attempt: AttemptId,
     pub(crate) mode: Mode,
-    /// The order of the entry, as the enqueue was answered; 0 before that.
+    /// The order from the enqueue reply, or 0 before the reply.
     pub(crate) order: u64,
-    /// Ambiguous from the first enqueue on that went unanswered.
+    /// `Unknown` forever once an enqueue gets no reply.
     pub(crate) enqueue_status: EnqueueStatus,
-    /// Whether the rule minds only the entry next ahead.
     needs_only_predecessor: bool,
     watch_from: Instant,
 }
 
-/// What came of a withdrawal.
+/// The outcome of a withdrawal.
 pub(crate) enum ReleaseOutcome {
-    /// It is confirmed.
+    /// The service confirmed the removal.
     Done,
-    /// The entry was not there any more.
+    /// The entry was already gone.
     Lost(LossReason),
-    /// Nobody confirmed it.
+    /// No confirmation arrived.
     Unknown,
 }
 
 impl QueueEntry {
-    /// A new attempt; nothing is sent.
+    /// Creates a new attempt without sending a request.
     pub(crate) fn new(
         live: Arc<LiveSession>,
         queue: Arc<dyn Queue>,
@@ -88,18 +88,17 @@ impl QueueEntry {
         }
     }
 
-    /// It is held from now on.
     pub(crate) fn mark_granted(&mut self) {
         self.watch_from = Instant::now() + HOLDER_WATCH_DELAY;
     }
 
-    /// Asks the rule, by a look at the queue.
+    /// Reads the queue and applies the rule.
     pub(crate) async fn evaluate(&self, rule: &dyn GrantRule) -> Result<Decision, BackendError> {
         let mut decision = Decision::NotQueued;
         let visit = &mut |contenders: &Contenders| {
             decision = match contenders.get(self.attempt) {
                 Some(own) if own.mode == self.mode => rule.decide(contenders, self.attempt),
-                // None, or one of which somebody else has made something that was not asked for.
+                // The entry is missing, or another client changed its mode.
                 _ => Decision::NotQueued,
             }
         };
@@ -108,7 +107,8 @@ impl QueueEntry {
             false => self.queue.contenders(visit).await?,
         }
         match decision {
-            // Orders are never used again: if the entry is the one that was made, it was so in the look before.
+            // The entry may have been recreated. Orders are never reused, so a matching order
+            // proves that the read above saw the original entry.
             Decision::Granted { .. } if self.enqueue_status == EnqueueStatus::Unknown => {
                 let entry = self.queue.entry(self.attempt).await?;
                 let is_mine = entry.is_some_and(|entry| entry.order == self.order);
@@ -118,13 +118,13 @@ impl QueueEntry {
         }
     }
 
-    /// Resolves when the entry of a waiter is gone or has another mode, watching from some time after its enqueue on.
+    /// Waits until the waiter's entry is removed or changes mode. Starts watching at `watch_from`.
     async fn wait_own_changed(&self) -> Result<(), BackendError> {
         sleep_until(self.watch_from).await;
         self.wait_changed(WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: None }).await
     }
 
-    /// Resolves when that has changed, as the rule has seen it.
+    /// Waits until `target` changes in the view that the rule uses.
     async fn wait_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         match self.needs_only_predecessor {
             true => self.queue.predecessor_changed(target).await,
@@ -132,7 +132,7 @@ impl QueueEntry {
         }
     }
 
-    /// Resolves when what the rule waits for, or the entry itself, has changed.
+    /// Waits until the rule's target or this entry changes.
     pub(crate) async fn wait_target_or_own_changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         tokio::select! {
             changed = self.wait_changed(target) => changed,
@@ -140,8 +140,8 @@ impl QueueEntry {
         }
     }
 
-    /// Resolves when the entry of a holder has another version than `seen`, with the entry, or with `None` when the service shows that it
-    /// is gone; watching from some time after the grant on.
+    /// Waits until the holder's entry has a version different from `seen`. Returns the entry, or
+    /// `None` if it was removed. Starts watching at `watch_from`.
     pub(crate) async fn wait_modified(&self, seen: u64) -> Option<Entry> {
         sleep_until(self.watch_from).await;
         let target = WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: Some(seen) };
@@ -153,31 +153,33 @@ impl QueueEntry {
             };
             match entry {
                 Ok(entry) if entry.as_ref().is_none_or(|entry| entry.version != seen) => return entry,
-                // Woken early.
+                // A spurious wake-up.
                 Ok(_) => backoff = transient_backoff(&self.live.random_source),
-                // An error tells nothing of the entry. While it lasts, the session's liveness decides.
+                // An error says nothing about the entry. The session's deadline still applies.
                 Err(_) => {}
             }
             sleep(backoff.next_delay()).await;
         }
     }
 
-    /// Whether there is an entry, or can come to be one.
+    /// Returns `true` if the entry was created or may still be created.
     pub(crate) fn may_exist(&self) -> bool {
         self.order > 0 || self.enqueue_status == EnqueueStatus::Unknown
     }
 
-    /// Removes the entry, whatever it takes, and tells `reply` within the request time-out. A session that is lost takes its
-    /// entries with it.
+    /// Withdraws the entry, and sends an outcome to `reply` within the request timeout.
+    ///
+    /// Retries until the service confirms, the session is lost, or a shutdown abandons the entry.
+    /// In the last two cases, the entry ends with the session.
     pub(crate) async fn withdraw(&self, engine: &Engine, mut reply: Option<oneshot::Sender<ReleaseOutcome>>) {
         let mut answer = |outcome| {
             if let Some(reply) = reply.take() {
-                // Whoever asked may be gone; the removal was not for its sake alone.
+                // The withdrawal is needed even if the caller is gone.
                 let _ = reply.send(outcome);
             }
         };
         let after_loss = |reason| match reason {
-            // It was held when the release began, and nobody has said otherwise.
+            // The lock was held when the release began, and the service reported no loss.
             LossReason::DeadlinePassed => ReleaseOutcome::Unknown,
             reason => ReleaseOutcome::Lost(reason),
         };
@@ -211,7 +213,7 @@ impl QueueEntry {
         loop {
             match self.queue.withdraw(self.attempt, self.enqueue_status).await {
                 Ok(WithdrawOutcome::Removed) => return ReleaseOutcome::Done,
-                // The removal that went unanswered was applied.
+                // The earlier request without a reply was applied.
                 Ok(WithdrawOutcome::NotFound) if unanswered => return ReleaseOutcome::Done,
                 Ok(WithdrawOutcome::NotFound) => return ReleaseOutcome::Lost(LossReason::EntryRemoved),
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => {
@@ -224,33 +226,31 @@ impl QueueEntry {
     }
 }
 
-/// The delays between tries on a session that lives.
+/// Returns the backoff for retries on a live session.
 pub(crate) fn transient_backoff(random_source: &RandomSource) -> Backoff {
     Backoff::with_random_source(Duration::from_millis(10), Duration::from_secs(1), random_source.clone())
 }
 
-/// What an entry says beside its place and its mode.
+/// The decoded value of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EntryValue {
-    /// Who made the entry.
+    /// The process that created the entry.
     pub(crate) holder: Arc<HolderInfo>,
-    /// When, by the wall clock of that host: for people, not for deadlines.
+    /// The creation time on the creator's wall clock. For display, never for deadlines.
     pub(crate) since: SystemTime,
-    /// What the application publishes: a candidate's proclamation, a member's value.
+    /// The application's data, such as a proclamation or a member's value.
     pub(crate) payload: Bytes,
-    /// Who asks the holder to give up, if somebody does.
+    /// The requester of a release, stored as `asked`.
     pub(crate) release_requested_by: Option<String>,
-    /// Who is about to remove the entry by force, if somebody is.
+    /// The requester of a forced release in progress, stored as `broken`.
     pub(crate) force_released_by: Option<String>,
-    /// The pairs that this version does not know, as they were found.
+    /// The pairs unknown to this version, kept verbatim.
     unknown_fields: String,
 }
 
-/// The names that this version knows.
 const KNOWN_FIELDS: [&str; 7] = ["host", "pid", "since", "purpose", "value", "asked", "broken"];
 
 impl EntryValue {
-    /// The value of a new entry.
     pub(crate) fn new(holder: Arc<HolderInfo>, since: SystemTime, payload: Bytes) -> Self {
         Self {
             holder,
@@ -270,7 +270,7 @@ impl EntryValue {
             text.extend(percent_encode(value, NON_ALPHANUMERIC));
         }
         add(&mut text, "host=", self.holder.host.as_bytes());
-        // Writing into a text does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "&pid={}&since={millis}", self.holder.pid);
         add(&mut text, "&purpose=", self.holder.purpose.as_bytes());
         if !self.payload.is_empty() {
@@ -290,7 +290,7 @@ impl EntryValue {
         text.into()
     }
 
-    /// Reads the value of an entry; `None` if it is not of our making.
+    /// Decodes a value. Returns `None` if it is not in leasehold's format.
     pub(crate) fn decode(value: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(value).ok()?;
         let raw = |name: &str| text.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
@@ -320,12 +320,12 @@ impl EntryValue {
     }
 }
 
-/// How the values of a queue's entries are written.
+/// The format of the entry values in a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ValueFormat {
-    /// As [`EntryValue`] writes them.
+    /// The format of [`EntryValue`].
     Native,
-    /// As another program reads them: the payload and nothing else. What it has written may look like anything.
+    /// Only the payload, for a foreign layout. The bytes are arbitrary and never interpreted.
     PayloadOnly,
 }
 
@@ -341,7 +341,7 @@ impl ValueFormat {
         }
     }
 
-    /// `None` if it is not of our making, or does not say.
+    /// Decodes a value. Returns `None` for an invalid value and for `PayloadOnly`.
     pub(crate) fn decode(self, value: &[u8]) -> Option<EntryValue> {
         match self {
             Self::Native => EntryValue::decode(value),
@@ -350,7 +350,7 @@ impl ValueFormat {
     }
 }
 
-/// What is read of an entry is written, and read again, as the same.
+/// Checks that a decoded value survives encoding and decoding.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_entry_value(bytes: &[u8]) -> bool {
     let Some(value) = EntryValue::decode(bytes) else { return false };
@@ -371,7 +371,7 @@ mod tests {
         let plain = EntryValue::new(holder, since, Bytes::new());
         let full = EntryValue {
             payload: Bytes::from_static(b"\xff\0&value=x\n"),
-            release_requested_by: Some("somebody & co".into()),
+            release_requested_by: Some("ops & co".into()),
             force_released_by: Some(String::new()),
             ..plain.clone()
         };

@@ -1,20 +1,22 @@
-//! Keeps a coordinator in a session.
+//! The task that opens, monitors and replaces a coordinator's session.
 //!
 //! # Implementation
 //!
-//! One task a coordinator, on the driver: opens a session, publishes it in a `watch` channel (the slot), follows its
-//! liveness (which also enforces the local deadline), and when it is lost opens the next one, with a backoff. It is
-//! the only writer of slot and status. A session whose deadline passed while the service was not reached may still exist there. It is closed
-//! at once, and once more when the next one is open and before that is published: so no acquisition waits behind an entry of this process's dead session.
-//! The task ends
-//!
-//! - when the first session cannot be opened and the caller wanted to know at once (`first` is answered),
-//! - on a shutdown command: it drains, then closes the session,
-//! - when the command channel closes, that is when the last handle of the coordinator and the last guard are gone: as by a
-//!   shutdown, since nothing can be held any more, but for withdrawals that are still under way.
-//!
-//! Nobody awaits the task, so it is never dropped at an await but with its runtime; then the slot's sender goes, and waiters
-//! see that there will be no session any more. Whoever asked for a shutdown is told by its channel, as in [`crate::engine::hold_task`].
+//! 1. Each coordinator has one such task, on the driver. Only this task writes `current_session`
+//!    and the status.
+//! 2. The task opens a session, publishes it and monitors its liveness, which also enforces the
+//!    local deadline. After a loss, the task opens a new session, retrying with backoff.
+//! 3. A session that passed its local deadline may still exist at the service. The task closes it
+//!    immediately, and again between opening and publishing the next session. So no acquisition
+//!    waits behind an entry of this process's dead session.
+//! 4. The task ends:
+//!    - if the first session cannot be opened and `connect` is waiting on `first`;
+//!    - on a shutdown command, after draining and closing the session;
+//!    - when the last coordinator handle and guard are dropped, which closes the command channel.
+//!      This acts as a shutdown in which only withdrawals can be pending.
+//! 5. The task is dropped only with its runtime. Then `current_session` closes, so waiters see that
+//!    no session will follow. A caller of `shutdown` sees its reply channel close, as in
+//!    [`crate::engine::hold_task`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +34,7 @@ use crate::observability::status::SessionState;
 use crate::observability::{self, SessionObserver};
 use crate::util::environment::Backoff;
 
-/// Asks the session manager to shut down; it answers how many acquisitions had not ended when `grace` was over.
+/// A shutdown command. `done` receives the number of tasks still running after `grace`.
 pub(crate) struct Shutdown {
     pub(crate) grace: Duration,
     pub(crate) done: oneshot::Sender<usize>,
@@ -58,8 +60,8 @@ impl SessionManager {
         Self { engine, current_session, commands }
     }
 
-    /// Runs until the coordinator is closed. With `first`, it answers there how the first try to open a session went, and
-    /// gives up if it failed.
+    /// Runs until the coordinator is closed. If `first` is given, it receives the result of opening
+    /// the first session, and a failure ends the task.
     pub(crate) async fn run(mut self, mut first: Option<oneshot::Sender<Result<(), Arc<BackendError>>>>) {
         let mut backoff = self.backoff();
         let mut expired: Option<Arc<LiveSession>> = None;
@@ -125,7 +127,7 @@ impl SessionManager {
         self.current_session.send_replace(CurrentSession { live: Some(live.clone()), error: None });
     }
 
-    /// Follows the session until it is lost or a command comes.
+    /// Monitors the session until it is lost or a command arrives.
     async fn monitor_session(&mut self, live: &Arc<LiveSession>) -> StopReason {
         let liveness = live.liveness().clone();
         let mut observer =
@@ -144,7 +146,7 @@ impl SessionManager {
                     });
                     return StopReason::SessionLost(reason);
                 }
-                // The cell, which `liveness` keeps alive, is the sender: this fails never.
+                // Cannot fail, because `liveness` owns the sender.
                 Ok(()) = states.changed() => {
                     let seen = *states.borrow_and_update();
                     observer.on_liveness_changed(seen);
@@ -160,23 +162,24 @@ impl SessionManager {
         }
     }
 
-    /// Ends a session that is lost here: the service may still keep it, and what it held is free the sooner it knows.
+    /// Closes a lost session. If the service still has the session, this frees its locks sooner.
     fn discard(&self, live: Arc<LiveSession>) {
         self.current_session.send_replace(CurrentSession::default());
         let bound = self.engine.request_timeout;
         self.engine.driver.spawn(async move { timeout(bound, live.session.close()).await });
     }
 
-    /// Drains, closes the session, and answers every command that has come.
+    /// Drains, closes the session, and replies to every shutdown command.
     async fn shut_down(mut self, command: Option<Shutdown>, live: Option<Arc<LiveSession>>) {
         let engine = self.engine.clone();
         engine.set_state(SessionState::Draining);
         engine.draining.cancel();
         engine.acquisitions.close();
-        // Without a command nothing is held; what may be left are withdrawals, which end with the session at the latest.
+        // Without a command, no guard exists. Only withdrawals can be pending, and they end with
+        // the session at the latest.
         let grace = command.as_ref().map_or(engine.request_timeout, |c| c.grace);
         let drained = timeout(grace, self.drain(live.as_deref())).await.is_ok();
-        // Whoever has come since everything had ended is turned away, and is nothing that is left.
+        // Tasks started after a complete drain are rejected and do not count as unfinished.
         let left = if drained { 0 } else { engine.acquisitions.len() };
         engine.abandon.cancel();
         if let Some(live) = live {
@@ -185,7 +188,7 @@ impl SessionManager {
             if drained || command.is_none() {
                 let _ = timeout(engine.request_timeout, live.session.close()).await;
             } else {
-                // Work may still go on under a lock of this session. Its holder has been told; it has a TTL to hear of it.
+                // Work may still run under a lock. Give the notified holder a TTL to stop.
                 engine.driver.spawn(async move {
                     sleep(live.session.ttl()).await;
                     live.session.close().await;
@@ -201,7 +204,7 @@ impl SessionManager {
         }
     }
 
-    /// Waits until no acquisition is left. The deadline is enforced meanwhile: a guard may still be held.
+    /// Waits until all tracked tasks end. Enforces the deadline meanwhile, for remaining guards.
     async fn drain(&self, live: Option<&LiveSession>) {
         let acquisitions = &self.engine.acquisitions;
         match live {
@@ -218,11 +221,12 @@ impl SessionManager {
 
 async fn open(engine: &Engine) -> Result<Arc<LiveSession>, BackendError> {
     let attempts = AttemptIds::with_random_source(&engine.random_source).map_err(|error| {
-        BackendError::new(BackendErrorKind::Unavailable, "the system gives no randomness").with_source(error)
+        BackendError::new(BackendErrorKind::Unavailable, "the operating system has no random numbers")
+            .with_source(error)
     })?;
     let opened = engine.backend.open_session(engine.options.clone()).await;
     let session = opened.map_err(|error| match error.kind() {
-        // A process that was paused, or a service that was slow, for longer than the TTL. The next one may live.
+        // The process was paused, or the service was slow, for more than a TTL. A retry may work.
         BackendErrorKind::SessionLost => {
             let message = "the session ended while it was opened";
             BackendError::new(BackendErrorKind::Unavailable, message).with_source(error)

@@ -1,4 +1,4 @@
-//! Who waits for an answer while the driver's runtime ends hears that there is none, whoever is first.
+//! Tests that calls return when they race with the shutdown of the driver's runtime.
 
 use std::pin::Pin;
 use std::sync::Barrier;
@@ -17,10 +17,10 @@ use crate::engine::hold_task::EntryPatch;
 use crate::rules::AlwaysGranted;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// How many ask in a round, since each of them may meet the drop of the task that is to answer.
+/// The number of callers per round. Each caller is another chance to hit the race.
 const CALLERS: usize = 4;
 
-/// Lets all ask while the runtime is dropped that their tasks are on.
+/// Starts the calls while another thread drops the runtime.
 fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl Fn(T) -> F) {
     let is_unanswered = |asked: &mut Pin<Box<F>>| asked.now_or_never().is_none();
     for round in 0..500 {
@@ -30,7 +30,7 @@ fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl
             for _ in 0..CALLERS {
                 asked.push(Box::pin(ask(prepare().await)));
             }
-            // The driver has the tasks then.
+            // Wait until the tasks have moved to the driver.
             sleep(Duration::from_secs(1)).await;
             asked
         });

@@ -1,4 +1,4 @@
-//! What somebody should look at.
+//! Alerts for the application.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,36 +9,36 @@ use tokio::runtime::Handle;
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::session_deadline::LossReason;
 
-/// What somebody should look at.
+/// A condition that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Alert {
-    /// Something has been held for [longer](Alerts::held_longer_than) than expected. It is still held. Told once a hold.
+    /// A lock is still held after the [threshold](Alerts::held_longer_than). Raised once per hold.
     #[non_exhaustive]
     HeldLong {
-        /// The name of what is held.
+        /// The lock name.
         name: Arc<str>,
-        /// Over which backend.
+        /// The backend name.
         backend: &'static str,
-        /// Of the hold.
+        /// The hold's fencing token.
         token: FencingToken,
-        /// For how long.
+        /// The time since the grant.
         held: Duration,
     },
-    /// The service does not answer. What is held is lost when `remaining` is over, if it does not answer until then.
+    /// The service is not replying. All locks are lost unless it replies within `remaining`.
     #[non_exhaustive]
     Suspect {
-        /// Which backend.
+        /// The backend name.
         backend: &'static str,
-        /// Until the local deadline.
+        /// The time until the local deadline.
         remaining: Duration,
     },
-    /// The session is over, and all that was held in it is lost.
+    /// The session has ended, and all its locks are lost.
     #[non_exhaustive]
     SessionLost {
-        /// Which backend.
+        /// The backend name.
         backend: &'static str,
-        /// Why.
+        /// The reason for the loss.
         reason: LossReason,
     },
 }
@@ -50,24 +50,26 @@ impl fmt::Display for Alert {
                 write!(f, "{name:?} on {backend} is held for {held:?} under token {token}")
             }
             Alert::Suspect { backend, remaining } => {
-                write!(f, "{backend} does not answer; what is held is lost in {remaining:?}")
+                write!(f, "{backend} does not answer; all locks will be lost in {remaining:?}")
             }
             Alert::SessionLost { backend, reason } => write!(f, "the session on {backend} is lost: {reason}"),
         }
     }
 }
 
-/// Whom to tell, and of what; for [`CoordinatorBuilder::alerts`](crate::CoordinatorBuilder::alerts).
+/// The alert hook and its options, for
+/// [`CoordinatorBuilder::alerts`](crate::CoordinatorBuilder::alerts).
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
 /// use std::time::Duration;
 /// use leasehold::observability::Alerts;
 ///
-/// let alerts = Alerts::new(|alert| eprintln!("leasehold: {alert}")).held_longer_than(Duration::from_secs(600));
+/// let alerts = Alerts::new(|alert| eprintln!("leasehold: {alert}"))
+///     .held_longer_than(Duration::from_secs(600));
 /// ```
 ///
-/// A hold that must *end* when it has lasted for too long has a [maximum](crate::Mutex::max_hold) instead.
+/// To *end* a long hold, set a [maximum hold time](crate::Mutex::max_hold) instead.
 #[derive(Clone)]
 pub struct Alerts {
     hook: Arc<dyn Fn(Alert) + Send + Sync>,
@@ -75,13 +77,16 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    /// Tells `hook`, which is called on a thread of the runtime's for blocking work: it may block, two calls may overlap, and if it panics
-    /// the coordinator goes on. It is told of the session, and of holds once [`held_longer_than`](Alerts::held_longer_than) says of which.
+    /// Sends session alerts to `hook`. [`held_longer_than`](Alerts::held_longer_than) adds alerts
+    /// for long holds.
+    ///
+    /// The hook runs on the runtime's blocking pool. It may block, calls may overlap, and a panic
+    /// does not affect the coordinator.
     pub fn new(hook: impl Fn(Alert) + Send + Sync + 'static) -> Self {
         Self { hook: Arc::new(hook), held_longer_than: None }
     }
 
-    /// Tells of holds that last longer than that.
+    /// Raises an alert for each hold that lasts longer than `time`.
     #[must_use]
     pub fn held_longer_than(mut self, time: Duration) -> Self {
         self.held_longer_than = Some(time);
@@ -99,7 +104,7 @@ impl fmt::Debug for Alerts {
     }
 }
 
-/// Delivers alerts to the application's hook, if there is one.
+/// The sender of alerts to the application's optional hook.
 pub(crate) struct AlertSink {
     pub(crate) alerts: Option<Alerts>,
     pub(crate) runtime: Handle,

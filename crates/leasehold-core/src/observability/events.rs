@@ -1,4 +1,4 @@
-//! Spans and events. Names and fields are those of `names.md`, and stable.
+//! Spans and events. The names and fields are stable and listed in `names.md`.
 
 use std::future::Future;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::observability::stats::AcquireOutcome;
 
 const TARGET: &str = "leasehold";
 
-/// What something is traced in.
+/// The span of an acquisition or a hold.
 pub(crate) struct Span(tracing::Span);
 
 impl Span {
@@ -31,7 +31,7 @@ impl Span {
         Self(debug_span!(target: TARGET, "hold", lock, kind, backend, %attempt, %token))
     }
 
-    /// The future within it.
+    /// Instruments `future` with this span.
     pub(crate) fn around<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
         future.instrument(self.0)
     }

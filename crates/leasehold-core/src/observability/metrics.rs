@@ -1,4 +1,4 @@
-//! Metrics. Names and labels are those of `names.md`, and stable.
+//! Metrics. The names and labels are stable and listed in `names.md`.
 
 use std::time::Duration;
 
@@ -18,20 +18,21 @@ const WITHDRAWALS: &str = "leasehold_withdrawals_pending";
 const SESSION_CHANGES: &str = "leasehold_session_changes_total";
 const ALERTS: &str = "leasehold_alerts_total";
 
-/// Tells the recorder that is installed what each metric is. Exporters show it beside the values; nothing else depends on it.
+/// Registers the metric descriptions with the installed recorder. This is optional: exporters only
+/// show them next to the values.
 pub fn describe_metrics() {
     describe_counter!(ACQUISITIONS, Unit::Count, "Acquisitions that have ended, by outcome.");
-    describe_histogram!(WAIT, Unit::Seconds, "From the call to the grant.");
-    describe_histogram!(HOLD, Unit::Seconds, "From the grant to the release or the loss.");
-    describe_gauge!(HOLDS, Unit::Count, "What is held now.");
-    describe_counter!(LOSSES, Unit::Count, "Holds that ended otherwise than by their guard, by reason.");
+    describe_histogram!(WAIT, Unit::Seconds, "Time from the call to the grant.");
+    describe_histogram!(HOLD, Unit::Seconds, "Time from the grant to the release or the loss.");
+    describe_gauge!(HOLDS, Unit::Count, "Current holds.");
+    describe_counter!(LOSSES, Unit::Count, "Holds that ended without a release, by reason.");
     describe_counter!(
         LATE_RENEWALS,
         Unit::Count,
-        "Renewals that came when less than a quarter of the TTL was left."
+        "Renewals that succeeded with less than a quarter of the TTL left."
     );
-    describe_gauge!(WITHDRAWALS, Unit::Count, "Entries whose removal the service has not confirmed yet.");
-    describe_counter!(SESSION_CHANGES, Unit::Count, "What became of the sessions.");
+    describe_gauge!(WITHDRAWALS, Unit::Count, "Withdrawals not yet confirmed by the service.");
+    describe_counter!(SESSION_CHANGES, Unit::Count, "Session state changes.");
     describe_counter!(ALERTS, Unit::Count, "Alerts that were raised.");
 }
 

@@ -1,37 +1,39 @@
-//! What can be seen of a coordinator from outside: spans and events, metrics, alerts.
+//! Spans, events, metrics and alerts.
 //!
-//! Two features, both off by default: `tracing` emits spans and events by the crate `tracing`, `metrics` records by the
-//! facade of the crate `metrics`. An application that installs a subscriber or a recorder sees what stands below. Without the
-//! features there is no code for it; [`Alerts`], [`Stats`](crate::Stats) and [`Status`](crate::Status) are always there.
+//! The `tracing` feature emits spans and events, and the `metrics` feature records metrics, through
+//! the crates of the same names. Install a subscriber or a recorder to receive them. Both features
+//! are off by default and then add no code. [`Alerts`], [`Stats`](crate::Stats) and
+//! [`Status`](crate::Status) are always available.
 //!
-//! What one handle has counted is [`Stats`](crate::Stats). Metrics count the same at the same place, over all handles of the
-//! process: the labels of a metric have few values, so the name of the lock is none of them.
+//! [`Stats`](crate::Stats) counts per handle. Metrics count the same events for the whole process.
+//! The lock name is not a label, to keep the number of series small.
 //!
-//! No field and no label holds the value of an entry or a credential. The errors in fields are those that the application gets; they name hosts, and never a
-//! password.
+//! Fields and labels never contain entry values or credentials. Error fields contain the errors
+//! that the application gets, which may name hosts but never passwords.
 //!
 #![doc = include_str!("names.md")]
 //!
-//! # What it costs
+//! # Overhead
 //!
-//! Counted for one lock and its release, which nobody else wants, over the memory backend, where nothing else takes time: instructions by Valgrind
-//! and allocations on x86-64, in a release build by rustc 1.95. Without the features it is 24,100 instructions and 21 allocations. To these comes
+//! Without the features, an uncontended lock and release on the memory backend takes 24,100
+//! instructions and 21 allocations (Valgrind, x86-64, release build, rustc 1.95). The features add:
 //!
-//! | of the feature | instructions | allocations |
+//! | feature | instructions | allocations |
 //! |---|---|---|
-//! | `tracing`, and nobody listens | 1,400 | 0 |
-//! | `tracing`, and a subscriber that takes `info` and worse | 1,500 | 0 |
-//! | `tracing`, and a subscriber that writes each event of `debug` as text | 78,000 | 13 |
-//! | `metrics`, and no recorder | 4,600 | 7 |
-//! | `metrics`, and the recorder of `metrics-exporter-prometheus` 0.19 | 12,300 | 21 |
+//! | `tracing`, no subscriber | 1,400 | 0 |
+//! | `tracing`, subscriber at level `info` | 1,500 | 0 |
+//! | `tracing`, subscriber writing each `debug` event as text | 78,000 | 13 |
+//! | `metrics`, no recorder | 4,600 | 7 |
+//! | `metrics`, recorder of `metrics-exporter-prometheus` 0.19 | 12,300 | 21 |
 //!
-//! A thousand instructions are some tenths of a microsecond; a lock over a service takes at least a round trip. No feature adds a request.
+//! A thousand instructions take a few tenths of a microsecond, while a lock on a real service takes
+//! at least a round trip. No feature adds a request.
 //!
 //! # Implementation
 //!
-//! The engine calls this module at few places, each one once for a fact: the end of an acquisition, beginning and end of a hold, the
-//! states of the session that its manager sees, the withdrawal of an entry. No lock is held meanwhile, since a subscriber
-//! is the application's code.
+//! The engine reports each fact once: the end of an acquisition, the start and end of a hold, a
+//! session state change, and a withdrawal. It holds no internal lock meanwhile, because subscribers
+//! are application code.
 
 mod alerts;
 #[cfg(feature = "tracing")]
@@ -59,13 +61,13 @@ pub use alerts::{Alert, Alerts};
 pub(crate) use events::Span;
 pub(crate) use session::{SessionObserver, session_closed, session_refused};
 
-/// Counts an entry as one that is to be removed, until the answer is dropped.
+/// Counts a pending withdrawal until the returned value is dropped.
 pub(crate) fn track_withdrawal(backend: &'static str) -> PendingWithdrawal {
     metrics::withdrawals_pending(backend, 1.0);
     PendingWithdrawal { backend }
 }
 
-/// An entry whose removal is not confirmed yet.
+/// A withdrawal that the service has not confirmed yet.
 pub(crate) struct PendingWithdrawal {
     backend: &'static str,
 }
@@ -76,7 +78,7 @@ impl Drop for PendingWithdrawal {
     }
 }
 
-/// The name of a reason, in fields and labels.
+/// Returns the name of a loss reason, for fields and labels.
 #[cfg_attr(not(any(feature = "tracing", feature = "metrics")), allow(dead_code))]
 fn reason_name(reason: LossReason) -> &'static str {
     match reason {
@@ -91,7 +93,7 @@ fn reason_name(reason: LossReason) -> &'static str {
     }
 }
 
-/// The name of what went wrong, in fields.
+/// Returns the name of an error kind, for fields.
 #[cfg_attr(not(feature = "tracing"), allow(dead_code))]
 fn error_name(kind: ErrorKind) -> &'static str {
     match kind {
@@ -117,14 +119,14 @@ fn error_name(kind: ErrorKind) -> &'static str {
     }
 }
 
-/// What is acquired and held, as it is counted and told.
+/// The labels and recorder for reporting a lock's acquisitions and holds.
 pub(crate) struct Reporter {
     name: Arc<str>,
     backend: &'static str,
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     kind: &'static str,
     stats: Arc<StatsRecorder>,
-    /// Whether it is no more than a step of what is counted as a whole.
+    /// `true` for a turn or a step of a larger acquisition, which metrics do not count separately.
     is_internal: bool,
 }
 
@@ -146,12 +148,12 @@ impl Reporter {
         }
     }
 
-    /// Counts in `stats` instead. If that is another recorder, this is one step of a larger acquisition.
+    /// Counts in `stats` instead. A different recorder marks a step of a larger acquisition.
     pub(crate) fn counted_in(self, stats: &Arc<StatsRecorder>) -> Self {
         Self { is_internal: !Arc::ptr_eq(stats, &self.stats), stats: stats.clone(), ..self }
     }
 
-    /// What is held in turns, of what is held by the entry: no more than counted.
+    /// Returns the reporter for a turn, which only updates `stats`.
     pub(crate) fn for_turn(&self, stats: &Arc<StatsRecorder>) -> Self {
         Self {
             name: self.name.clone(),
@@ -176,7 +178,7 @@ impl Reporter {
         self.kind
     }
 
-    /// An acquisition is about to be answered so.
+    /// Reports the outcome of an acquisition, just before the caller receives it.
     pub(crate) fn acquisition_ended(
         &self,
         attempt: Option<AttemptId>,
@@ -188,7 +190,7 @@ impl Reporter {
         events::acquisition_ended(self, attempt, waited, outcome, answer);
     }
 
-    /// Counts an acquisition. Of one in steps, the steps have told how it went.
+    /// Counts an acquisition without an event. In a multi-step acquisition, the steps emit events.
     pub(crate) fn count_acquisition(&self, outcome: AcquireOutcome) {
         self.stats.record_acquisition(outcome);
         if !self.is_internal {
@@ -229,7 +231,7 @@ impl Reporter {
     }
 }
 
-/// No spans and no events: the crate was built without the feature `tracing`.
+/// No-op stubs for builds without the `tracing` feature.
 #[cfg(not(feature = "tracing"))]
 mod events {
     use std::future::Future;
@@ -244,7 +246,6 @@ mod events {
     use crate::error::Error;
     use crate::observability::stats::AcquireOutcome;
 
-    /// No span.
     pub(crate) struct Span;
 
     impl Span {
@@ -256,7 +257,6 @@ mod events {
             Self
         }
 
-        /// The future itself.
         pub(crate) fn around<F: Future>(self, future: F) -> F {
             future
         }
@@ -290,7 +290,7 @@ mod events {
     pub(super) fn renewal_late(_: &'static str, _: &dyn Session, _: Duration) {}
 }
 
-/// No metrics: the crate was built without the feature `metrics`.
+/// No-op stubs for builds without the `metrics` feature.
 #[cfg(not(feature = "metrics"))]
 mod metrics {
     use std::time::Duration;

@@ -1,9 +1,9 @@
-//! What becomes of the sessions of a coordinator.
+//! Events, metrics and alerts for sessions.
 //!
 //! # Implementation
 //!
-//! Owned by the session manager, which is told of each change of the session's liveness. Changes that follow each other before the session manager
-//! comes to run are one.
+//! The session manager owns the observer and passes each liveness change to it. If several changes
+//! happen before the manager runs, only the last is seen.
 
 use std::sync::Arc;
 
@@ -13,10 +13,11 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::session_deadline::{Liveness, LossReason};
 use crate::util::environment::Timestamp;
 
-/// The share of the TTL, as a divisor, that a renewal leaves unless it is late. The backends renew each third or more often.
+/// A renewal is late if less than the TTL divided by this value remains. Backends renew at least
+/// three times per TTL.
 const LATE_RENEWAL_DIVISOR: u32 = 4;
 
-/// Follows one session.
+/// The reporter of a session's state changes.
 pub(crate) struct SessionObserver {
     backend: &'static str,
     session: Arc<dyn Session>,
@@ -26,7 +27,7 @@ pub(crate) struct SessionObserver {
 }
 
 impl SessionObserver {
-    /// Of a session that was opened.
+    /// Reports a newly opened session and starts observing it.
     pub(crate) fn new(backend: &'static str, session: Arc<dyn Session>, alerts: AlertSink) -> Self {
         metrics::session_changed(backend, "opened");
         events::session_opened(backend, &*session);
@@ -34,7 +35,6 @@ impl SessionObserver {
         Self { backend, session, alerts, suspect: false, until }
     }
 
-    /// Takes in a change.
     pub(crate) fn on_liveness_changed(&mut self, liveness: Liveness) {
         let backend = self.backend;
         let now = self.session.liveness().clock().now();
@@ -62,7 +62,6 @@ impl SessionObserver {
         self.until = deadline(liveness);
     }
 
-    /// The session is over.
     pub(crate) fn on_lost(&self, reason: LossReason) {
         let backend = self.backend;
         metrics::session_changed(backend, "lost");
@@ -83,13 +82,13 @@ fn deadline(liveness: Liveness) -> Option<Timestamp> {
     }
 }
 
-/// A session could not be opened.
+/// Reports a failure to open a session.
 pub(crate) fn session_refused(backend: &'static str, error: &BackendError) {
     metrics::session_changed(backend, "refused");
     events::session_refused(backend, error);
 }
 
-/// A session is being closed in order.
+/// Reports the orderly close of a session.
 pub(crate) fn session_closed(backend: &'static str, session: &dyn Session) {
     metrics::session_changed(backend, "closed");
     events::session_closed(backend, session);

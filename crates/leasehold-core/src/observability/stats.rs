@@ -1,12 +1,13 @@
-//! What became of the acquisitions through one handle, and how long they took.
+//! Statistics for the acquisitions through a handle.
 //!
 //! # Implementation
 //!
-//! The buckets of a histogram are log-linear over microseconds: each power of two is cut into [`SUB_BUCKETS`] buckets of equal width, and what is below
-//! `SUB_BUCKETS` has a bucket a microsecond. So a bucket is never wider than an eighth of the least value in it, or than a
-//! microsecond. Times beyond [`MAX_MICROS`] count in the last bucket; the greatest is kept exactly. The recording half is a
-//! fixed array of atomics, which any number of tasks add to without waiting for each other; a snapshot taken meanwhile may lack what is
-//! being added.
+//! 1. Histogram buckets are log-linear in microseconds. Each power of two has [`SUB_BUCKETS`]
+//!    buckets of equal width. Values below `SUB_BUCKETS` have a bucket each. So a bucket's width is
+//!    at most an eighth of its minimum, or a microsecond.
+//! 2. Times above [`MAX_MICROS`] go into the last bucket. The maximum is stored exactly.
+//! 3. The recorder is a fixed array of atomics, so tasks record without blocking. A snapshot may
+//!    miss concurrent updates.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,38 +15,38 @@ use std::time::Duration;
 
 use crate::contract::session_deadline::LossReason;
 
-/// What became of the acquisitions through one handle and its clones, and how long they waited and held.
+/// The outcomes, wait times and hold times of the acquisitions through a handle and its clones.
 ///
-/// It counts what this process did through this handle since the handle was made, and knows nothing of others. A handle that is made
-/// anew from the coordinator counts anew. Every acquisition counts once it has ended: as acquired (then its wait
-/// is among [`waits`](Stats::waits)), contended, timed out, cancelled or failed. A hold is counted the moment it ends.
+/// The statistics are local to this process, and start at zero for each new handle from the
+/// coordinator. An acquisition is counted when it ends: as acquired (in [`waits`](Stats::waits)),
+/// contended, timed out, cancelled or failed. A hold is also counted when it ends.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Tries that ended at once since others were there.
+    /// Tries that found the lock busy.
     pub contended: u64,
-    /// Acquisitions whose timeout expired while they waited for others.
+    /// Acquisitions that timed out while waiting in the queue.
     pub timed_out: u64,
-    /// Acquisitions that were dropped before they were granted. (One that is dropped at the moment of its grant may count as
-    /// acquired and released.)
+    /// Acquisitions dropped before the grant. A drop at the moment of the grant may count as
+    /// acquired and released.
     pub cancelled: u64,
     /// Acquisitions that ended with an error.
     pub failed: u64,
-    /// Holds that ended otherwise than by their guard.
+    /// Holds that ended without a release or drop of the guard.
     pub losses: u64,
-    /// From the call to the grant, of those that were granted.
+    /// The times from the call to the grant.
     pub waits: Histogram,
-    /// From the grant to the release, the drop of the guard or the loss. The rest of a minimum hold is not in it.
+    /// The times from the grant to the release, drop or loss. Excludes any remaining minimum hold.
     pub holds: Histogram,
 }
 
 impl Stats {
-    /// How many acquisitions were granted.
+    /// Returns the number of granted acquisitions.
     pub fn acquisitions(&self) -> u64 {
         self.waits.count()
     }
 
-    /// Adds what was counted elsewhere: through another handle, in another process.
+    /// Adds the statistics of another handle or process.
     pub fn merge(&mut self, other: &Stats) {
         self.contended += other.contended;
         self.timed_out += other.timed_out;
@@ -57,22 +58,21 @@ impl Stats {
     }
 }
 
-/// What became of one acquisition.
+/// The outcome of an acquisition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcquireOutcome {
-    /// Granted after that time.
+    /// Granted after this wait.
     Acquired(Duration),
-    /// A try that met others.
+    /// A try found the lock busy.
     Contended,
-    /// Others held it for longer than the caller's timeout.
+    /// The lock stayed busy until the timeout.
     TimedOut,
-    /// The caller is gone.
+    /// The caller dropped the future.
     Cancelled,
-    /// An error.
     Failed,
 }
 
-/// Counts for one handle and its clones.
+/// The counters for a handle and its clones.
 #[derive(Debug, Default)]
 pub(crate) struct StatsRecorder {
     contended: AtomicU64,
@@ -85,8 +85,9 @@ pub(crate) struct StatsRecorder {
 }
 
 impl StatsRecorder {
-    /// To be called by [`Reporter`](crate::observability::Reporter) alone, so that whatever is counted here is recorded everywhere else; but for the
-    /// turns of a [cohort](crate::recipes::cohort), which are counted and no more.
+    /// Counts an acquisition. Call this only from [`Reporter`](crate::observability::Reporter), so
+    /// statistics, metrics and events agree. The exception is the turns of a
+    /// [cohort](crate::recipes::cohort), which appear only in the statistics.
     pub(crate) fn record_acquisition(&self, outcome: AcquireOutcome) {
         let counter = match outcome {
             AcquireOutcome::Acquired(waited) => return self.waits.record(waited),
@@ -98,7 +99,7 @@ impl StatsRecorder {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// As [`StatsRecorder::record_acquisition`].
+    /// Counts a hold, with the same restriction as [`StatsRecorder::record_acquisition`].
     pub(crate) fn record_hold(&self, held: Duration, reason: LossReason) {
         if reason != LossReason::Released {
             self.losses.fetch_add(1, Ordering::Relaxed);
@@ -120,28 +121,28 @@ impl StatsRecorder {
     }
 }
 
-/// Into how many buckets a power of two is cut, as a power of two.
+/// The base-2 logarithm of the number of buckets per power of two.
 const SUB_BUCKET_BITS: u32 = 3;
 const SUB_BUCKETS: u64 = 1 << SUB_BUCKET_BITS;
 
-/// Above that many bits of microseconds, 12.7 days, times are not told apart.
+/// The histogram's range in bits of microseconds (12.7 days).
 const BITS: u32 = 40;
 const MAX_MICROS: u64 = (1 << BITS) - 1;
 
 const BUCKETS: usize = bucket_of(MAX_MICROS) + 1;
 
-/// The bucket of a time in microseconds.
+/// Returns the bucket for a time in microseconds.
 const fn bucket_of(micros: u64) -> usize {
     let micros = if micros > MAX_MICROS { MAX_MICROS } else { micros };
     if micros < SUB_BUCKETS {
         return micros as usize;
     }
     let shift = micros.ilog2() - SUB_BUCKET_BITS;
-    // The leading bit of the shifted value counts one power of two further.
+    // The leading bit of the shifted value adds another `SUB_BUCKETS` to the index.
     (shift as u64 * SUB_BUCKETS + (micros >> shift)) as usize
 }
 
-/// The least time of a bucket in microseconds.
+/// Returns a bucket's minimum in microseconds.
 const fn bucket_min(bucket: usize) -> u64 {
     let bucket = bucket as u64;
     if bucket < 2 * SUB_BUCKETS {
@@ -151,12 +152,12 @@ const fn bucket_min(bucket: usize) -> u64 {
     (bucket % SUB_BUCKETS + SUB_BUCKETS) << shift
 }
 
-/// The greatest time of a bucket, rounded down to microseconds.
+/// Returns a bucket's maximum in whole microseconds.
 const fn bucket_max(bucket: usize) -> u64 {
     if bucket + 1 < BUCKETS { bucket_min(bucket + 1) - 1 } else { MAX_MICROS }
 }
 
-/// Where times are counted. It takes its memory, about 2.5 kB, with the first one.
+/// A histogram recorder. Allocates about 2.5 kB on first use.
 #[derive(Debug, Default)]
 pub(crate) struct TimeRecorder(OnceLock<Box<Atomics>>);
 
@@ -176,7 +177,7 @@ impl TimeRecorder {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         atomics.sum.fetch_add(micros, Ordering::Relaxed);
         atomics.max.fetch_max(micros, Ordering::Relaxed);
-        // Last, and read first: whoever sees it counted sees it in the maximum.
+        // Written last and read first, so a snapshot's maximum covers every counted time.
         atomics.counts[bucket_of(micros)].fetch_add(1, Ordering::Release);
     }
 
@@ -188,53 +189,55 @@ impl TimeRecorder {
     }
 }
 
-/// A histogram of times, as it was when it was taken.
+/// A snapshot of a histogram of durations.
 ///
-/// Its buckets are no wider than an eighth of the times in them, or than a microsecond; so what
-/// [`quantile`](Histogram::quantile) answers is at most 12.5 % (or a microsecond) above the true value, and never below the
-/// true value's whole microseconds. Times of 12.7 days and more are not told apart but in [`max`](Histogram::max).
+/// A bucket's width is at most an eighth of its values, or a microsecond. So a
+/// [`quantile`](Histogram::quantile) is at most 12.5 % (or a microsecond) too high, and never below
+/// the true value in whole microseconds. Only [`max`](Histogram::max) distinguishes durations of
+/// 12.7 days or more.
 ///
-/// All histograms have the same buckets, so that those of several handles, or processes, can be [merged](Histogram::merge).
+/// All histograms have the same buckets, so they can be [merged](Histogram::merge) across handles
+/// and processes.
 #[derive(Clone, Default)]
 pub struct Histogram {
-    /// Empty as long as there is nothing to count.
+    /// Empty if nothing was recorded.
     counts: Vec<u64>,
     sum: u64,
     max: u64,
 }
 
-/// One bucket of a [`Histogram`] that is not empty.
+/// A non-empty bucket of a [`Histogram`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Bucket {
-    /// The least time that it counts.
+    /// The inclusive lower bound.
     pub min: Duration,
-    /// The greatest time that it counts, in whole microseconds.
+    /// The inclusive upper bound, in whole microseconds.
     pub max: Duration,
-    /// How many there were.
+    /// The number of durations in the bucket.
     pub count: u64,
 }
 
 impl Histogram {
-    /// How many times were recorded.
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// The greatest of them, exact to the microsecond; zero if there are none.
+    /// Returns the maximum, exact to the microsecond, or zero if empty.
     pub fn max(&self) -> Duration {
         Duration::from_micros(self.max)
     }
 
-    /// Their mean; zero if there are none.
+    /// Returns the mean, or zero if empty.
     pub fn mean(&self) -> Duration {
         Duration::from_micros(self.sum.checked_div(self.count()).unwrap_or_default())
     }
 
-    /// The time that a share of them, from 0 to 1, did not exceed: 0.99 answers what 99 of 100 stayed within. `None` if there are
-    /// none, or if `share` is not a number from 0 to 1.
+    /// Returns a quantile: for example, 0.99 gives the 99th percentile. Returns `None` if the
+    /// histogram is empty or `share` is not in `0.0..=1.0`.
     ///
-    /// For its error see [`Histogram`].
+    /// See [`Histogram`] for the precision.
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         if !(0.0..=1.0).contains(&share) {
             return None;
@@ -245,27 +248,27 @@ impl Histogram {
             below += count;
             below >= rank
         })?;
-        // What counts in the last bucket has no other upper end than the maximum.
+        // The last bucket is bounded only by the maximum.
         let greatest = if bucket + 1 < BUCKETS { bucket_max(bucket).min(self.max) } else { self.max };
         Some(Duration::from_micros(greatest))
     }
 
-    /// The median; zero if there are none.
+    /// Returns the median, or zero if empty.
     pub fn p50(&self) -> Duration {
         self.quantile(0.5).unwrap_or_default()
     }
 
-    /// What 90 of 100 did not exceed; zero if there are none.
+    /// Returns the 90th percentile, or zero if empty.
     pub fn p90(&self) -> Duration {
         self.quantile(0.9).unwrap_or_default()
     }
 
-    /// What 99 of 100 did not exceed; zero if there are none.
+    /// Returns the 99th percentile, or zero if empty.
     pub fn p99(&self) -> Duration {
         self.quantile(0.99).unwrap_or_default()
     }
 
-    /// The buckets that are not empty, from the shortest times to the longest.
+    /// Returns the non-empty buckets in ascending order.
     pub fn buckets(&self) -> impl Iterator<Item = Bucket> + '_ {
         self.counts.iter().enumerate().filter(|(_, count)| **count > 0).map(|(bucket, count)| Bucket {
             min: Duration::from_micros(bucket_min(bucket)),
@@ -274,7 +277,7 @@ impl Histogram {
         })
     }
 
-    /// Adds what another one has counted.
+    /// Adds the counts of another histogram.
     pub fn merge(&mut self, other: &Histogram) {
         if self.counts.is_empty() {
             self.counts.clone_from(&other.counts);
@@ -302,7 +305,7 @@ impl std::fmt::Debug for Histogram {
 mod tests {
     use super::*;
 
-    /// Around every power of two, and beyond the last one.
+    /// Returns values around every power of two, also beyond the histogram's range.
     fn samples() -> Vec<u64> {
         let powers = (0..64).map(|bits| 1_u64 << bits);
         let near =

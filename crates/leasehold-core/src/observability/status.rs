@@ -1,43 +1,43 @@
-//! How a coordinator is doing, for health endpoints.
+//! The status of a coordinator, for health endpoints.
 
 use std::time::Duration;
 
-/// A coordinator's state in brief.
+/// The state of a coordinator's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SessionState {
-    /// There is no session yet, or no longer; a new one is being opened. Acquisitions wait for it.
+    /// The coordinator has no session and is opening one. Acquisitions wait.
     Connecting,
-    /// The session lives.
+    /// The session is alive.
     Live,
-    /// The service does not answer at the moment; what is held is held until the local deadline.
+    /// The service is not replying. Locks stay held until the local deadline.
     Suspect,
-    /// Shutting down: nothing new is accepted, what is held is being given up.
+    /// The coordinator is shutting down: it rejects new acquisitions and waits for releases.
     Draining,
-    /// Shut down.
+    /// The coordinator is shut down.
     Closed,
 }
 
-/// A coordinator's state.
+/// The status of a coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Status {
-    /// In brief.
+    /// The session state.
     pub state: SessionState,
-    /// Which backend.
+    /// The backend name.
     pub backend: &'static str,
-    /// Where the service is, without secrets.
+    /// The service's address, without secrets.
     pub endpoint: String,
-    /// What the service calls the session, if there is one.
+    /// The service's id for the current session, if any.
     pub session: Option<String>,
-    /// The TTL that the service granted, which may differ from the one asked for.
+    /// The granted TTL, which may differ from the requested TTL.
     pub ttl: Option<Duration>,
-    /// Why the last attempt to open a session failed, or the last session ended.
+    /// The reason for the latest session loss or failure to open a session.
     pub last_error: Option<String>,
 }
 
 impl Status {
-    /// Whether acquisitions can be served now: whether the state is [`SessionState::Live`].
+    /// Returns `true` if the state is [`SessionState::Live`], so acquisitions can be served.
     pub fn is_healthy(&self) -> bool {
         self.state == SessionState::Live
     }

@@ -1,11 +1,13 @@
-//! A timer for what a service does not tell: sessions that expire, and entries that were deleted by hand.
+//! A timer for detecting unreported changes: expired sessions and manually deleted entries.
 //!
 //! # Implementation
 //!
-//! 1. One task per session calls the backend's `sweep`: when the next session may have expired, and at least three times per TTL.
-//! 2. `due` only moves nearer between two sweeps. A backend that loads a queue says when a session in it may expire.
-//! 3. A sweep that failed is repeated soon.
-//! 4. The task is dropped at an await only with its session or its runtime. It owns nothing.
+//! 1. A task per session calls the backend's `sweep` when the next session may have expired, and at
+//!    least three times per TTL.
+//! 2. Between sweeps, `due` only moves earlier. A backend that loads a queue reports when a session
+//!    in the queue may expire.
+//! 3. A failed sweep is retried soon.
+//! 4. The task is dropped only with its session or runtime, and needs no cleanup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +23,10 @@ use crate::util::sync::Mutex;
 /// Services count in milliseconds, and may round down.
 const MARGIN: Duration = Duration::from_millis(5);
 
-/// The shortest time between two sweeps: a session that is about to expire may be found alive a few times.
+/// The minimum time between sweeps. A session about to expire may be found alive several times.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Calls a backend's sweep in time, for a service that does not tell when a session has expired.
+/// A scheduler for a backend's sweeps, for services that do not report expired sessions.
 #[derive(Debug)]
 pub struct ExpirySweeper {
     due: Mutex<Instant>,
@@ -38,9 +40,9 @@ impl Default for ExpirySweeper {
 }
 
 impl ExpirySweeper {
-    /// Says that a session may expire within `time`; `None` if none may.
+    /// Schedules a sweep for a session that may expire after `time`. `None` has no effect.
     pub fn sweep_within(&self, time: Option<Duration>) {
-        // A time beyond all clocks needs no sweep of its own.
+        // On overflow, the periodic sweep is enough.
         let Some(at) = time.and_then(|time| Instant::now().checked_add(time + MARGIN)) else { return };
         let mut due = self.due.lock();
         if at < *due {
@@ -49,10 +51,11 @@ impl ExpirySweeper {
         }
     }
 
-    /// Calls `sweep` until the future is dropped. `sweep` removes the expired sessions, and returns in what time the next one may expire.
+    /// Calls `sweep` until the future is dropped. `sweep` removes expired sessions, and returns the
+    /// time until the next possible expiry.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the sweep that is under way.
+    /// Dropping the future drops the running sweep.
     pub async fn run<S>(&self, ttl: Duration, sweep: impl Fn() -> S)
     where
         S: Future<Output = Result<Option<Duration>, BackendError>>,
@@ -73,7 +76,7 @@ impl ExpirySweeper {
         }
     }
 
-    /// Waits until a sweep is due. The next one is due a period later, if nothing moves it nearer.
+    /// Waits until a sweep is due, and schedules the next sweep a `period` later.
     async fn wait_until_due(&self, period: Duration) {
         loop {
             let rescheduled = self.rescheduled.notified();
@@ -95,7 +98,7 @@ impl ExpirySweeper {
 }
 
 impl<S: ReplicaSource> PathCache<ReplicaTask<S>> {
-    /// Returns the replicas that are kept up to date at the moment.
+    /// Returns the running replica tasks.
     pub fn running(&self) -> Vec<Arc<ReplicaTask<S>>> {
         self.all().into_iter().filter(|task| task.is_running()).collect()
     }
@@ -110,7 +113,7 @@ mod tests {
     use super::*;
     use crate::contract::backend_error::BackendErrorKind;
 
-    /// Returns when the sweeps were made, in milliseconds from the start.
+    /// Returns the times of the sweeps, in milliseconds from the start.
     async fn sweeps(next: impl Fn(u32) -> Result<Option<Duration>, BackendError>) -> Vec<u128> {
         let (sweeper, start) = (ExpirySweeper::default(), Instant::now());
         let (count, times) = (AtomicU32::new(0), Mutex::new(Vec::new()));

@@ -1,29 +1,32 @@
-//! Copies of queues and registers that a backend keeps up to date by what its service tells: for authors of backends.
+//! Local copies (replicas) of queues and registers, for backend authors.
 //!
-//! [`Queue::contenders`](crate::Queue::contenders) and [`Queue::changed`](crate::Queue::changed) are answered from a copy of the queue that all
-//! waiters of a session share: a handoff costs the service one event a process and wakes those alone whom it concerns, however
-//! long the queue is. A backend whose service tells of changes (a watch, a subscription) gives a [`ReplicaSource`] of them, and has the rest from here:
+//! All waiters of a session share a replica, which serves
+//! [`Queue::contenders`](crate::Queue::contenders) and [`Queue::changed`](crate::Queue::changed).
+//! So a handoff costs the service one event per process and wakes only the affected waiters,
+//! however long the queue is. If the service reports changes, by a watch or a subscription, the
+//! backend only has to implement [`ReplicaSource`].
 //!
-//! | | |
-//! |---|---|
-//! | [`ReplicaSource`] | the backend's part: opens a watch, and lists what is there |
-//! | [`QueueReplica`], [`RegisterReplica`] | the copy: what is known, how far, and who waits for what |
-//! | [`ReplicaTask`] | one source and its copy, followed while somebody uses it |
-//! | [`PathCache`] | the table in which the handles of one path find what they share |
-//! | [`Subscriptions`] | all watches of a session over one connection, for a service that publishes changes on channels |
-//! | [`ExpirySweeper`] | a timer for a service that does not tell when a session has expired |
-//! | [`Waiters`] | the table of waiters by itself, for state of another shape |
+//! - [`ReplicaSource`] opens a watch and loads snapshots.
+//! - [`QueueReplica`] and [`RegisterReplica`] store the state, its revision and the waiters.
+//! - [`ReplicaTask`] updates a replica from its source while the replica is in use.
+//! - [`PathCache`] shares state between the handles for a path.
+//! - [`Subscriptions`] serves all watches of a session over one publish/subscribe connection.
+//! - [`ExpirySweeper`] schedules sweeps for a service that does not report expired sessions.
+//! - [`Waiters`] is the waiter table alone, for custom state.
 //!
 //! # Example
 //!
-//! A service that keeps one queue, numbers its changes, and tells them over a channel.
+//! A service with a single queue, which numbers its changes and publishes them on a channel.
 //!
 //! ```
 //! use std::future::ready;
 //! use std::sync::{Arc, Mutex};
 //!
 //! use futures_util::{Stream, StreamExt, stream};
-//! use leasehold_core::replica::{EntryChange, WatchEvent, ListedEntry, ReplicaTask, QueueReplica, QueueSnapshot, ReplicaSource};
+//! use leasehold_core::replica::{
+//!     EntryChange, ListedEntry, QueueReplica, QueueSnapshot, ReplicaSource, ReplicaTask,
+//!     WatchEvent,
+//! };
 //! use leasehold_core::{AttemptIds, BackendError, Contender, Contenders, WatchTarget, Mode};
 //! use tokio::sync::broadcast::{self, error::RecvError};
 //! use tokio_util::sync::CancellationToken;
@@ -34,7 +37,7 @@
 //! }
 //!
 //! impl Service {
-//!     /// Removes the first entry; answers the revision of that.
+//!     /// Removes the first entry and returns the new revision.
 //!     fn remove_first(&self) -> u64 {
 //!         let mut queue = self.entries.lock().unwrap();
 //!         queue.revision += 1;
@@ -44,7 +47,7 @@
 //!     }
 //! }
 //!
-//! /// Where the copy comes from.
+//! /// The source of the replica.
 //! struct Entries(Arc<Service>);
 //!
 //! impl ReplicaSource for Entries {
@@ -54,7 +57,7 @@
 //!         let changes = stream::unfold(self.0.changes.subscribe(), async |mut changes| {
 //!             let event = match changes.recv().await {
 //!                 Ok(change) => WatchEvent::Changed(vec![change]),
-//!                 // What was missed shows in a new listing.
+//!                 // A new snapshot covers the missed changes.
 //!                 Err(RecvError::Lagged(_)) => WatchEvent::Resync,
 //!                 Err(RecvError::Closed) => return None,
 //!             };
@@ -82,20 +85,20 @@
 //!     changes: broadcast::channel(16).0,
 //! });
 //!
-//! // In the backend's queue handle; `closing` is the session's.
+//! // In the backend's queue handle; `closing` belongs to the session.
 //! let closing = CancellationToken::new();
 //! let task = Arc::new(ReplicaTask::new(Entries(service.clone()), closing.clone()));
 //! let copy = task.handle();
 //! let target = WatchTarget::Entry { attempt: first.attempt, mode: first.mode, version: None };
 //! let (gone, ()) = tokio::join!(copy.changed(target), async {
-//!     // What the session does itself is shown by every later look.
+//!     // Later reads must show the session's own change.
 //!     copy.require_revision(service.remove_first());
 //! });
 //! gone?;
 //! let mut visit = |contenders: &Contenders| assert_eq!(contenders.len(), 1);
 //! copy.visit_contenders(&mut visit).await?;
 //!
-//! // Whoever still waits when the session ends is told so.
+//! // Waits fail when the session ends.
 //! closing.cancel();
 //! let target = WatchTarget::Queue { revision: 3 };
 //! assert!(copy.changed(target).await.is_err());
@@ -127,7 +130,7 @@ pub use replica_task::{ReplicaHandle, ReplicaTask};
 pub use source::{Change, Replica, ReplicaSource, Snapshot, WatchEvent};
 pub use subscriptions::{Subscriber, SubscriberEvent, Subscription, Subscriptions};
 
-/// The waiters for the topics of a state, to be kept under the state's lock.
+/// A table of waiters by topic. Keep it under the same lock as the watched state.
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -135,13 +138,13 @@ pub use subscriptions::{Subscriber, SubscriberEvent, Subscription, Subscriptions
 /// use leasehold_core::replica::{Waiters, WakeList};
 ///
 /// let state = Mutex::new((1, Waiters::default()));
-/// // A waiter looks, and registers before it lets go of the lock.
+/// // A waiter checks the state and registers before unlocking.
 /// let (registration, changed) = {
 ///     let (value, waiters) = &mut *state.lock().unwrap();
 ///     assert_eq!(*value, 1);
 ///     waiters.register("value")
 /// };
-/// // A change wakes after it has let go of the lock.
+/// // A writer wakes the waiters after unlocking.
 /// let mut woken = WakeList::default();
 /// {
 ///     let (value, waiters) = &mut *state.lock().unwrap();
@@ -150,7 +153,7 @@ pub use subscriptions::{Subscriber, SubscriberEvent, Subscription, Subscriptions
 /// }
 /// woken.wake();
 /// changed.await;
-/// // Whether it was woken or gave up, the waiter takes its registration back: best in a `Drop`.
+/// // The waiter must always unregister, woken or not. Prefer doing this in `Drop`.
 /// state.lock().unwrap().1.unregister(&registration);
 /// # })
 /// ```
@@ -163,7 +166,7 @@ struct TopicWaiters {
     waiters: usize,
 }
 
-/// A registration; [`Waiters::unregister`] must get it back.
+/// A waiter's registration, which must be passed to [`Waiters::unregister`].
 #[derive(Debug)]
 #[must_use]
 pub struct Registration<K> {
@@ -171,13 +174,13 @@ pub struct Registration<K> {
     notify: Arc<Notify>,
 }
 
-/// Those to be woken once the lock is released.
+/// The waiters to wake after unlocking.
 #[derive(Debug, Default)]
 #[must_use]
 pub struct WakeList(Vec<Arc<Notify>>);
 
 impl WakeList {
-    /// Wakes them.
+    /// Wakes the waiters.
     pub fn wake(self) {
         self.0.iter().for_each(|notify| notify.notify_waiters());
     }
@@ -190,7 +193,7 @@ impl<K> Default for Waiters<K> {
 }
 
 impl<K: Ord + Clone> Waiters<K> {
-    /// Registers a waiter. The future resolves at the topic's next change, polled or not.
+    /// Registers a waiter. The future completes at the topic's next change, even if not yet polled.
     pub fn register(&mut self, topic: K) -> (Registration<K>, OwnedNotified) {
         let waiting = self.0.entry(topic.clone()).or_default();
         waiting.waiters += 1;
@@ -198,9 +201,9 @@ impl<K: Ord + Clone> Waiters<K> {
         (Registration { topic, notify: notify.clone() }, notify.notified_owned())
     }
 
-    /// Takes a registration back, also after a change.
+    /// Removes a registration. Also valid after a change.
     pub fn unregister(&mut self, registration: &Registration<K>) {
-        // After a change the topic is absent, or there again for others.
+        // After a change, the topic is absent or belongs to newer waiters.
         if let Some(waiting) = self.0.get_mut(&registration.topic)
             && Arc::ptr_eq(&waiting.notify, &registration.notify)
         {
@@ -211,40 +214,40 @@ impl<K: Ord + Clone> Waiters<K> {
         }
     }
 
-    /// Whoever waits for `topic` is to be woken.
+    /// Moves the waiters for `topic` to `wake_list`.
     pub fn mark_changed(&mut self, topic: &K, wake_list: &mut WakeList) {
         wake_list.0.extend(self.0.remove(topic).map(|waiting| waiting.notify));
     }
 
-    /// Whoever waits for one of the topics in `range` is to be woken.
+    /// Moves the waiters for all topics in `range` to `wake_list`.
     pub fn mark_range_changed(&mut self, range: impl RangeBounds<K> + Clone, wake_list: &mut WakeList) {
         while let Some(topic) = self.0.range(range.clone()).next().map(|(topic, _)| topic.clone()) {
             self.mark_changed(&topic, wake_list);
         }
     }
 
-    /// What somebody waits for, in order.
+    /// Returns the topics with waiters, in order.
     pub fn topics(&self) -> impl Iterator<Item = &K> {
         self.0.keys()
     }
 
-    /// Whether nobody waits.
+    /// Returns `true` if there are no waiters.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// One `T` a path, found as long as somebody holds it: how the [queue handles](crate::Session::queue) of one path share what they
-/// learn of it.
+/// A weak map from paths to values, through which the [queue handles](crate::Session::queue) for a
+/// path share state. A value stays available while it is referenced.
 pub struct PathCache<T>(Mutex<PathTable<T>>);
 
 struct PathTable<T> {
     entries: HashMap<KeyPath, Weak<T>>,
-    /// Beyond that many, those that nobody holds any more are thrown out.
+    /// The size above which unreferenced values are evicted.
     sweep_at: usize,
 }
 
-/// So that the sweeps cost no more than the insertions.
+/// Returns the next threshold. Doubling keeps the amortised cost per insertion constant.
 fn next_sweep(kept: usize) -> usize {
     kept * 2 + 64
 }
@@ -262,7 +265,7 @@ impl<T> fmt::Debug for PathCache<T> {
 }
 
 impl<T> PathCache<T> {
-    /// That of `path`, made if there is none.
+    /// Returns the value for `path`, creating it if needed.
     pub fn get_or_insert_with(&self, path: &KeyPath, make: impl FnOnce() -> T) -> Arc<T> {
         let mut table = self.0.lock();
         if let Some(found) = table.entries.get(path).and_then(Weak::upgrade) {
@@ -277,12 +280,12 @@ impl<T> PathCache<T> {
         made
     }
 
-    /// That of `path`, if there is one.
+    /// Returns the value for `path`, if still referenced.
     pub fn find(&self, path: &KeyPath) -> Option<Arc<T>> {
         self.0.lock().entries.get(path)?.upgrade()
     }
 
-    /// Those that somebody holds at the moment.
+    /// Returns all referenced values.
     pub fn all(&self) -> Vec<Arc<T>> {
         let table = self.0.lock();
         table.entries.values().filter_map(Weak::upgrade).collect()
@@ -330,7 +333,7 @@ mod tests {
         assert!(!waiters.is_empty());
         waiters.unregister(&second);
         assert!(waiters.is_empty());
-        // A registration that a change has ended does not count against those who came after it.
+        // Unregistering after a change does not affect newer waiters.
         let (stale, _) = waiters.register('a');
         waiters.mark_changed(&'a', &mut WakeList::default());
         let (later, _) = waiters.register('a');
@@ -350,7 +353,7 @@ mod tests {
         let one = cache.get_or_insert_with(&path(1), || 'a');
         assert_eq!(*cache.get_or_insert_with(&path(1), || 'b'), 'a');
         assert_eq!(*cache.get_or_insert_with(&path(2), || 'c'), 'c');
-        assert!(cache.all().iter().eq([&one]), "nobody holds the other one");
+        assert!(cache.all().iter().eq([&one]), "the second value is unreferenced");
         drop(one);
         assert_eq!(*cache.get_or_insert_with(&path(1), || 'd'), 'd');
     }

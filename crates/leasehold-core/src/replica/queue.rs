@@ -1,26 +1,22 @@
-//! The copy of one queue.
+//! The replica of a queue.
 //!
 //! # Implementation
 //!
-//! A [`QueueReplica`] is *opening* until it was loaded, then *synced*, or it has *failed*. While the watch is broken it
-//! stays synced, at the revision it has; the next load shows what was missed, and wakes those whose entry it concerns.
-//!
-//! `revision` is how far the copy goes. `min_revision` is the revision of the newest change of this session's own, or of
-//! the newest entry that it was shown by other means: a look at the copy waits until it goes that far, so that nobody
-//! sees a state older than what he knows. Both only concern entries of this queue, so a watch that is in order reaches
-//! that minimum without further ado.
-//!
-//! A server that was restored, or took over from another one, may know less than we do. Then a load shows a revision
-//! behind that minimum that was known before it was asked, and that minimum goes back to it, also for those that wait already: what is there
-//! now is all there is.
-//!
-//! The contenders' revision is the copy's own. It follows the service's where that is known, and rises with every change
-//! of membership or mode in any case, also from before a failure or a pause to the load after it; so no two states
-//! have the same.
-//!
-//! All of it lives under one lock, which is held for O(log n) steps by anybody but the load, and never across an await.
-//! Waiters register under the lock and are woken after it was released ([`Waiters`]); a future that is dropped takes its
-//! registration back.
+//! 1. A [`QueueReplica`] is *opening* until the first load, and then *synced* or *failed*. While
+//!    the watch is broken, the replica stays synced at its revision. The next load catches up and
+//!    wakes the affected waiters.
+//! 2. `revision` is the revision the replica has reached. `min_revision` is the newest revision the
+//!    session knows from its own writes and reads. Reads wait for `min_revision`, so they never go
+//!    back in time. Both refer to changes of this queue, so a working watch always gets there.
+//! 3. After a restore or failover, the server may have lost data. A snapshot is then older than the
+//!    `min_revision` known before the request. In this case `min_revision` drops to the snapshot's
+//!    revision, also for reads already waiting.
+//! 4. The revision in [`Contenders`] is local. It follows the service's revision if known, and
+//!    increases with every change of membership or mode, even across a failure or reset. So no two
+//!    states share a revision.
+//! 5. A single lock protects the state. Except for a load, it is held for O(log n) steps, and never
+//!    across an await. Waiters register under the lock and are woken after unlocking ([`Waiters`]).
+//!    A dropped future unregisters itself.
 
 use std::collections::HashMap;
 
@@ -32,56 +28,60 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contender, Contenders};
 use crate::util::sync::Mutex;
 
-/// How many entries of a queue are asked for at most because they are waited for, and because they come first.
+/// The limits for `watched`: entries with waiters, and entries at the head of the queue.
 const MAX_AWAITED_ENTRIES: usize = 1_000;
 const MAX_HEAD_ENTRIES: usize = 64;
 
-/// The contenders of a queue, and how to wait for a change of them.
+/// A local copy of a queue's contenders, with change notifications.
 ///
-/// It answers [`Queue::contenders`](crate::Queue::contenders) and [`Queue::changed`](crate::Queue::changed). For what they promise it must be
-/// told of whatever the session learns by other means: of its own changes ([`QueueReplica::require_revision`]), of entries that it reads (the same,
-/// with their version) and of those that turn out not to exist ([`QueueReplica::remove_entry`]).
+/// It implements [`Queue::contenders`](crate::Queue::contenders) and
+/// [`Queue::changed`](crate::Queue::changed). To meet their contract, the backend must report
+/// everything the session learns outside the watch:
+///
+/// - [`QueueReplica::require_revision`] after the session's own changes, and with the version of
+///   each entry it reads.
+/// - [`QueueReplica::remove_entry`] when an entry is found missing.
 #[derive(Debug, Default)]
 pub struct QueueReplica(Mutex<QueueReplicaState>);
 
-/// One entry as a listing or an event shows it.
+/// An entry in a snapshot or an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedEntry {
     /// The entry.
     pub contender: Contender,
-    /// The revision of its last change, of mode or value: [`Entry::version`](crate::Entry::version).
+    /// The revision of the last change of mode or value: [`Entry::version`](crate::Entry::version).
     pub version: u64,
 }
 
 /// A listing of a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueSnapshot {
-    /// The revision that it shows.
+    /// The revision of the listing.
     pub revision: u64,
     /// The entries, in any order.
     pub entries: Vec<ListedEntry>,
 }
 
-/// A change of one entry.
+/// A change of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntryChange {
-    /// It was created, or has another mode or value. Its version is the revision of that.
+    /// The entry was created or updated. Its version is the revision of this change.
     Put(ListedEntry),
-    /// It was removed.
+    /// The entry was removed.
     Removed {
-        /// Whose entry.
+        /// The attempt that owned the entry.
         attempt: AttemptId,
         /// The revision of the removal.
         revision: u64,
     },
-    /// Which entry is next ahead of another one, for a copy that [does not show all](crate::Queue::predecessor). Whatever the copy shows
-    /// between the two, or ahead of the other one if there is none, is there no longer.
+    /// The predecessor of an entry, for a [partial replica](crate::Queue::predecessor). The replica
+    /// removes all entries between the two, or all entries ahead if there is no predecessor.
     Predecessor {
-        /// Of whose entry; nothing is concluded if the copy does not show that.
+        /// The entry's attempt. The change is ignored if the replica lacks this entry.
         of: AttemptId,
-        /// The one next ahead of it.
+        /// The predecessor.
         ahead: Option<ListedEntry>,
-        /// The revision as of which it is so.
+        /// The revision at which this is true.
         revision: u64,
     },
 }
@@ -103,14 +103,14 @@ enum SyncPhase {
     Failed(BackendError),
 }
 
-/// What is waited for.
+/// The event a waiter waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
-    /// The copy goes as far as this revision.
+    /// The replica reaches this revision.
     Revision(u64),
-    /// Membership or modes of the queue.
+    /// Membership or modes change.
     Queue,
-    /// The entry of an attempt.
+    /// The entry of this attempt changes.
     Entry(AttemptId),
 }
 
@@ -118,37 +118,39 @@ enum Topic {
 struct QueueReplicaState {
     phase: SyncPhase,
     contenders: Contenders,
-    /// The modification of each entry that is known.
+    /// The version of each entry.
     versions: HashMap<AttemptId, u64>,
-    /// Events up to here are part of what was loaded.
+    /// The revision of the last snapshot. Events up to this revision are skipped.
     loaded_revision: u64,
     revision: u64,
     min_revision: u64,
     waiters: Waiters<Topic>,
 }
 
-/// What a look at the state decides.
 enum CheckOutcome {
     Done,
     Wait(Topic),
 }
 
 impl QueueReplica {
-    /// From now on nobody is shown a state older than `revision`, at which an entry of this queue changed.
+    /// Makes later reads wait for `revision`, which must be the revision of a change in this queue.
     pub fn require_revision(&self, revision: u64) {
         let mut state = self.0.lock();
         state.min_revision = state.min_revision.max(revision);
     }
 
-    /// The service says that this attempt has no entry. If the copy still shows one, the copy is older than that, and
-    /// later than the removal it cannot show it: the attempt has one entry at most.
+    /// Removes an entry that the service reported as missing. This is safe without a revision: an
+    /// attempt has at most one entry, so a replica that still shows the entry is stale.
     pub fn remove_entry(&self, attempt: AttemptId) {
         self.update_and_wake(|state, wake_list| state.remove(attempt, 0, wake_list));
     }
 
-    /// Takes over what was listed apart from the watch, where the service does not tell of every removal; not if the copy goes further by
-    /// now. Unlike [`QueueReplica::remove_entry`] it also serves a copy that [does not show all](crate::Queue::predecessor), which cannot know
-    /// by itself who is ahead when an entry is gone.
+    /// Applies a snapshot loaded outside the watch, unless the replica is newer. For services that
+    /// do not report every removal.
+    ///
+    /// Unlike [`QueueReplica::remove_entry`], this also works for a [partial
+    /// replica](crate::Queue::predecessor), which cannot derive the new predecessor after a
+    /// removal.
     pub fn refresh(&self, snapshot: QueueSnapshot) {
         self.update_and_wake(|state, wake_list| {
             if matches!(state.phase, SyncPhase::Synced) && snapshot.revision >= state.revision {
@@ -157,8 +159,8 @@ impl QueueReplica {
         });
     }
 
-    /// Returns the entries to ask for, where the service does not tell of every removal: those that are waited for, and the first ones of the
-    /// queue.
+    /// Returns the entries to poll if the service does not report every removal: entries with
+    /// waiters, and the head of the queue.
     pub fn watched(&self) -> Vec<AttemptId> {
         self.watched_up_to(MAX_AWAITED_ENTRIES, MAX_HEAD_ENTRIES)
     }
@@ -177,13 +179,13 @@ impl QueueReplica {
         watched
     }
 
-    /// Shows the contenders once they are as new as everything this session knows.
+    /// Passes the contenders to `visit`, once the replica has reached the required revision.
     ///
     /// # Errors
-    /// Waiting for it is in vain: the session is over, or the service refused the watch.
+    /// If the session has ended or the service refused the watch.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves nothing behind. `visit` was called if and only if it answered `Ok`.
+    /// Dropping the future has no effect. `visit` was called if and only if the result is `Ok`.
     pub async fn visit_contenders(&self, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         let min_revision = self.0.lock().min_revision;
         self.wait_until(min_revision, |state| {
@@ -193,7 +195,7 @@ impl QueueReplica {
         .await
     }
 
-    /// Resolves once what the caller is interested in is no longer as it saw it.
+    /// Waits until the queue or entry differs from the state in `target`.
     ///
     /// # Errors
     /// As [`QueueReplica::visit_contenders`].
@@ -220,13 +222,14 @@ impl QueueReplica {
         .await
     }
 
-    /// Looks at every state from `min_revision` on that is worth a look, until `check` is done. If that minimum goes back meanwhile, so does this one.
+    /// Waits for `min_revision`, then calls `check` after each relevant change until it returns
+    /// `Done`. A server restore lowers `min_revision`.
     async fn wait_until(
         &self,
         mut min_revision: u64,
         mut check: impl FnMut(&QueueReplicaState) -> CheckOutcome,
     ) -> Result<(), BackendError> {
-        // Without it, whoever looks in a loop at what is there already would keep the watch stream from being read.
+        // Otherwise a caller that reads in a loop would starve the watch task.
         tokio::task::coop::consume_budget().await;
         loop {
             let (_registered, changed) = {
@@ -257,7 +260,7 @@ impl QueueReplica {
         (RegistrationGuard { replica: self, registration }, changed)
     }
 
-    /// Changes the state, then wakes those whom it concerns.
+    /// Changes the state, then wakes the affected waiters outside the lock.
     fn update_and_wake(&self, change: impl FnOnce(&mut QueueReplicaState, &mut WakeList)) {
         let mut wake_list = WakeList::default();
         change(&mut self.0.lock(), &mut wake_list);
@@ -323,19 +326,20 @@ impl QueueReplicaState {
         }
     }
 
-    /// Membership or modes changed at `revision`, or at an unknown one. No two states have the same number.
+    /// Records a change of membership or modes at `revision` (0 if unknown). The local revision
+    /// always increases.
     fn advance_revision(&mut self, revision: u64, wake_list: &mut WakeList) {
         let next = self.contenders.revision() + 1;
         self.contenders.set_revision(revision.max(next));
         self.waiters.mark_changed(&Topic::Queue, wake_list);
     }
 
-    /// How far the copy goes now; whoever waits for less is woken.
+    /// Wakes the reads that wait for the current revision or an earlier revision.
     fn wake_revision_waiters(&mut self, wake_list: &mut WakeList) {
         self.waiters.mark_range_changed(Topic::Revision(0)..=Topic::Revision(self.revision), wake_list);
     }
 
-    /// Takes over what was listed after `known` had been that minimum, and wakes those for whom it differs from what was known.
+    /// Applies a snapshot requested when `min_revision` was `known`, and wakes affected waiters.
     fn load(&mut self, known: u64, snapshot: QueueSnapshot, wake_list: &mut WakeList) {
         let QueueSnapshot { revision, entries } = snapshot;
         if revision < known && self.min_revision == known {

@@ -56,7 +56,7 @@ fn attempts<const N: usize>() -> [AttemptId; N] {
 #[test]
 fn read_waits_for_the_required_revision() {
     let ([a, b], replica) = (attempts(), QueueReplica::default());
-    assert_eq!(visible_attempts(&replica), None, "it is not open");
+    assert_eq!(visible_attempts(&replica), None, "the replica is not loaded");
     replica.load(0, snapshot(10, &[listed(a, 9, X)]));
     assert_eq!(visible_attempts(&replica), Some(vec![a]));
     replica.require_revision(12);
@@ -73,8 +73,8 @@ fn accepts_restored_server_but_not_listing_older_than_own_write() {
     let ([a, b], replica) = (attempts(), QueueReplica::default());
     replica.require_revision(20);
     replica.load(20, snapshot(10, &[listed(a, 9, X)]));
-    assert_eq!(visible_attempts(&replica), Some(vec![a]), "it has forgotten what we knew");
-    // The listing was under way when our own change was answered.
+    assert_eq!(visible_attempts(&replica), Some(vec![a]), "the server lost data");
+    // The listing was in flight when the session's own change was confirmed.
     replica.require_revision(12);
     replica.load(10, snapshot(11, &[listed(a, 9, X)]));
     assert_eq!(visible_attempts(&replica), None);
@@ -89,7 +89,7 @@ fn waiter_wakes_when_a_server_restore_removes_its_entry() {
     replica.require_revision(50);
     let mut held = pin!(replica.changed(entry(a, Some(50))));
     assert!(poll(held.as_mut()).is_pending());
-    // Its own change was answered, and the watch has not told of it yet.
+    // The session's own change is confirmed, but the watch has not reported it yet.
     replica.require_revision(52);
     let mut visit = |contenders: &Contenders| assert!(contenders.is_empty());
     let mut looking = pin!(replica.visit_contenders(&mut visit));
@@ -106,7 +106,7 @@ fn events_covered_by_the_snapshot_are_ignored() {
     replica.apply(put(10, listed(b, 10, X)));
     replica.apply(removed(a, 9));
     assert_eq!(visible_attempts(&replica), Some(vec![a]));
-    // As an event may hold both, and what has gone comes back under another attempt only.
+    // An event may contain both changes. A contender returns only with a new attempt id.
     replica.apply([removed(a, 11), put(12, listed(b, 12, X))].concat());
     assert_eq!(visible_attempts(&replica), Some(vec![b]));
 }
@@ -164,7 +164,7 @@ fn a_gap_in_the_watch_shows_in_the_next_listing() {
     assert!(poll(b_gone.as_mut()).is_pending());
 }
 
-/// Two that went at one revision of the service, and were reported gone one by one, have taken the copy's own number past it.
+/// Two removals in the same service revision, reported separately, push the local revision ahead.
 #[test]
 fn revision_is_not_reused_after_a_reset() {
     let [a, b, c] = attempts();
@@ -177,7 +177,7 @@ fn revision_is_not_reused_after_a_reset() {
     let mut changed = pin!(replica.changed(WatchTarget::Queue { revision: seen }));
     assert!(poll(changed.as_mut()).is_pending());
     replica.load(0, snapshot(14, &[listed(c, 14, X)]));
-    assert!(poll(changed).is_ready(), "it is {} now", revision(&replica));
+    assert!(poll(changed).is_ready(), "the revision is {}", revision(&replica));
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn failure_is_returned_to_waiters_until_reset() {
     }
     replica.reset();
     assert!(poll(pin!(replica.changed(entry(a, None)))).is_pending());
-    assert!(replica.0.lock().waiters.is_empty(), "what is dropped is not left behind");
+    assert!(replica.0.lock().waiters.is_empty(), "a dropped waiter unregisters");
 }
 
 #[test]
@@ -208,8 +208,8 @@ fn watched_lists_existing_awaited_and_head_entries() {
     assert_eq!(replica.watched_up_to(9, 9), [a, b, c]);
 }
 
-/// Each waiter waits for the one ahead of it and leaves after it, while events, own removals and whole listings come from
-/// several threads: none may be left waiting, and nothing may be left of them.
+/// Waiters on several threads race with events, direct removals and snapshots. Every waiter must
+/// wake and unregister.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_wake_up_is_lost_between_threads() {
     const WAITERS: usize = 200;
@@ -253,15 +253,15 @@ fn partial_replica_applies_predecessor_changes() {
     let replica = loaded(50, &[at(d, 40), at(own, 50)]);
     let mut waiting = pin!(replica.changed(entry(d, None)));
     assert!(poll(waiting.as_mut()).is_pending());
-    // One event: nobody sees a state in between, in which the own entry would be first.
+    // Both changes apply atomically, so `own` never appears first.
     replica.apply(vec![EntryChange::Removed { attempt: d, revision: 51 }, ahead(51, Some(at(b, 20)))]);
     assert!(poll(waiting.as_mut()).is_ready());
     assert_eq!(visible_attempts(&replica).unwrap(), [b, own]);
-    // Others were ahead of the one that is told of, and are no business of this one.
+    // Entries ahead of the reported predecessor are not affected.
     replica.apply(vec![ahead(52, Some(at(c, 30)))]);
     assert_eq!(visible_attempts(&replica).unwrap(), [b, c, own]);
     replica.apply(vec![ahead(53, Some(at(b, 20)))]);
-    assert_eq!(visible_attempts(&replica).unwrap(), [b, own], "what is between is gone");
+    assert_eq!(visible_attempts(&replica).unwrap(), [b, own], "the entry in between is removed");
     replica.apply(vec![
         ahead(50, None),
         EntryChange::Predecessor { of: a, ahead: Some(at(c, 30)), revision: 54 },
@@ -269,7 +269,7 @@ fn partial_replica_applies_predecessor_changes() {
     assert_eq!(
         visible_attempts(&replica).unwrap(),
         [b, own],
-        "what was loaded already, and of one that is not shown"
+        "stale changes and changes for unknown entries are ignored"
     );
     replica.apply(vec![ahead(55, None)]);
     assert_eq!(visible_attempts(&replica).unwrap(), [own]);
@@ -300,5 +300,5 @@ fn refresh_ignores_an_older_snapshot() {
     replica.refresh(snapshot(13, &[]));
     assert!(poll(waiting.as_mut()).is_ready());
     replica.apply(put(13, listed(b, 10, X)));
-    assert_eq!(visible_attempts(&replica).unwrap(), [], "it is part of what was loaded");
+    assert_eq!(visible_attempts(&replica).unwrap(), [], "the snapshot covers the event");
 }

@@ -1,37 +1,37 @@
-//! The copy of one register's version.
+//! The replica of a register's version.
 //!
 //! # Implementation
 //!
-//! It is only for waiting: a read asks the service. Its state is one `watch` channel, so that a waiter that is dropped
-//! leaves nothing behind.
-//!
-//! The copy may be older than what a waiter has seen, so an older version is no change. After a restore, the versions of a server start again from a
-//! lower number. A load with a lower revision shows this. Waiters that were there before then accept any other version as a change.
+//! 1. The replica serves only waits. Reads go to the service.
+//! 2. The state is a `watch` channel, so a dropped waiter needs no cleanup.
+//! 3. The replica may lag behind a waiter's read, so an older version does not count as a change.
+//! 4. After a server restore, versions restart lower, and a load returns a lower revision. Existing
+//!    waiters then accept any different version as a change.
 
 use tokio::sync::watch;
 
 use super::Replica;
 use crate::contract::backend_error::BackendError;
 
-/// The version of a register, and how to wait for another one.
+/// A local copy of a register's version, with change notifications.
 #[derive(Debug)]
 pub struct RegisterReplica(watch::Sender<RegisterReplicaState>);
 
-/// What a register was found to be.
+/// The observed state of a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RegisterState {
-    /// Its version; 0 while it is absent.
+    /// The version, or 0 if the register is absent.
     pub version: u64,
-    /// Changes up to this revision are part of it.
+    /// The revision up to which this state includes all changes.
     pub revision: u64,
 }
 
 #[derive(Debug, Default)]
 struct RegisterReplicaState {
     phase: RegisterSyncPhase,
-    /// The newest revision that was loaded, told, or seen by a waiter.
+    /// The newest revision from a load, an event or a waiter.
     newest_revision: u64,
-    /// How often a load has gone back.
+    /// The number of loads that returned a lower revision than known.
     restore_count: u64,
 }
 
@@ -50,15 +50,15 @@ impl Default for RegisterReplica {
 }
 
 impl RegisterReplica {
-    /// Resolves once the version is another one than `seen`, with that.
+    /// Waits until the version differs from `seen`, and returns the new version.
     ///
     /// # Errors
-    /// Waiting is in vain: the session is over, or the service refused the watch.
+    /// If the session has ended or the service refused the watch.
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing behind.
     pub async fn changed(&self, seen: u64) -> Result<u64, BackendError> {
-        // Without it, whoever looks in a loop at what is there already would keep the watch stream from being read.
+        // Otherwise a caller that checks in a loop would starve the watch task.
         tokio::task::coop::consume_budget().await;
         let mut states = self.0.subscribe();
         let mut restored = 0;
@@ -73,7 +73,7 @@ impl RegisterReplica {
                 match &state.phase {
                     RegisterSyncPhase::Failed(failure) => return Err(failure.duplicate()),
                     RegisterSyncPhase::Synced(RegisterState { version, revision }) => {
-                        // The copy may be older than what was seen: versions rise, or the register is gone.
+                        // The replica may lag: accept only a higher version or a later deletion.
                         let is_newer = *version > seen || *version == 0 && *revision >= seen;
                         if *version != seen && (is_newer || state.restore_count != restored) {
                             return Ok(*version);
@@ -87,8 +87,8 @@ impl RegisterReplica {
         }
     }
 
-    /// Takes over what a look at the service has shown, unless something newer is known: for changes that the service
-    /// does not tell.
+    /// Applies the result of a read, unless the replica is newer. For changes that the service does
+    /// not report.
     pub fn refresh(&self, found: RegisterState) {
         self.advance(|known| found.revision >= known.revision, found);
     }
@@ -153,14 +153,14 @@ mod tests {
     fn a_version_differs_once_it_is_newer_or_the_register_is_gone() {
         let register = RegisterReplica::default();
         let mut waiting = pin!(register.changed(5));
-        assert!(poll(waiting.as_mut()).is_pending(), "it is not open");
+        assert!(poll(waiting.as_mut()).is_pending(), "the replica is not loaded");
         register.load(0, at(3, 4));
-        assert!(poll(waiting.as_mut()).is_pending(), "it is older than what was seen");
+        assert!(poll(waiting.as_mut()).is_pending(), "the replica is older than version 5");
         register.apply(vec![at(3, 4)]);
         register.load(0, at(0, 4));
-        assert!(poll(waiting.as_mut()).is_pending(), "it was absent before that");
+        assert!(poll(waiting.as_mut()).is_pending(), "the absence precedes version 5");
         register.apply(vec![at(5, 5)]);
-        assert!(poll(waiting.as_mut()).is_pending(), "it is what was seen");
+        assert!(poll(waiting.as_mut()).is_pending(), "the version is unchanged");
         register.apply(vec![at(0, 7)]);
         assert!(matches!(poll(waiting), Poll::Ready(Ok(0))));
         register.apply(vec![at(9, 9), at(8, 8)]);
@@ -174,7 +174,7 @@ mod tests {
         let mut waiting = pin!(register.changed(58));
         assert!(poll(waiting.as_mut()).is_pending());
         register.load(register.known_revision(), at(6, 8));
-        assert!(matches!(poll(waiting), Poll::Ready(Ok(6))), "it is another version than was seen");
+        assert!(matches!(poll(waiting), Poll::Ready(Ok(6))), "the version differs");
         let mut waiting = pin!(register.changed(6));
         assert!(poll(waiting.as_mut()).is_pending());
         register.load(register.known_revision(), at(6, 9));
@@ -185,7 +185,7 @@ mod tests {
     fn refresh_applies_unless_it_is_older() {
         let register = RegisterReplica::default();
         register.refresh(at(7, 7));
-        assert!(poll(pin!(register.changed(0))).is_pending(), "nothing follows it");
+        assert!(poll(pin!(register.changed(0))).is_pending(), "the replica is not loaded");
         register.load(0, at(5, 6));
         register.refresh(at(4, 5));
         assert!(poll(pin!(register.changed(5))).is_pending());

@@ -1,18 +1,18 @@
-//! A copy that is kept up to date while somebody needs it.
+//! The task that updates a replica while it is in use.
 //!
 //! # Implementation
 //!
-//! A [`ReplicaTask`] owns a replica and, while it is used, one task that feeds it from its source. Users hold a
-//! [`ReplicaHandle`]. The first one starts the task; the task ends by itself when there has been no user for [`LINGER`], so
-//! that a hot lock does not pay the opening again and again, or when it is [dismissed](ReplicaTask::stop_if_unused) and there is none.
-//!
-//! The task opens the watch, and at each opening (also after breaks) loads anew what is there; what the watch tells
-//! meanwhile waits in the stream. `running` and the replica's beginning and end change together under the lock of
-//! `usage`, so that a user either finds the task running, or starts another one, or is told by the replica that it
-//! failed. A task that ends feeds nothing after it has given up `running`: its watch stream is dropped, unpolled, in the same step.
-//!
-//! A load that fails is repeated as long as that may help. The task is dropped at an await only with its runtime; when
-//! the session closes, it fails the replica and ends.
+//! 1. Users of a [`ReplicaTask`] hold a [`ReplicaHandle`]. The first handle starts the task.
+//! 2. The task ends after [`LINGER`] without users, so a busy lock does not keep reopening its
+//!    watch. An unused task can also be [stopped](ReplicaTask::stop_if_unused) early.
+//! 3. The task opens the watch and loads a snapshot at each `Resync`. Events wait in the stream
+//!    meanwhile. A load is retried after transient errors.
+//! 4. `running` changes together with the replica's `reset` or `fail`, under the `usage` lock. So a
+//!    user finds the task running, starts a new task, or gets the replica's error.
+//! 5. After clearing `running`, the task applies no more events: it drops the stream without
+//!    another poll.
+//! 6. When the session closes, the task fails the replica and ends. It is dropped only with its
+//!    runtime.
 
 use std::ops::Deref;
 use std::pin::pin;
@@ -29,10 +29,10 @@ use crate::contract::backend_error::BackendError;
 use crate::util::environment::Backoff;
 use crate::util::sync::Mutex;
 
-/// How long a copy is kept up to date without a user.
+/// The time for which an unused replica is still updated.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// A copy of what a [`ReplicaSource`] shows, kept up to date while it is used and some seconds longer.
+/// A replica, updated from a [`ReplicaSource`] while in use and for some seconds afterwards.
 pub struct ReplicaTask<S: ReplicaSource> {
     source: S,
     replica: S::Replica,
@@ -46,11 +46,11 @@ struct Usage {
     users: usize,
     last_used: Instant,
     running: bool,
-    /// Nobody has used it since it was dismissed.
+    /// `true` if no handle was created since `stop_if_unused`.
     stop_requested: bool,
 }
 
-/// Keeps a replica up to date while it exists, and gives access to its copy.
+/// A handle that gives access to a replica and keeps it up to date.
 #[must_use]
 pub struct ReplicaHandle<'a, S: ReplicaSource>(&'a ReplicaTask<S>);
 
@@ -71,28 +71,28 @@ impl<S: ReplicaSource> Drop for ReplicaHandle<'_, S> {
 }
 
 impl<S: ReplicaSource> ReplicaTask<S> {
-    /// A replica task that nobody uses yet. Once `closing` is cancelled, whoever waits is told that the session is over.
+    /// Creates an idle replica task. Cancelling `closing` fails all waiters with `SessionLost`.
     pub fn new(source: S, closing: CancellationToken) -> Self {
         let usage = Usage { users: 0, last_used: Instant::now(), running: false, stop_requested: false };
         let (replica, stop_signal) = (S::Replica::default(), Notify::new());
         Self { source, replica, closing, usage: Mutex::new(usage), stop_signal }
     }
 
-    /// Where the copy comes from.
+    /// Returns the source.
     pub fn source(&self) -> &S {
         &self.source
     }
 
-    /// The copy as it is, up to date or not: to tell it what is known by other means. To look or to wait, use
-    /// [`ReplicaTask::handle`].
+    /// Returns the possibly stale replica, for reporting changes learned outside the watch. To read
+    /// or wait, use [`ReplicaTask::handle`].
     pub fn replica(&self) -> &S::Replica {
         &self.replica
     }
 
-    /// Sees to it that the copy is kept up to date. It may spawn a task on the present runtime.
+    /// Returns a handle, and spawns the task on the current runtime if needed.
     ///
     /// # Panics
-    /// Outside of a runtime, if it is not kept up to date already.
+    /// Outside a runtime, if the task is not already running.
     pub fn handle(self: &Arc<Self>) -> ReplicaHandle<'_, S> {
         let mut usage = self.usage.lock();
         usage.users += 1;
@@ -105,7 +105,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         ReplicaHandle(self)
     }
 
-    /// Says that nobody is about to use it: unless somebody does, it is not kept up to date any longer.
+    /// Stops the task without the usual delay, unless a handle exists or is created first.
     pub fn stop_if_unused(&self) {
         let mut usage = self.usage.lock();
         if usage.running && usage.users == 0 {
@@ -114,7 +114,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         }
     }
 
-    /// Whether it is kept up to date.
+    /// Returns `true` if the replica is being updated.
     pub fn is_running(&self) -> bool {
         self.usage.lock().running
     }
@@ -131,7 +131,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         self.replica.fail(&failure);
     }
 
-    /// Feeds the replica until that is in vain.
+    /// Updates the replica until a permanent error occurs.
     async fn apply_events(&self) -> BackendError {
         let mut events = pin!(self.source.watch());
         loop {
@@ -159,7 +159,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         }
     }
 
-    /// Resolves when there has been no user for some time, and the task is no longer counted on.
+    /// Waits until the replica is unused for `LINGER` or is stopped, then clears `running`.
     async fn wait_until_unused(&self) {
         loop {
             let recheck_at = {
@@ -174,7 +174,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                     _ => now + LINGER,
                 }
             };
-            // Whichever it was shows in the next round.
+            // The next iteration handles both the timeout and the signal.
             let _ = timeout_at(recheck_at, self.stop_signal.notified()).await;
         }
     }

@@ -10,21 +10,21 @@ use crate::replica::register::{RegisterReplica, RegisterState};
 
 type Event = WatchEvent<Vec<RegisterState>>;
 
-/// A register of a service that tells what the test says.
+/// A register source controlled by the test.
 #[derive(Default)]
 struct ScriptedSource {
-    /// The open watches; a closed one has no receiver.
+    /// All watches ever opened. A closed watch has no receiver.
     watches: Mutex<Vec<mpsc::UnboundedSender<Event>>>,
     loads: Mutex<VecDeque<Result<RegisterState, BackendError>>>,
 }
 
 impl ScriptedSource {
-    /// Tells the watch that was opened last.
+    /// Sends an event to the newest watch.
     fn send_event(&self, event: Event) {
         self.watches.lock().last().expect("a watch").send(event).expect("it is open");
     }
 
-    /// How many watches were opened, and how many of them are.
+    /// Returns the number of watches ever opened, and the number still open.
     fn watches(&self) -> (usize, usize) {
         let watches = self.watches.lock();
         (watches.len(), watches.iter().filter(|watch| !watch.is_closed()).count())
@@ -76,7 +76,7 @@ async fn each_resync_reloads_and_later_changes_apply() {
     run_until_idle().await;
     task.source().send_event(WatchEvent::Changed(vec![RegisterState { version: 9, revision: 9 }]));
     task.source().send_event(WatchEvent::Resync);
-    assert_eq!(handle.changed(0).await.unwrap(), 1, "what came before the opening is not counted");
+    assert_eq!(handle.changed(0).await.unwrap(), 1, "events before the resync are ignored");
     task.source().send_event(WatchEvent::Changed(vec![RegisterState { version: 2, revision: 2 }]));
     assert_eq!(handle.changed(1).await.unwrap(), 2);
     task.source().send_event(WatchEvent::Resync);
@@ -100,7 +100,7 @@ async fn load_is_retried_only_after_transient_errors() {
     task.source().send_event(WatchEvent::Resync);
     assert_eq!(changed(&task, 1).await, Err(BackendErrorKind::PermissionDenied));
     assert!(!task.is_running());
-    // The next one tries anew.
+    // The next handle restarts the task.
     let again = task.handle();
     run_until_idle().await;
     task.source().send_event(WatchEvent::Resync);
@@ -119,7 +119,7 @@ async fn denied_watch_and_session_end_fail_the_waiters() {
     let refusal = BackendError::new(BackendErrorKind::PermissionDenied, "no");
     task.source().send_event(WatchEvent::Denied(refusal));
     assert_eq!(waiting.await.unwrap(), Err(BackendErrorKind::PermissionDenied));
-    // The stream's end and the session's are one.
+    // The end of the stream counts as the end of the session.
     let ended = tokio::spawn({
         let task = task.clone();
         async move { changed(&task, 0).await }
@@ -140,15 +140,15 @@ async fn task_lingers_after_its_last_user() {
     assert_eq!(one.changed(0).await.unwrap(), 1);
     drop(one);
     sleep(LINGER * 3).await;
-    assert!(task.is_running(), "one is left");
+    assert!(task.is_running(), "a handle remains");
     drop(other);
     sleep(LINGER - Duration::from_millis(10)).await;
-    assert_eq!(changed(&task, 0).await, Ok(1), "it is still there");
+    assert_eq!(changed(&task, 0).await, Ok(1), "the replica is still loaded");
     sleep(LINGER - Duration::from_millis(10)).await;
     assert_eq!(task.source().watches(), (1, 1));
     sleep(LINGER).await;
     assert_eq!((task.is_running(), task.source().watches()), (false, (1, 0)));
-    // What was known is not shown to those who come later.
+    // A later user does not see the stale state.
     let late = task.handle();
     assert!(timeout(Duration::from_secs(1), late.changed(0)).await.is_err());
     task.source().send_event(WatchEvent::Resync);
@@ -167,7 +167,7 @@ async fn stop_request_ends_the_task_only_if_unused() {
     assert!(task.is_running(), "it has a user");
     drop(user);
     task.stop_if_unused();
-    assert_eq!(changed(&task, 0).await, Ok(1), "somebody came before the task has seen it");
+    assert_eq!(changed(&task, 0).await, Ok(1), "a new handle cancels the stop request");
     run_until_idle().await;
     assert!(task.is_running());
     task.stop_if_unused();
@@ -179,17 +179,17 @@ async fn stop_request_ends_the_task_only_if_unused() {
     assert_eq!(late.changed(1).await.unwrap(), 2);
 }
 
-/// Users come and go at the very times at which the task gives up: whoever uses it finds it followed.
+/// Handles are created around the moment when the task stops.
 #[tokio::test(start_paused = true)]
 async fn user_arriving_while_the_task_stops_is_served() {
     let task = scripted((0..1_000).map(|_| Ok(1)));
     for round in 0..400_u32 {
         let handle = task.handle();
-        // The task, an old or a new one, has a watch: each opening loads.
+        // The old or the new task has a watch, and each `Resync` causes a load.
         run_until_idle().await;
         task.source().send_event(WatchEvent::Resync);
         let served = timeout(Duration::from_secs(1), handle.changed(0)).await;
-        assert_eq!(served.expect("it is followed").unwrap(), 1);
+        assert_eq!(served.expect("the task is running").unwrap(), 1);
         drop(handle);
         sleep(LINGER + Duration::from_millis(u64::from(round % 5)) - Duration::from_millis(2)).await;
     }

@@ -1,4 +1,4 @@
-//! The two sides of a replica task: the service's side, and the local copy.
+//! The traits for a replica and for its source at the service.
 
 use std::future::Future;
 
@@ -6,53 +6,55 @@ use futures_util::Stream;
 
 use crate::contract::backend_error::BackendError;
 
-/// The service's side of one replica: where the queue or the register is, and how to hear of it.
+/// The backend's access to a queue or register: a watch and a snapshot.
 ///
 /// # Contract
 ///
-/// 1. Every change after [`WatchEvent::Resync`] is told, in order, until the next `Resync` or the end of the stream. After
-///    a gap, say because a connection broke, there is a `Resync` again.
-/// 2. A snapshot that is asked for after a `Resync` was read holds everything that happened before that `Resync`. It may hold some of what is told
-///    after it, too: changes up to the snapshot's revision are passed over.
-/// 3. Revisions and versions are numbers of one sequence, which rises with every change of the queue or register. A snapshot
-///    shows an earlier one than was known only if the service has forgotten what it knew.
-/// 4. Data that is not of the backend's making is left out, of snapshots and of changes.
+/// 1. After a [`WatchEvent::Resync`], the stream reports every change in order, until the next
+///    `Resync` or its end. Every gap, such as a broken connection, is followed by a `Resync`.
+/// 2. A snapshot requested after receiving a `Resync` contains all changes before the `Resync`. It
+///    may contain later changes too: the replica skips events up to the snapshot's revision.
+/// 3. Revisions and versions come from a single sequence, which increases with every change of the
+///    queue or register. A snapshot has a lower revision than already known only if the service
+///    lost data.
+/// 4. Snapshots and changes omit data that is not in the backend's format.
 pub trait ReplicaSource: Send + Sync + 'static {
-    /// What is kept of it: a [`QueueReplica`](super::QueueReplica) or a [`RegisterReplica`](super::RegisterReplica).
+    /// The replica type: [`QueueReplica`](super::QueueReplica) or
+    /// [`RegisterReplica`](super::RegisterReplica).
     type Replica: Replica;
 
-    /// Opens a watch. Dropping the stream closes it; the stream ends only when the session is over.
+    /// Opens a watch. Dropping the stream closes the watch. The stream ends only with the session.
     fn watch(&self) -> impl Stream<Item = WatchEvent<Change<Self>>> + Send;
 
-    /// Asks the service what is there now.
+    /// Loads a snapshot from the service.
     ///
     /// # Errors
-    /// Those of any read. It is asked again after a transient one; any other is told to all who wait.
+    /// Any read error. Transient errors are retried. Permanent errors are reported to all waiters.
     ///
     /// # Cancel safety
-    /// It is dropped at any await when the copy is not needed any longer.
+    /// The future may be dropped at any await when the replica is no longer needed.
     fn load(&self) -> impl Future<Output = Result<Snapshot<Self>, BackendError>> + Send;
 }
 
-/// What a source's stream tells the changes in.
+/// The change type of a source.
 pub type Change<S> = <<S as ReplicaSource>::Replica as Replica>::Change;
 
-/// What a source loads.
+/// The snapshot type of a source.
 pub type Snapshot<S> = <<S as ReplicaSource>::Replica as Replica>::Snapshot;
 
-/// What a watch tells.
+/// An event from a watch.
 #[derive(Debug)]
 pub enum WatchEvent<T> {
-    /// It is open: everything after this moment will be told. What was told before may have a gap behind it.
+    /// The watch is open and reports all later changes. Earlier changes may have been missed.
     Resync,
-    /// Something changed.
+    /// The watched data changed.
     Changed(T),
-    /// The service refuses it. Nothing follows.
+    /// The service refused the watch. No events follow.
     Denied(BackendError),
 }
 
 impl<T> WatchEvent<T> {
-    /// The same event with its changes read.
+    /// Converts the payload of a `Changed` event.
     pub fn map<U>(self, read: impl FnOnce(T) -> U) -> WatchEvent<U> {
         match self {
             Self::Resync => WatchEvent::Resync,
@@ -62,26 +64,29 @@ impl<T> WatchEvent<T> {
     }
 }
 
-/// A copy that can be waited for. A [`ReplicaTask`](super::ReplicaTask) calls these methods, in the order `reset`, `load`, (`apply` | `load`)…,
-/// `fail`, `reset`…, and none of them at the same time as another.
+/// A local copy of a queue or register.
+///
+/// A [`ReplicaTask`](super::ReplicaTask) calls these methods, never concurrently, in the order
+/// `reset`, `load`, (`apply` | `load`)…, `fail`, `reset`…
 pub trait Replica: Default + Send + Sync + 'static {
-    /// The whole of it at one time.
+    /// The complete state at a revision.
     type Snapshot: Send;
-    /// One event's worth of changes.
+    /// The changes in a watch event.
     type Change: Send;
 
-    /// A watch is about to be opened; there is nothing yet.
+    /// Clears the replica before a watch is opened.
     fn reset(&self);
 
-    /// The newest revision that this session knows of by other means. It is looked at before a snapshot is asked for.
+    /// Returns the newest revision known to this session from outside the watch. Called before
+    /// requesting a snapshot.
     fn known_revision(&self) -> u64;
 
-    /// Takes over a snapshot that was asked for when [`Replica::known_revision`] was `known`.
+    /// Applies a snapshot, requested when [`Replica::known_revision`] was `known`.
     fn load(&self, known: u64, snapshot: Self::Snapshot);
 
-    /// Takes over a change, which may be older than what was loaded.
+    /// Applies a change, which may be older than the snapshot.
     fn apply(&self, change: Self::Change);
 
-    /// Nothing is kept up to date any more, and waiting is in vain.
+    /// Fails all waiters, because the replica is no longer updated.
     fn fail(&self, error: &BackendError);
 }

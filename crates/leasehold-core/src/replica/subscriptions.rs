@@ -1,16 +1,17 @@
-//! The subscriptions of one session, over one connection: for a service that publishes changes on channels.
+//! A session's subscriptions on a shared connection, for services that publish changes on channels.
 //!
 //! # Implementation
 //!
-//! 1. One task owns the connection and the table of channels. Everything else holds a [`Subscriptions`], by which it subscribes, and a
-//!    [`Subscription`], from which it reads. A subscription that is dropped leaves the table through the same queue.
-//! 2. There is a connection only while there is a subscription. The task connects, subscribes to all channels, and gives each subscription a
-//!    [`Resync`](WatchEvent::Resync), because earlier messages are lost. Then it passes messages on in their order. When the connection breaks, it begins
-//!    again. So a subscription gets a `Resync` after every gap, and misses nothing between two of them.
-//! 3. A later subscription is added to the open connection. Messages that arrive meanwhile wait in the connection.
-//! 4. If the service refuses a channel, its subscriptions end. Any other failure ends the connection. The session's own connection may have broken too, so
-//!    `renew_now` is notified.
-//! 5. The task is dropped at an await only with its session or its runtime. Then the subscriptions end.
+//! 1. A single task owns the connection and the channel table. [`Subscriptions`] sends it commands
+//!    to subscribe. A dropped [`Subscription`] unsubscribes through the same command queue.
+//! 2. The connection exists only while there are subscriptions. The task connects, subscribes to
+//!    all channels, and sends each subscription a [`Resync`](WatchEvent::Resync), because earlier
+//!    messages are lost. Then it forwards messages in order. If the connection breaks, the task
+//!    starts again. So every gap is followed by a `Resync`.
+//! 3. A new subscription is added to the open connection, which buffers messages meanwhile.
+//! 4. If the service refuses a channel, its subscriptions end. Any other failure closes the
+//!    connection and notifies `renew_now`, because the session's connection may be broken too.
+//! 5. The task is dropped only with its session or runtime. Then the subscriptions end.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -27,18 +28,18 @@ use super::WatchEvent;
 use crate::contract::backend_error::BackendError;
 use crate::util::environment::Backoff;
 
-/// A backend's connection for subscriptions. Its methods are called one after the other.
+/// A backend's connection for subscriptions. Its methods are never called concurrently.
 ///
 /// # Errors
-/// A transient error ends the connection, and another one is made. Any other error refuses the channels.
+/// A transient error causes a reconnect. A permanent error denies the affected channels.
 pub trait Subscriber: Send + 'static {
-    /// What is published on a channel.
+    /// The type of published messages.
     type Message: Clone + Send + 'static;
 
-    /// Makes a connection without subscriptions.
+    /// Opens a connection without subscriptions.
     fn connect(&mut self) -> impl Future<Output = Result<(), BackendError>> + Send;
 
-    /// Gives up the connection. Nothing is subscribed any more.
+    /// Closes the connection, which ends its subscriptions.
     fn disconnect(&mut self) {}
 
     /// Subscribes to more channels.
@@ -53,31 +54,31 @@ pub trait Subscriber: Send + 'static {
     /// Dropping the future loses no message.
     fn next(&mut self) -> impl Future<Output = SubscriberEvent<Self::Message>> + Send;
 
-    /// Checks whether the service answers, after [`SubscriberEvent::Idle`].
+    /// Checks that the service still replies, after [`SubscriberEvent::Idle`].
     fn check(&mut self) -> impl Future<Output = Result<(), BackendError>> + Send {
         std::future::ready(Ok(()))
     }
 }
 
-/// What a [`Subscriber`] has heard.
+/// An event from a [`Subscriber`].
 #[derive(Debug)]
 pub enum SubscriberEvent<M> {
     /// A message.
     Message {
-        /// Where it was published.
+        /// The channel of the message.
         channel: String,
-        /// What was published.
+        /// The published message.
         message: M,
     },
-    /// Nothing for so long that the connection is to be checked.
+    /// The connection has been silent for long enough to need a check.
     Idle,
     /// The connection has broken.
     Disconnected,
-    /// The session uses another server now, so this one may not hear of all changes.
+    /// The session moved to another server, so this connection may miss changes.
     ServerChanged,
 }
 
-/// One subscription. The stream ends when the session is over.
+/// A stream of a channel's events, which ends with the session.
 #[derive(Debug)]
 pub struct Subscription<M> {
     id: u64,
@@ -95,7 +96,7 @@ impl<M> Stream for Subscription<M> {
 
 impl<M> Drop for Subscription<M> {
     fn drop(&mut self) {
-        // Without the task there is nothing to take back.
+        // If the task has ended, there is nothing to unsubscribe.
         let _ = self.commands.send(SubscriptionCommand::Remove(self.id));
     }
 }
@@ -112,7 +113,7 @@ struct Reader<M> {
     events: mpsc::UnboundedSender<WatchEvent<M>>,
 }
 
-/// Makes the subscriptions of a session. Cheap to clone.
+/// A handle for creating a session's subscriptions. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Subscriptions<M> {
     commands: mpsc::UnboundedSender<SubscriptionCommand<M>>,
@@ -120,8 +121,8 @@ pub struct Subscriptions<M> {
 }
 
 impl<M: Clone + Send + 'static> Subscriptions<M> {
-    /// Returns the handle, and the task that serves it: the backend spawns the task with its session. `renew_now` is notified when the connection
-    /// breaks.
+    /// Returns the handle and its task, which the backend must spawn with the session. `renew_now`
+    /// is notified when the connection breaks.
     pub fn new(
         subscriber: impl Subscriber<Message = M>,
         renew_now: Arc<Notify>,
@@ -145,24 +146,21 @@ struct SubscriptionTask<S: Subscriber> {
     subscriber: S,
     renew_now: Arc<Notify>,
     commands: mpsc::UnboundedReceiver<SubscriptionCommand<S::Message>>,
-    /// By channel.
+    /// The readers of each channel.
     readers: HashMap<String, Vec<Reader<S::Message>>>,
 }
 
-/// Why a connection is not served any longer.
 enum DisconnectReason {
     /// There are no subscriptions.
     Unused,
     Broken,
     ServerChanged,
-    /// The session is over.
     SessionEnded,
 }
 
-/// What an order takes on an open connection.
+/// The action a command requires on an open connection.
 enum ChannelAction {
     Nothing,
-    /// The channel is subscribed to already.
     AlreadySubscribed(String),
     Subscribe(String),
     Unsubscribe(String),
@@ -206,7 +204,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
     /// Connects and subscribes to all channels.
     async fn open(&mut self) -> Result<(), BackendError> {
         self.subscriber.connect().await?;
-        // The orders that came meanwhile.
+        // Apply the commands that arrived while connecting.
         while let Ok(command) = self.commands.try_recv() {
             self.update_readers(command);
         }
@@ -246,7 +244,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
         DisconnectReason::Unused
     }
 
-    /// Carries out an order on the open connection.
+    /// Executes a command on the open connection.
     async fn execute_command(
         &mut self,
         command: SubscriptionCommand<S::Message>,
@@ -291,7 +289,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
         }
     }
 
-    /// Tells the newest reader of a channel that it gets every message from now on.
+    /// Sends `Resync` to the newest reader of a channel.
     fn send_resync(&self, channel: &str) {
         if let Some(reader) = self.readers.get(channel).and_then(|readers| readers.last()) {
             let _ = reader.events.send(WatchEvent::Resync);

@@ -3,7 +3,7 @@
 use super::{Decision, GrantRule};
 use crate::contract::contenders::{AttemptId, Contenders};
 
-/// Grants every entry of the queue.
+/// The rule that grants every entry.
 pub(crate) struct AlwaysGranted;
 
 impl GrantRule for AlwaysGranted {

@@ -2,23 +2,29 @@
 //!
 //! # Implementation
 //!
-//! The rule: an entry is granted when it is first in its queue, else it waits for the entry next ahead.
+//! The first entry is granted. Every later entry waits for its predecessor.
 //!
-//! *Exclusion.* The service orders the entries of a queue totally and never puts a new one before an old one. So two
-//! entries are never first at once, and an entry that was first stays first until it is removed. Every acquisition has an entry
-//! of its own (also two tasks of one process), so two grants never share one. An entry is removed by its owner's
-//! withdrawal, by the end of its session, which the owner's local deadline anticipates, or by an administrator, of which
-//! the owner hears by the watch of its own entry.
+//! *Mutual exclusion:*
 //!
-//! *No lost wake-up.* An entry that is not first has exactly one next ahead, and waits for that. Each removal changes the
-//! neighbour of at most one entry, which is the one that waits for it; so a release wakes one waiter, and a waiter that left
-//! from the middle of the queue wakes the one behind, which goes on to wait for the next ahead.
+//! 1. The service orders all entries and only appends. So only one entry is first, and it stays
+//!    first until removed.
+//! 2. Every acquisition has its own entry, even within a process. So grants never share an entry.
+//! 3. The owner learns of every removal. It withdraws the entry itself, or its local deadline
+//!    passes before the session expires, or its watch reports a removal by an administrator.
+//!
+//! *No lost wake-up:*
+//!
+//! 1. Each waiter has exactly one predecessor and watches it.
+//! 2. A removal changes the predecessor of at most one waiter, which was watching the removed
+//!    entry.
+//! 3. So a release wakes one waiter. A withdrawal from the middle wakes the successor, which then
+//!    watches its new predecessor.
 
 use super::{Decision, GrantRule};
 use crate::contract::backend::WatchTarget;
 use crate::contract::contenders::{AttemptId, Contenders};
 
-/// The rule of the mutex: granted when first, else waits for the entry next ahead.
+/// The rule that grants only the first entry.
 pub(crate) struct FifoRule;
 
 impl GrantRule for FifoRule {

@@ -1,4 +1,4 @@
-//! Grant rules: pure functions that decide from a queue which entries hold, and what the others wait for.
+//! Grant rules: pure functions that decide which entries hold, and what each waiter watches.
 
 mod always_granted;
 mod fifo;
@@ -16,45 +16,44 @@ pub(crate) use fifo::FifoRule;
 pub(crate) use rw_lock::RwLockRule;
 pub(crate) use semaphore::SemaphoreRule;
 
-/// Says from a queue and a place in it whether that place is granted, or what it waits for.
+/// A pure function that decides if an entry is granted or must wait.
 ///
-/// A rule is a pure function; the engine asks it again after every change.
+/// The engine evaluates the rule again after every change.
 pub(crate) trait GrantRule: Send + Sync + 'static {
     fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision;
 
-    /// Whether of those ahead it minds only the one next ahead, and of that one only whether it is there.
+    /// Returns `true` if the decision depends only on the existence of a predecessor.
     fn needs_only_predecessor(&self) -> bool {
         false
     }
 
-    /// Why a contender of this mode must not stand in this queue at all. Asked where an enqueue that is made only if the
-    /// queue is free found it busy; in its decisions a rule objects by [`Decision::Refused`].
+    /// Returns an error message if `mode` is incompatible with the queue. Called when an
+    /// `only_if_free` enqueue finds the queue busy. `decide` uses [`Decision::Refused`] instead.
     fn conflict(&self, _queue: &Contenders, _mode: Mode) -> Option<String> {
         None
     }
 }
 
-/// What a rule says.
+/// A rule's decision for an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Decision {
     /// The attempt has no entry in the queue.
     NotQueued,
-    /// It holds.
+    /// The entry holds the lock.
     Granted {
-        /// The mode that the entry shall have from now on, where those behind wait to see it.
+        /// The mode to write to the entry, if later waiters need to see the grant.
         announce: Option<Mode>,
     },
-    /// It waits until this changes.
+    /// Wait until the target changes.
     WaitFor(WatchTarget),
-    /// It waits until this changes, which somebody is expected to say but may fail to: so it also looks again now and
-    /// then by itself.
+    /// Wait until the target changes, but also poll, because its owner may fail to change it.
     WaitOrPoll(WatchTarget),
-    /// The others in the queue and this one cannot agree, for this reason.
+    /// The entry is incompatible with the queue, for the given reason.
     Refused(String),
 }
 
 impl Decision {
-    /// Granted, and nobody waits to see it.
+    /// A grant without an announcement.
     pub(crate) const GRANTED: Decision = Decision::Granted { announce: None };
 }
 

@@ -1,9 +1,9 @@
-//! All histories of small queues under a rule: who holds, who waits for what, who is woken.
+//! A model checker that explores all histories of small queues under a rule.
 //!
-//! A model of the engine and a service that is in order. Contenders come one by one, look, wait, are woken, are
-//! granted, announce, change their mode and leave, in every order that is possible; a look shows the queue as it is. In
-//! each state that is reached the holders must be compatible, and in each state in which nobody has anything to do,
-//! whoever is entitled must hold.
+//! It models the engine and a fault-free service. Contenders enqueue, read, wait, wake, get
+//! granted, announce, change mode and withdraw, in every possible order. Reads are never stale. In
+//! every state, the holders must be compatible. In every idle state, all entitled contenders must
+//! hold.
 
 use std::collections::HashSet;
 
@@ -11,25 +11,25 @@ use crate::contract::backend::WatchTarget;
 use crate::contract::contenders::{AttemptId, AttemptIds, Contender, Contenders, Mode};
 use crate::rules::{Decision, GrantRule};
 
-/// A rule, and what is demanded of it.
+/// A rule and its required properties.
 pub(crate) struct Model {
     pub(crate) rule: &'static dyn GrantRule,
-    /// Whether an entry of this mode is one of the recipe's. Others stand in the queue, silent, until they leave.
+    /// Returns `true` if the mode belongs to the recipe. Foreign entries only enqueue and withdraw.
     pub(crate) is_own: fn(Mode) -> bool,
-    /// Whether the entry at the index may hold, by the modes of all entries in order. Once it may, it may until it
-    /// leaves.
+    /// Returns `true` if the entry at the index may hold, given all modes in order. An entry stays
+    /// entitled until it withdraws.
     pub(crate) entitled: fn(&[Mode], usize) -> bool,
-    /// Whether these may hold at once.
+    /// Returns `true` if these modes may hold concurrently.
     pub(crate) compatible: fn(&[Mode]) -> bool,
-    /// Whether an exclusive holder may turn shared.
+    /// `true` if an exclusive holder may become shared.
     pub(crate) downgrades: bool,
-    /// Whether a granted contender may forget its announcement, as one does that is frozen.
+    /// `true` if a granted contender may skip its announcement, like a frozen process.
     pub(crate) announcements_get_lost: bool,
-    /// How many waiters a leave may wake, by the modes of all entries in order and the index of the one that leaves.
+    /// Returns the maximum number of wake-ups when the entry at the index withdraws.
     pub(crate) max_woken_by_withdrawal: fn(&[Mode], usize) -> usize,
 }
 
-/// All sequences of one to `longest` of these modes.
+/// Returns all sequences of these modes with a length from 1 to `longest`.
 pub(crate) fn queues_of(modes: &[Mode], longest: usize) -> Vec<Vec<Mode>> {
     let mut all: Vec<Vec<Mode>> = Vec::new();
     let mut last = vec![Vec::new()];
@@ -43,17 +43,16 @@ pub(crate) fn queues_of(modes: &[Mode], longest: usize) -> Vec<Vec<Mode>> {
     all
 }
 
-/// Where a contender stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum ContenderPhase {
     NotEnqueued,
-    /// It has to look: it has just come, or was woken.
+    /// The contender has just enqueued or woken, and must read the queue.
     Evaluating,
     Waiting(WaitTarget),
     Granted {
         announce: Option<Mode>,
     },
-    /// It is none of the recipe's.
+    /// The entry does not belong to the recipe.
     Foreign,
     Withdrawn,
 }
@@ -61,7 +60,7 @@ enum ContenderPhase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum WaitTarget {
     Queue,
-    /// By index. The second says whether it looks again by itself.
+    /// The entry's index, and `true` if the waiter also polls.
     Entry(usize, bool),
 }
 
@@ -72,7 +71,7 @@ struct ModelState {
 }
 
 impl Model {
-    /// Goes through all histories in which contenders with these modes come in this order.
+    /// Explores all histories in which contenders with these modes enqueue in this order.
     pub(crate) fn explore(&self, modes: &[Mode]) {
         let ids = AttemptIds::new().expect("randomness");
         let attempts: Vec<_> = modes.iter().map(|_| ids.next()).collect();
@@ -107,7 +106,7 @@ impl Model {
             let polls = matches!(state.phases[*index], ContenderPhase::Waiting(WaitTarget::Entry(_, true)));
             let excused = self.announcements_get_lost && polls;
             if matches!(state.phases[*index], ContenderPhase::Waiting(_)) && !excused {
-                assert!(!(self.entitled)(&modes, place), "{index} waits in vain: {state:?}");
+                assert!(!(self.entitled)(&modes, place), "{index} is entitled but still waits: {state:?}");
             }
         }
     }
@@ -184,7 +183,7 @@ impl Model {
                 WaitTarget::Queue
             }
             WatchTarget::Entry { attempt, mode, version } => {
-                let other = attempts.iter().position(|other| *other == attempt).expect("one of these");
+                let other = attempts.iter().position(|other| *other == attempt).expect("a known attempt");
                 assert!(other < index && mode == state.modes[other] && version.is_none(), "{state:?}");
                 WaitTarget::Entry(other, hint)
             }
@@ -201,7 +200,7 @@ impl Model {
 }
 
 impl ModelState {
-    /// Who is in the queue, in order.
+    /// Returns the indices of the queued contenders, in order.
     fn queue(&self) -> Vec<usize> {
         let present = |index: &usize| {
             !matches!(self.phases[*index], ContenderPhase::NotEnqueued | ContenderPhase::Withdrawn)
@@ -209,7 +208,7 @@ impl ModelState {
         (0..self.phases.len()).filter(present).collect()
     }
 
-    /// Wakes those who wait for such a change; how many they were.
+    /// Wakes the waiters with a matching target, and returns their number.
     fn wake(&mut self, concerns: impl Fn(WaitTarget) -> bool) -> usize {
         let mut woken = 0;
         for phase in &mut self.phases {
@@ -221,7 +220,7 @@ impl ModelState {
         woken
     }
 
-    /// The holder's entry has another mode now.
+    /// Returns the state after a holder changes its mode.
     fn with_mode(&self, index: usize, mode: Mode) -> Self {
         let mut state = self.clone();
         state.modes[index] = mode;

@@ -2,41 +2,36 @@
 //!
 //! # Implementation
 //!
-//! One queue; a reader's entry is shared, a writer's exclusive. The rule: an entry is granted when no entry ahead of it
-//! excludes it, else it waits for the nearest one that does. Two shared entries do not exclude each other, any other
-//! two do. So a reader waits for the nearest writer ahead, and a writer for the entry next ahead.
+//! Readers have shared entries and writers have exclusive entries. Two entries *conflict* unless
+//! both are shared. An entry is granted if no entry ahead conflicts with it, and otherwise waits
+//! for the nearest conflicting entry. So a reader waits for the nearest writer ahead, and a writer
+//! waits for its predecessor.
 //!
-//! *Exclusion.* The service orders the entries of a queue totally and never puts a new one before an old one, and a
-//! look shows everything that is ahead of the one who looks, unless it has gone. So of two entries that exclude each
-//! other the later one is not granted before the earlier one has gone, whoever looks when. Going is final, and the only
-//! change of a mode that is ever made is the one from exclusive to shared: what did not exclude an entry when that was
-//! granted never will. A look that is older than the queue shows too much ahead or too strict a mode, and errs towards
-//! waiting.
-//!
-//! *No overtaking.* A reader waits for a writer that waits itself, so readers that come after a writer are granted
-//! after it, however many they are: no stream of readers starves a writer. A try is made only behind entries none of
-//! which excludes it, those that wait included.
-//!
-//! *No lost wake-up.* Only what is ahead decides, and it changes only by an entry that goes or turns shared. While the
-//! nearest entry ahead that excludes me stands as it was seen, I am not granted; when it does not, I am woken, and look
-//! for the next one. What comes in behind it stands behind me.
-//!
-//! *Who is woken.* When a writer gives the lock up, the readers behind it up to the next writer: all of them are
-//! granted. Or else the writer that is next. A reader that gives up wakes at most the writer right behind it, and
-//! nobody when a reader follows: of `n` readers that release in the order of the queue, the last one alone wakes the
-//! writer. Readers never watch each other. Woken and not granted are: a writer whose neighbour went out of turn or
-//! turned shared, and the readers behind a writer that gives up *waiting*, which have to find the writer before it.
-//!
-//! *Downgrade.* The holder's entry turns shared in one step of the service, and keeps its place and its token. At no
-//! moment is there no entry, so no writer comes in between; the readers right behind wait for its mode and are woken.
-//! The command goes the way of the release, so that a guard dropped at the await gives the hold up after the change, or
-//! without it.
+//! 1. *Mutual exclusion.* The service orders all entries and only appends. A read shows every
+//!    existing entry ahead of the reader. So the later of two conflicting entries is never granted.
+//! 2. *Grants stay valid.* Removals are final, and modes only change from exclusive to shared, so
+//!    no new conflict appears ahead. A stale read shows extra entries or stricter modes, which only
+//!    causes waiting.
+//! 3. *No overtaking.* Readers also wait for a waiting writer, so they cannot starve it. A try also
+//!    fails behind a conflicting waiter.
+//! 4. *No lost wake-up.* Only entries ahead matter, and they can only be removed or become shared.
+//!    A waiter cannot be granted while its nearest conflicting entry is unchanged. A change wakes
+//!    the waiter, which then searches for the next conflict.
+//! 5. *Wake-ups.* A writer's release wakes and grants either the readers up to the next writer, or
+//!    the writer directly behind. A reader's release wakes only a writer directly behind. So if `n`
+//!    readers release in queue order, only the last wakes the writer. Readers never watch readers.
+//! 6. *Wake-ups without a grant.* A writer wakes if its predecessor leaves early or becomes shared.
+//!    Readers wake if a *waiting* writer withdraws, and then watch the previous writer.
+//! 7. *Downgrade.* The entry becomes shared atomically and keeps its position and token, so no
+//!    writer can get in between. The mode change wakes the readers directly behind. The downgrade
+//!    uses the same command channel as the release. So a guard dropped during the downgrade
+//!    releases the lock, after the change or without it.
 
 use super::{Decision, GrantRule};
 use crate::contract::backend::WatchTarget;
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
 
-/// Grants an entry if no entry ahead excludes it.
+/// The rule that grants an entry if no entry ahead conflicts with it.
 pub(crate) struct RwLockRule;
 
 impl GrantRule for RwLockRule {
@@ -61,7 +56,7 @@ mod tests {
 
     const PERMITS: Mode = Mode::Permits { count: 1, limit: 2, granted: false };
 
-    /// Who may hold, said in another way than the rule says it: by pairs.
+    /// Returns `true` if entry `me` may hold. Written independently of the rule.
     fn entitled(modes: &[Mode], me: usize) -> bool {
         match modes[me] {
             Mode::Shared => modes[..me].iter().all(|mode| *mode == Mode::Shared),
@@ -83,7 +78,7 @@ mod tests {
                 compatible,
                 downgrades: true,
                 announcements_get_lost: false,
-                // A mode that is none of this lock's may be woken for nothing; readers and writers are counted below.
+                // Foreign modes may cause extra wake-ups. The next test counts wake-ups.
                 max_woken_by_withdrawal: |_, _| usize::MAX,
             };
             model.explore(&modes);

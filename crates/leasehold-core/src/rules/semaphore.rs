@@ -2,75 +2,81 @@
 //!
 //! # Implementation
 //!
-//! One queue; each entry says how many permits it asks for and how many there are, as its owner believes. The rule: an
-//! entry **fits**, and is granted, when what it asks for and what everybody ahead of it asks for, granted or not, is no
-//! more than there is. An entry ahead that is no entry of a semaphore of that size counts as if it asked for
-//! everything.
+//! Each entry states its requested permits and its owner's limit. An entry **fits**, and is
+//! granted, if its permits plus the permits of all entries ahead (granted or not) are within the
+//! limit. An entry ahead with a different mode or limit counts as taking all permits.
 //!
-//! *The limit is never exceeded.* The service orders the entries totally, never puts a new one before an old one, and a
-//! look shows everything that is ahead of the one who looks, unless it has gone. Take the last in order of those who
-//! hold at some time: all the others are ahead of it, were so when it was granted, and fitted together with it. A look
-//! that is older than the queue shows too much ahead and errs towards waiting. With that, whoever holds at the same
-//! time believes in the same limit.
+//! *The limit is never exceeded:*
 //!
-//! *No overtaking.* The sums only grow along the queue, so those who fit are the first ones: a request that does not
-//! fit keeps everybody behind it waiting, and is served when it is first in line, however large it is.
+//! 1. The service orders all entries and only appends. A read shows every existing entry ahead of
+//!    the reader.
+//! 2. At any time, take the last holder in the queue. All other holders were ahead of it at its
+//!    grant, and fitted together with it. So they also use the same limit.
+//! 3. A stale read shows too many entries ahead, which only causes waiting.
 //!
-//! *Differing limits.* The first entry of a semaphore in the queue decides what the limit is. Who believes otherwise is
-//! refused and leaves; until it has left it is waited for. That is looked at by those who come, behind whoever is
-//! there, so that the one that is configured wrongly is told and not those who hold or wait.
+//! *No overtaking.* The sums grow along the queue, so the fitting entries form a prefix. An entry
+//! that does not fit blocks all later entries, so large requests do not starve.
 //!
-//! # Who waits for what
+//! *Conflicting limits.* The first semaphore entry in the queue defines the limit. A later
+//! contender with a different limit is refused and withdraws; until then, entries behind it wait.
+//! So the misconfigured newcomer gets the error, not the existing contenders.
 //!
-//! A release may make any number of waiters fit, and must not wake the others. So waiting goes along the queue:
+//! # Wake-ups
 //!
-//! * The **first in line**, the first entry that does not fit, watches the queue.
-//! * Everybody behind it watches its *neighbour*, the entry next ahead: for its departure, and for its
-//!   **announcement**. Whoever is granted while somebody is behind it changes its mode to say so. Who is woken by its
-//!   neighbour's announcement sees that everybody ahead fits, and either fits too, is granted and announces itself, or
-//!   is the first in line from then on.
+//! A release may make any number of waiters fit, and must not wake the rest.
 //!
-//! A release thus wakes the first in line and each announcement the next one: as many as are granted, and one more.
-//! (A wait may also end early: on a busy ZooKeeper the next one was counted to be woken up to twice for an announcement.)
-//! Announcements decide nothing; whether an entry fits follows from the queue alone.
+//! * The **first waiter**, the first entry that does not fit, watches the queue.
+//! * Every later waiter watches its predecessor for a removal or an **announcement**. A contender
+//!   announces its grant by changing its mode, if an entry is behind it. The woken successor either
+//!   fits and announces too, or becomes the first waiter.
 //!
-//! *No lost wake-up.* Let P be the first entry that fits and was not granted yet. Everybody ahead of P fits too, and so
-//! was granted. If P has nothing to look at, then what it saw in its last look, in which it did not fit, still stands.
-//! If everybody ahead fitted then, P watches the queue, which has not changed, and does not fit now: a contradiction.
-//! Otherwise P watches its neighbour N, which did not fit in that look either. N was granted since, by a look at a
-//! later state of the queue, in which P was behind it; so N announces, or departs. A newcomer that finds its neighbour
-//! granted and silent needs no announcement: it sees by the sums that everybody ahead fits. An entry that gives up in
-//! the middle lets at most a run of entries right behind it fit, and wakes the one next behind, with which the run
-//! begins.
+//! So a release wakes the waiters that are granted, plus one. (Spurious wake-ups are possible: on a
+//! busy ZooKeeper, up to two wake-ups per announcement were measured.) Announcements decide
+//! nothing: only the queue determines which entries fit.
 //!
-//! The argument needs that looks show states that the queue has had, in the order in which it had them, and that
-//! whoever is granted acts. Neither is quite so: a process may freeze between its grant and its announcement, the
-//! service may refuse the announcement, and a look may show a departure before a newcomer that came earlier (a
-//! backend's copy of the queue, less the entries that it was told have gone). So waiting for a neighbour is waiting for
-//! a *hint*, and the engine looks again by itself: once soon after the enqueue, when no copy is older than the entry,
-//! and then slowly. That bounds the delay; nothing is ever granted or lost by a hint.
+//! *No lost wake-up:*
 //!
-//! # What it costs
+//! 1. Let P be the first entry that fits but is not granted. All entries ahead fit, so they are
+//!    granted.
+//! 2. Assume that P has no pending wake-up. Then its watch target is unchanged since its last read,
+//!    in which P did not fit.
+//! 3. If all entries ahead fitted in that read, P watches the queue. The queue is unchanged, so P
+//!    still does not fit: a contradiction.
+//! 4. Otherwise P watches its predecessor N, which did not fit either. N was granted in a later
+//!    state, with P behind it. So N announces or withdraws, which wakes P.
+//! 5. A newcomer behind an unannounced holder needs no announcement: the sums show that all entries
+//!    ahead fit.
+//! 6. A waiter's withdrawal can only make a run of entries directly behind it fit, and wakes the
+//!    first entry of this run.
 //!
-//! A grant with nobody behind is an enqueue and nothing else. A grant with somebody behind writes its announcement,
-//! after the permit was handed out. So a run of waiters that one release lets in comes in one after the other, with an
-//! announcement in between: permits that are held for less than a round trip or two are not all in use at once while
-//! there is a queue. The first in line, and it alone, is also woken for nothing, by each newcomer, by each departure
-//! behind it, and by an announcement ahead of it that it did not need: each time one look, which is no request where
-//! the backend keeps a copy of the queue and one listing on ZooKeeper. A look steps over the entries ahead until the
-//! permits are used up, so no further than there are permits, however long the queue is.
+//! The proof assumes that reads show real states in order, and that granted contenders act. Both
+//! assumptions can fail. A process may freeze before its announcement, or the service may refuse
+//! the announcement. A replica may show a removal before an earlier enqueue. So announcements are
+//! only *hints*, and the engine also polls: soon after the enqueue, when all replicas contain the
+//! entry, and then at long intervals. This bounds the delay. A hint never causes a grant or a loss.
+//!
+//! # Cost
+//!
+//! * A grant with no entry behind costs only the enqueue. Otherwise the announcement is written
+//!   after the caller gets the permit.
+//! * Waiters admitted by the same release are granted in sequence, with an announcement in between.
+//!   So while waiters queue, holds shorter than a round trip or two do not use all permits.
+//! * Only the first waiter is woken needlessly: by each enqueue, each withdrawal behind it, and
+//!   announcements ahead. Each wake-up costs a read: no request with a replica, or a listing on
+//!   ZooKeeper.
+//! * A decision scans entries only until the permits are used up, however long the queue is.
 
 use super::{Decision, GrantRule};
 use crate::contract::backend::WatchTarget;
 use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
 
-/// Grants an entry if its permits and those of all entries ahead are within the limit.
+/// The rule that grants an entry if its permits and all permits ahead are within the limit.
 pub(crate) struct SemaphoreRule;
 
 impl GrantRule for SemaphoreRule {
     fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision {
         let Some(Contender { mode, .. }) = queue.get(me) else { return Decision::NotQueued };
-        // The engine asks only for entries that are as it has made them.
+        // The engine only evaluates entries that still have their original mode.
         let Mode::Permits { count, limit, .. } = mode else { return Decision::NotQueued };
         let ahead = || queue.iter().take_while(|contender| contender.attempt != me);
         if let Some(objection) = limit_conflict(limit, ahead()) {
@@ -100,13 +106,13 @@ impl GrantRule for SemaphoreRule {
     }
 }
 
-/// Why a contender that believes in `limit` must not stand behind these.
+/// Returns an error message if the first semaphore entry in `ahead` has a different limit.
 fn limit_conflict(limit: u32, mut ahead: impl Iterator<Item = Contender>) -> Option<String> {
     let theirs = ahead.find_map(|contender| match contender.mode {
         Mode::Permits { limit, .. } => Some(limit),
         Mode::Exclusive | Mode::Shared => None,
     })?;
-    (theirs != limit).then(|| format!("others use it with {theirs} permits, and not with {limit}"))
+    (theirs != limit).then(|| format!("other clients use this semaphore with {theirs} permits, not {limit}"))
 }
 
 #[cfg(test)]

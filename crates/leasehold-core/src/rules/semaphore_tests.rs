@@ -1,4 +1,4 @@
-//! The semaphore's rule.
+//! Tests for the semaphore's rule.
 
 use super::SemaphoreRule;
 use crate::contract::contenders::{AttemptId, AttemptIds, Contender, Contenders, Mode};
@@ -11,7 +11,7 @@ const fn permits(count: u32) -> Mode {
     Mode::Permits { count, limit: LIMIT, granted: false }
 }
 
-/// What an entry takes of the permits, for somebody who believes in three.
+/// Returns the permits that an entry takes out of `LIMIT`.
 fn size(mode: Mode) -> u32 {
     match mode {
         Mode::Permits { count, limit: LIMIT, .. } => count,
@@ -19,7 +19,7 @@ fn size(mode: Mode) -> u32 {
     }
 }
 
-/// Who may hold, said in another way than the rule says it: served one by one, as long as there is something left.
+/// Returns `true` if entry `me` may hold. Written independently of the rule.
 fn entitled(modes: &[Mode], me: usize) -> bool {
     let mut left = LIMIT;
     for mode in &modes[..=me] {
@@ -43,7 +43,7 @@ fn model(announcements_get_lost: bool) -> Model {
         compatible,
         downgrades: false,
         announcements_get_lost,
-        // The first in line, and the one next behind.
+        // The first waiter, and the successor of the withdrawn entry.
         max_woken_by_withdrawal: |_, _| 2,
     }
 }
@@ -93,9 +93,9 @@ fn the_first_of_the_semaphores_entries_decides_the_limit() {
     assert!(matches!(decision(&[other, permits(1)], 1), Decision::Refused(_)));
     assert!(matches!(decision(&[Mode::Exclusive, other, permits(1)], 2), Decision::Refused(_)));
     assert!(matches!(decision(&[permits(1), other], 1), Decision::Refused(_)));
-    // Who agrees with the first is not to blame, and waits until the one who does not has left.
+    // An entry with the first entry's limit waits until the conflicting entry withdraws.
     assert!(matches!(decision(&[permits(1), other, permits(1)], 2), Decision::WaitOrPoll(_)));
-    // Who comes later says nothing against those who are there.
+    // A later conflicting entry does not affect earlier entries.
     assert!(matches!(decision(&[permits(1), other], 0), Decision::Granted { .. }));
     assert!(SemaphoreRule.conflict(&queue(&[other]).0, permits(1)).unwrap().contains("5 permits"));
     assert_eq!(SemaphoreRule.conflict(&queue(&[permits(2), other]).0, permits(1)), None);

@@ -1,4 +1,4 @@
-//! Service URLs, and the passwords that they name.
+//! Service URLs and passwords.
 
 pub(crate) mod scheme;
 pub(crate) mod secret;

@@ -1,4 +1,4 @@
-//! From a URL to a backend.
+//! The trait that creates a backend from a URL.
 
 use std::sync::Arc;
 
@@ -6,9 +6,9 @@ use crate::contract::backend::LockBackend;
 use crate::contract::backend_error::BackendError;
 use crate::url::service_url::ServiceUrl;
 
-/// Makes the backends that the URLs of some schemes name.
+/// A factory for backends, selected by URL scheme.
 ///
-/// Every backend brings one, those of this library too; `leasehold::Connector` asks it.
+/// Every backend provides a `Scheme` for `leasehold::Connector`, including the built-in backends.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -30,9 +30,14 @@ use crate::url::service_url::ServiceUrl;
 /// # impl LockBackend for MyBackend {
 /// #     fn name(&self) -> &'static str { "mine" }
 /// #     fn endpoint(&self) -> String { String::new() }
-/// #     fn capabilities(&self) -> Capabilities { Capabilities::full(std::time::Duration::ZERO, 0) }
-/// #     async fn open_session(&self, _: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-/// #         Err(BackendError::new(BackendErrorKind::Unavailable, "nobody is there"))
+/// #     fn capabilities(&self) -> Capabilities {
+/// #         Capabilities::full(std::time::Duration::ZERO, 0)
+/// #     }
+/// #     async fn open_session(
+/// #         &self,
+/// #         _: SessionOptions,
+/// #     ) -> Result<Arc<dyn Session>, BackendError> {
+/// #         Err(BackendError::new(BackendErrorKind::Unavailable, "no server replied"))
 /// #     }
 /// # }
 /// /// The scheme `mine://`.
@@ -55,16 +60,17 @@ use crate::url::service_url::ServiceUrl;
 /// }
 /// ```
 pub trait Scheme: Send + Sync + std::fmt::Debug + 'static {
-    /// The schemes, each a word of lower-case letters, digits, `+`, `-` and `.` that begins with a letter. The first one is what the
-    /// service is called.
+    /// Returns the supported URL schemes, starting with the service's name. A scheme begins with a
+    /// letter and consists of lower-case letters, digits, `+`, `-` and `.`.
     fn names(&self) -> &'static [&'static str];
 
-    /// The backend that the URL names. It connects to nothing yet.
+    /// Creates the backend for `url`, without connecting.
     ///
-    /// It takes the options that are its own out of the URL; what is left afterwards is an error. Namespace, TTL, time-outs and epoch are
-    /// the coordinator's and are no business of the backend's.
+    /// Must take the backend's options out of the URL, because any remaining option is an error.
+    /// The coordinator handles namespace, TTL, timeouts and epoch.
     ///
     /// # Errors
-    /// `InvalidConfig` where the URL cannot work, saying which part; never with a password in it.
+    /// `InvalidConfig` if the URL is invalid. The message names the invalid part and never contains
+    /// a password.
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError>;
 }

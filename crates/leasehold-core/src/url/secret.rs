@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 
-/// Larger files hold something else.
+/// The maximum size of a password file.
 const MAX_BYTES: u64 = 64 * 1024;
 
-/// A password, which nothing shows: not its `Debug`, and no error that this library makes.
+/// A password that never appears in `Debug` output or in this library's errors.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -24,46 +24,47 @@ const MAX_BYTES: u64 = 64 * 1024;
 pub struct Secret(Arc<str>);
 
 impl Secret {
-    /// From a file, without the end of its last line (a line feed, a carriage return, or both). It is read once, now.
+    /// Reads a password from a file, once. Removes a trailing line feed, carriage return, or both.
     ///
     /// # Errors
-    /// `InvalidConfig`, naming the file, if it cannot be read, is empty, larger than 64 KiB, or no UTF-8.
+    /// `InvalidConfig`, naming the file, if it is unreadable, empty, over 64 KiB, or not UTF-8.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, BackendError> {
         let path = path.as_ref();
-        let refused = |why: &str| invalid(format!("the file {}, of a password, {why}", path.display()));
+        let refused = |why: &str| invalid(format!("the password file {} {why}", path.display()));
         let mut bytes = Vec::new();
         std::fs::File::open(path)
             .and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes))
             .map_err(|error| refused(&format!("cannot be read: {error}")).with_source(error))?;
         if bytes.len() as u64 > MAX_BYTES {
-            return Err(refused("is too large to be one"));
+            return Err(refused("is too large (over 64 KiB)"));
         }
-        // The error would hold the bytes.
-        let Ok(text) = std::str::from_utf8(&bytes) else { return Err(refused("is no UTF-8")) };
+        // Discard the error, so nothing about the content can leak.
+        let Ok(text) = std::str::from_utf8(&bytes) else { return Err(refused("is not UTF-8")) };
         let text = text.strip_suffix('\n').unwrap_or(text);
         let text = text.strip_suffix('\r').unwrap_or(text);
         if text.is_empty() { Err(refused("is empty")) } else { Ok(Self::from(text)) }
     }
 
-    /// From a variable of the environment.
+    /// Reads a password from an environment variable.
     ///
     /// # Errors
-    /// `InvalidConfig`, naming the variable, if it is not set, empty, or no UTF-8, or if none can have that name.
+    /// `InvalidConfig`, naming the variable, if it is unset, empty or not UTF-8, or the name is
+    /// invalid.
     pub fn from_env(name: &str) -> Result<Self, BackendError> {
-        let refused = |why: &str| Err(invalid(format!("the variable {name:?}, of a password, {why}")));
-        // No variable has such a name, and some systems' functions panic.
+        let refused = |why: &str| Err(invalid(format!("the password variable {name:?} {why}")));
+        // Such a name is invalid, and the lookup panics on some systems.
         if name.is_empty() || name.contains(['=', '\0']) {
-            return refused("has a name that none can have");
+            return refused("has an invalid name");
         }
         match std::env::var_os(name).map(std::ffi::OsString::into_string) {
             None => refused("is not set"),
-            Some(Err(_)) => refused("is no UTF-8"),
+            Some(Err(_)) => refused("is not UTF-8"),
             Some(Ok(text)) if text.is_empty() => refused("is empty"),
             Some(Ok(text)) => Ok(Self::from(text)),
         }
     }
 
-    /// The text, for whoever sends it.
+    /// Returns the password in plain text.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -125,7 +126,7 @@ mod tests {
     fn invalid_file_error_names_the_path_but_not_the_content() {
         for (name, bytes, why) in [
             ("e", &b"\n"[..], "is empty"),
-            ("f", b"hunter2\xff", "no UTF-8"),
+            ("f", b"hunter2\xff", "not UTF-8"),
             ("g", &[b'x'; 70_000], "too large"),
         ] {
             let path = file(name, bytes);

@@ -1,4 +1,4 @@
-//! Reads the URLs that name a service.
+//! The parser for service URLs.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,22 +9,27 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::Namespace;
 use crate::url::secret::Secret;
 
-/// A service's URL: `scheme://[user[:password]@]host[:port][,host[:port]…][/namespace][?option=value&…]`. A backend may
-/// take the first segment of the path for itself.
+/// A parsed service URL.
 ///
-/// User, password and namespace are percent-decoded; an `@` of the namespace is written `%40`. Its `Debug` and `Display` show
-/// neither a password nor the options. The password can also stand elsewhere: `password_file=PATH` and
-/// `password_env=VARIABLE` are options of every service that has users.
+/// ```text
+/// scheme://[user[:password]@]host[:port][,host[:port]…][/namespace][?option=value&…]
+/// ```
+///
+/// A backend may use the first path segment for itself. User, password and namespace are
+/// percent-decoded; write `@` in a namespace as `%40`. `Debug` and `Display` hide the password and
+/// the options. Every service with users also accepts the options `password_file=PATH` and
+/// `password_env=VARIABLE`.
 ///
 /// ```
 /// use leasehold_core::ServiceUrl;
 ///
-/// let mut url = ServiceUrl::parse("Mine://me:pass%40word@a,b:7/team/prod?ttl=5s&tls=true").unwrap();
+/// let text = "Mine://me:pass%40word@a,b:7/team/prod?ttl=5s&tls=true";
+/// let mut url = ServiceUrl::parse(text).unwrap();
 /// assert_eq!(url.scheme(), "mine");
 /// assert_eq!(url.user_and_password().unwrap(), Some(("me", "pass@word")));
 /// assert_eq!(url.hosts_with_port(4711).unwrap(), ["a:4711", "b:7"]);
 /// assert_eq!(url.take_flag("tls").unwrap(), Some(true));
-/// url.finish().unwrap(); // no option is left that nobody knows
+/// url.finish().unwrap(); // no unknown option remains
 /// assert_eq!(url.to_string(), "mine://me:…@a,b:7/team/prod");
 /// ```
 #[derive(Clone, PartialEq, Eq)]
@@ -32,23 +37,22 @@ pub struct ServiceUrl {
     scheme: String,
     user: Option<String>,
     password: Option<String>,
-    /// As they stand in the URL: the default port is the backend's to know.
+    /// The hosts as written. Only the backend knows the default port.
     hosts: Vec<String>,
-    /// What is left of the path, as it was written.
+    /// The remaining path, still percent-encoded.
     path: String,
     pub(crate) ttl: Option<Duration>,
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) request_timeout: Option<Duration>,
     pub(crate) epoch: Option<u32>,
-    /// Options that are the backend's own.
     backend_options: Vec<(String, String)>,
 }
 
 impl ServiceUrl {
-    /// Reads a URL.
+    /// Parses a URL.
     ///
     /// # Errors
-    /// `InvalidConfig` that says which part is wrong, and never quotes the part that may hold a password.
+    /// `InvalidConfig`, naming the invalid part. The message never quotes a possible password.
     pub fn parse(text: &str) -> Result<Self, BackendError> {
         let (scheme, rest) = text
             .split_once("://")
@@ -64,7 +68,7 @@ impl ServiceUrl {
         };
         if may_contain_password(hosts, path, options) {
             return Err(invalid(
-                "the URL has an @ behind its hosts; it is %40 there, and in a password / is %2F and ? is %3F",
+                "the URL has an @ after its hosts; write it as %40, and in a password write / as %2F and ? as %3F",
             ));
         }
         let (user, password) = match user_info.map(|info| info.split_once(':').unwrap_or((info, ""))) {
@@ -108,22 +112,22 @@ impl ServiceUrl {
         Ok(())
     }
 
-    /// The scheme, in lower case.
+    /// Returns the scheme in lower case.
     pub fn scheme(&self) -> &str {
         &self.scheme
     }
 
-    /// The user, where there is one.
+    /// Returns the user, if any.
     pub fn user(&self) -> Option<&str> {
         self.user.as_deref()
     }
 
-    /// The password, where there is one; it may stand without a user, as in `scheme://:password@host`.
+    /// Returns the password, if any. The user is optional, as in `scheme://:password@host`.
     pub fn password(&self) -> Option<&str> {
         self.password.as_deref()
     }
 
-    /// User and password for a service that knows no password without a user; without one it is empty.
+    /// Returns user and password, for services that require a user. A missing password is empty.
     ///
     /// # Errors
     /// `InvalidConfig` if there is a password and no user.
@@ -135,42 +139,42 @@ impl ServiceUrl {
         }
     }
 
-    /// The option `ttl`, where it is given.
+    /// Returns the `ttl` option.
     pub fn ttl(&self) -> Option<Duration> {
         self.ttl
     }
 
-    /// The option `connect_timeout`, where it is given.
+    /// Returns the `connect_timeout` option.
     pub fn connect_timeout(&self) -> Option<Duration> {
         self.connect_timeout
     }
 
-    /// The option `request_timeout`, where it is given.
+    /// Returns the `request_timeout` option.
     pub fn request_timeout(&self) -> Option<Duration> {
         self.request_timeout
     }
 
-    /// Takes the options `password_file` and `password_env`, and reads the password from there; from then on it is the URL's. Whoever
-    /// parses a URL calls this before a backend is made.
+    /// Takes the `password_file` or `password_env` option and loads the URL's password from it.
+    /// Call this after parsing and before creating a backend.
     ///
     /// # Errors
-    /// Those of [`Secret`]; `InvalidConfig` if there is more than one password.
+    /// The errors of [`Secret`], or `InvalidConfig` if more than one password is given.
     pub fn read_password(&mut self) -> Result<(), BackendError> {
         let Some(secret) = self.take_external_secret("password")? else { return Ok(()) };
         if self.password.is_some() {
-            return Err(invalid("the URL has a password, and says where another one is"));
+            return Err(invalid("the URL has both a password and password_file or password_env"));
         }
         self.password = Some(secret.expose().to_owned());
         Ok(())
     }
 
-    /// Takes a secret of the backend's own: the option `name`, or what the options `name_file` and `name_env` name.
+    /// Takes a backend-specific secret from the option `<name>`, `<name>_file` or `<name>_env`.
     ///
     /// # Errors
     /// As [`read_password`](Self::read_password).
     pub fn take_secret(&mut self, name: &str) -> Result<Option<Secret>, BackendError> {
         match (self.take_option(name), self.take_external_secret(name)?) {
-            (Some(_), Some(_)) => Err(invalid(format!("the URL says twice what {name} is"))),
+            (Some(_), Some(_)) => Err(invalid(format!("the URL specifies {name} twice"))),
             (here, elsewhere) => Ok(here.map(Secret::from).or(elsewhere)),
         }
     }
@@ -186,26 +190,30 @@ impl ServiceUrl {
         }
     }
 
-    /// The hosts as they stand in the URL; there may be none.
+    /// Returns the hosts as written. The list may be empty.
     pub fn hosts(&self) -> &[String] {
         &self.hosts
     }
 
-    /// The hosts, each with a port.
+    /// Returns the hosts, adding the `default` port where missing.
     ///
     /// # Errors
-    /// `InvalidConfig` if there is none, or one that is not `host`, `host:port`, `[v6]` or `[v6]:port`.
+    /// `InvalidConfig` if there is no host, or a host is not `host`, `host:port`, `[v6]` or
+    /// `[v6]:port`.
     pub fn hosts_with_port(&self, default: u16) -> Result<Vec<String>, BackendError> {
         if self.hosts.is_empty() {
-            return Err(invalid(format!("the URL names no host; it reads {}://host:{default}", self.scheme)));
+            return Err(invalid(format!(
+                "the URL names no host; the form is {}://host:{default}",
+                self.scheme
+            )));
         }
         self.hosts.iter().map(|host| with_port(host, default)).collect()
     }
 
-    /// The namespace, if there is one: the path without what was taken off it.
+    /// Returns the remaining path as a namespace, or `None` if the path is empty.
     ///
     /// # Errors
-    /// `InvalidConfig` if it cannot be one.
+    /// `InvalidConfig` if the path is not a valid namespace.
     pub fn namespace(&self) -> Result<Option<Namespace>, BackendError> {
         let Some(path) = decode_non_empty("namespace", &self.path)? else { return Ok(None) };
         let namespace = Namespace::parse(&path);
@@ -214,10 +222,11 @@ impl ServiceUrl {
             .map_err(|error| invalid(format!("the URL's namespace {path:?} cannot be used: {error}")))
     }
 
-    /// Takes the first segment off the path, which is called `part` and is empty if there is none.
+    /// Takes the first segment off the path, or returns an empty string if there is none. `part`
+    /// names the segment in errors.
     ///
     /// # Errors
-    /// `InvalidConfig` if it is not UTF-8 after percent-decoding.
+    /// `InvalidConfig` if the segment is not UTF-8 after percent-decoding.
     pub fn take_segment(&mut self, part: &str) -> Result<String, BackendError> {
         let (first, rest) = self.path.split_once('/').unwrap_or((&self.path, ""));
         let first = decode(part, first)?;
@@ -233,35 +242,35 @@ impl ServiceUrl {
         Some(number)
     }
 
-    /// Takes an option of the backend's own.
+    /// Removes and returns a backend-specific option.
     pub fn take_option(&mut self, name: &str) -> Option<String> {
         let at = self.backend_options.iter().position(|(other, _)| other == name)?;
         Some(self.backend_options.remove(at).1)
     }
 
-    /// Takes an option of the backend's own that is a duration such as `15s`.
+    /// Takes a backend-specific duration option, such as `15s`.
     ///
     /// # Errors
-    /// `InvalidConfig` if it is none.
+    /// `InvalidConfig` if the value is not a duration.
     pub fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, BackendError> {
         self.take_option(name).map(|value| duration(name, &value)).transpose()
     }
 
-    /// Takes an option of the backend's own that says yes or no.
+    /// Takes a backend-specific boolean option.
     ///
     /// # Errors
-    /// `InvalidConfig` if it is neither `true` nor `false`.
+    /// `InvalidConfig` if the value is neither `true` nor `false`.
     pub fn take_flag(&mut self, name: &str) -> Result<Option<bool>, BackendError> {
         let flag = |value: String| {
-            value.parse().map_err(|_| invalid(format!("the URL's option {name} is true or false")))
+            value.parse().map_err(|_| invalid(format!("the URL's option {name} must be true or false")))
         };
         self.take_option(name).map(flag).transpose()
     }
 
-    /// Whoever reads the URL has taken what it knows.
+    /// Validates the rest of the URL after all known options are taken.
     ///
     /// # Errors
-    /// `InvalidConfig` if there are options that nobody took, or what is left of the path is no namespace.
+    /// `InvalidConfig` if an option remains, or the remaining path is not a valid namespace.
     pub fn finish(&self) -> Result<(), BackendError> {
         self.namespace()?;
         match self.backend_options.first() {
@@ -275,8 +284,8 @@ impl ServiceUrl {
     }
 }
 
-/// Whether what was read as hosts, path and options may be the rest of a password that should have been percent-encoded: then no error
-/// may quote it.
+/// Returns `true` if hosts, path or options may contain part of a password that was not
+/// percent-encoded. Errors must not quote them then.
 fn may_contain_password(hosts: &str, path: &str, options: &str) -> bool {
     let name_of = |option: &str| option.split('=').next().is_some_and(|name| name.contains('@'));
     let are_none = || hosts.split(',').any(|host| !host.is_empty() && with_port(host, 1).is_err());
@@ -330,7 +339,7 @@ fn invalid(message: impl Into<String>) -> BackendError {
     BackendError::new(BackendErrorKind::InvalidConfig, message)
 }
 
-/// A part of the URL, decoded, unless it is empty.
+/// Percent-decodes a part of the URL. Returns `None` for an empty part.
 fn decode_non_empty(part: &str, text: &str) -> Result<Option<String>, BackendError> {
     if text.is_empty() { Ok(None) } else { decode(part, text).map(Some) }
 }

@@ -1,28 +1,28 @@
-//! The timeout of an acquisition, and the time that remains of it after each step.
+//! The timeout of an acquisition, and the time remaining after each step.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long to wait.
+/// The maximum wait for a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcquireTimeout {
-    /// Not for anybody: granted at once or not at all.
+    /// A try: granted immediately or not at all.
     Immediate,
-    /// This long in all.
+    /// A limit on the total wait.
     After(Duration),
-    /// As long as it takes.
+    /// No limit.
     Never,
 }
 
 impl From<Duration> for AcquireTimeout {
-    /// No time at all is a try.
+    /// Converts a duration. Zero means a try.
     fn from(time: Duration) -> Self {
         if time.is_zero() { AcquireTimeout::Immediate } else { AcquireTimeout::After(time) }
     }
 }
 
-/// How long the rest of an acquisition may wait.
+/// The deadline shared by the steps of an acquisition.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadline {
     timeout: AcquireTimeout,
@@ -38,12 +38,12 @@ impl Deadline {
         Self { timeout, instant }
     }
 
-    /// When the time is up, if ever.
+    /// Returns the deadline, if any.
     pub(crate) fn instant(&self) -> Option<Instant> {
         self.instant
     }
 
-    /// `None`: the time is up.
+    /// Returns the timeout for the next step, or `None` if the deadline has passed.
     pub(crate) fn remaining(&self) -> Option<AcquireTimeout> {
         let Some(instant) = self.instant else { return Some(self.timeout) };
         let remaining = instant.saturating_duration_since(Instant::now());

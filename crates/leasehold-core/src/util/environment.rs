@@ -1,23 +1,22 @@
-//! What the library takes from its surroundings: the time that deadlines are counted on, and random numbers. A simulation replaces both.
-//! Beside them stand the pauses between tries, which need both.
+//! Clocks and random numbers, which a simulation can replace, and the backoff for retries.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-/// A point on a [`Clock`]; only points of one clock compare.
+/// A point in time on a [`Clock`]. Only timestamps from the same clock are comparable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(Duration);
 
 impl Timestamp {
-    /// The time from `earlier` to here, zero if it is later.
+    /// Returns the time since `earlier`, or zero if `earlier` is later.
     pub fn saturating_since(self, earlier: Timestamp) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// The time since the origin of its clock. That of [`Clock::system`] on Linux is the start of the machine, the same for all
-    /// processes of the host.
+    /// Returns the time since the clock's origin. For [`Clock::system`] on Linux, the origin is the
+    /// boot time, which all processes of the host share.
     pub fn since_origin(self) -> Duration {
         self.0
     }
@@ -39,11 +38,14 @@ impl std::ops::Sub<Duration> for Timestamp {
     }
 }
 
-/// The clock that leases are counted on.
+/// The clock for local deadlines.
 ///
-/// [`Clock::system`] reads `CLOCK_BOOTTIME` (clock_gettime(2)): it never steps with the wall clock, and unlike
-/// `std::time::Instant` on Linux it goes on while the machine is suspended, as the service's clock does. Elsewhere than on Linux and Android it
-/// is `Instant`, which does not promise that on macOS and Windows: there a holder that was suspended may believe in its hold for as much longer.
+/// On Linux and Android, [`Clock::system`] reads `CLOCK_BOOTTIME` (clock_gettime(2)), which never
+/// jumps with the wall clock. Unlike `std::time::Instant`, it keeps running during a suspend, as
+/// the service's clock does.
+///
+/// Elsewhere the clock uses `Instant`, which may stop during a suspend on macOS and Windows. There,
+/// a holder may notice a loss late, by up to the length of the suspend.
 #[derive(Debug, Clone)]
 pub struct Clock(ClockSource);
 
@@ -55,26 +57,26 @@ enum ClockSource {
 }
 
 impl Clock {
-    /// The system's clock.
+    /// Returns the system clock.
     pub fn system() -> Self {
         Self(ClockSource::System)
     }
 
-    /// The time of the tokio runtime, which a test can pause. Call it inside a runtime.
+    /// Returns a clock on tokio's time, which tests can pause. Call this inside a runtime.
     ///
-    /// Its wall time begins with the Unix epoch, the same each time.
+    /// Its wall time always starts at the Unix epoch.
     pub fn tokio() -> Self {
         Self(ClockSource::Tokio(tokio::time::Instant::now()))
     }
 
-    /// A clock that a test moves by hand, and that timers know nothing of: what a suspended machine sees.
-    /// Its wall time begins with the Unix epoch.
+    /// Returns a clock that tests advance manually. Timers do not advance with it, which simulates
+    /// a suspend. Its wall time starts at the Unix epoch.
     pub fn manual() -> (Self, ManualClock) {
         let nanos = Arc::new(AtomicU64::new(0));
         (Self(ClockSource::Manual(nanos.clone())), ManualClock(nanos))
     }
 
-    /// The time.
+    /// Returns the current time.
     pub fn now(&self) -> Timestamp {
         Timestamp(match &self.0 {
             ClockSource::System => boottime(),
@@ -83,7 +85,7 @@ impl Clock {
         })
     }
 
-    /// The time of day, for people: what it says is told to others, and no deadline is counted by it.
+    /// Returns the wall-clock time. For display, never for deadlines.
     pub(crate) fn wall_time(&self) -> SystemTime {
         match &self.0 {
             ClockSource::System => SystemTime::now(),
@@ -92,12 +94,12 @@ impl Clock {
     }
 }
 
-/// Moves a [`Clock::manual`].
+/// The handle that advances a [`Clock::manual`].
 #[derive(Debug, Clone)]
 pub struct ManualClock(Arc<AtomicU64>);
 
 impl ManualClock {
-    /// Lets `time` pass.
+    /// Advances the clock by `time`.
     pub fn advance(&self, time: Duration) {
         self.0.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX), Ordering::SeqCst);
     }
@@ -109,14 +111,14 @@ fn boottime() -> Duration {
     Duration::new(u64::try_from(now.tv_sec).unwrap_or(0), u32::try_from(now.tv_nsec).unwrap_or(0))
 }
 
-/// Elsewhere `Instant` is the best there is; on macOS and Windows it does not promise to count suspend.
+/// Falls back to `Instant`, which may not count a suspend on macOS and Windows.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 fn boottime() -> Duration {
     static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
     ORIGIN.get_or_init(std::time::Instant::now).elapsed()
 }
 
-/// Resolves at the deadline, if there is one.
+/// Waits until the deadline, or forever for `None`.
 pub(crate) async fn sleep_until_deadline(deadline: Option<tokio::time::Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
@@ -124,7 +126,7 @@ pub(crate) async fn sleep_until_deadline(deadline: Option<tokio::time::Instant>)
     }
 }
 
-/// Doubling, jittered delays: what keeps many clients of a service that comes back from meeting at its door.
+/// Exponential backoff with jitter, so clients do not all retry at once when a service recovers.
 #[derive(Debug)]
 pub struct Backoff {
     next: Duration,
@@ -133,23 +135,24 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Delays from `first` up to `max_delay`.
+    /// Creates a backoff that doubles from `first` up to `max_delay`.
     pub fn new(first: Duration, max_delay: Duration) -> Self {
         Self::with_random_source(first, max_delay, RandomSource::system())
     }
 
-    /// The delays between renewals of a session that fail. They stay short, because a service that comes back may be gone again soon.
+    /// Creates the backoff for failed renewals. The delays stay short, because a recovered service
+    /// may soon fail again.
     pub fn between_renewals(ttl: Duration) -> Self {
         const FIRST: Duration = Duration::from_millis(20);
         Self::new(FIRST, (ttl / 6).clamp(FIRST, Duration::from_millis(500)))
     }
 
-    /// The same, with the jitter of that source.
+    /// Creates a backoff like [`Backoff::new`], with jitter from `random_source`.
     pub fn with_random_source(first: Duration, max_delay: Duration, random_source: RandomSource) -> Self {
         Self { next: first.min(max_delay), max_delay, random_source }
     }
 
-    /// The next delay: between half of the current step and the whole of it.
+    /// Returns the next delay: 50 % to 100 % of the current step.
     pub fn next_delay(&mut self) -> Duration {
         let step = self.next;
         self.next = (step * 2).min(self.max_delay);
@@ -158,11 +161,10 @@ impl Backoff {
     }
 }
 
-/// The source of the random numbers that a coordinator draws: the nonces of its sessions and writes, and the jitter of its
-/// delays.
+/// A coordinator's source of random numbers, for session nonces, write nonces and jitter.
 ///
-/// [`RandomSource::system`] asks the operating system, and is what applications use. A coordinator of a [seed](RandomSource::seeded), on paused tokio
-/// time, goes the same way each time.
+/// Applications use [`RandomSource::system`]. With a [seed](RandomSource::seeded) and paused tokio
+/// time, a coordinator is deterministic.
 #[derive(Debug, Clone)]
 pub struct RandomSource(Generator);
 
@@ -172,27 +174,27 @@ enum Generator {
     Seeded(Arc<AtomicU64>),
 }
 
-/// What the state of a seeded source is raised by: that of SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
+/// The increment of SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
 /// generators", 2014).
 const SPLITMIX_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl RandomSource {
-    /// The operating system's.
+    /// Returns the operating system's source.
     pub fn system() -> Self {
         Self(Generator::System)
     }
 
-    /// The same numbers each time, for tests. Clones draw from one sequence.
+    /// Returns a deterministic source for tests. Clones share the sequence.
     ///
-    /// Two coordinators that meet at one service must not have the same seed: their attempt ids would be the same.
+    /// Coordinators on the same service need different seeds, or their attempt ids collide.
     pub fn seeded(seed: u64) -> Self {
         Self(Generator::Seeded(Arc::new(AtomicU64::new(seed))))
     }
 
-    /// The next number.
+    /// Returns the next number.
     ///
     /// # Errors
-    /// When the operating system has no randomness to give.
+    /// If the operating system provides no random numbers.
     pub fn next_u64(&self) -> io::Result<u64> {
         match &self.0 {
             Generator::System => getrandom::u64().map_err(io::Error::from),
@@ -202,7 +204,7 @@ impl RandomSource {
         }
     }
 
-    /// A number from 0 to 1; 1 if there is no randomness.
+    /// Returns a number from 0 to 1, or 1 if the source fails.
     pub(crate) fn next_fraction(&self) -> f64 {
         const BITS: u32 = 53;
         let most = (1_u64 << BITS) - 1;
@@ -264,7 +266,7 @@ mod tests {
 
     #[test]
     fn seeded_source_matches_splitmix64_and_system_source_varies() {
-        // The first numbers of SplitMix64 from the seed 1234567, as in the reference implementation.
+        // The reference implementation's first numbers for the seed 1234567.
         let seeded = RandomSource::seeded(1_234_567);
         let drawn: Vec<_> = std::iter::repeat_with(|| seeded.next_u64().unwrap()).take(3).collect();
         assert_eq!(drawn, [6_457_827_717_110_365_317, 3_203_168_211_198_807_973, 9_817_491_932_198_370_423]);

@@ -1,4 +1,4 @@
-//! Clocks, random numbers, timeouts and other tools that know nothing of locks.
+//! Clocks, random numbers, timeouts and similar utilities, independent of locks.
 
 pub(crate) mod acquire_timeout;
 pub(crate) mod environment;

@@ -1,4 +1,4 @@
-//! A hook that tasks pass at each of their polls.
+//! A hook that runs before each poll of a task.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -6,20 +6,20 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// Decides before each poll of a task whether it comes to the poll.
+/// A hook that allows or blocks each poll of a task.
 ///
-/// Tasks that the hook blocks stay where they are, as those of a process that is stopped; time goes on meanwhile. It is made
-/// for tests that stop a coordinator ([`CoordinatorBuilder::poll_hook`](crate::CoordinatorBuilder::poll_hook)) and start it again, and for whoever
-/// counts or traces what the library's tasks do.
+/// Blocked tasks behave like a paused process: they stop while time continues. Use the hook to
+/// pause and resume a coordinator in tests
+/// ([`CoordinatorBuilder::poll_hook`](crate::CoordinatorBuilder::poll_hook)), or to count or trace
+/// polls.
 #[derive(Clone)]
 pub struct PollHook(Arc<HookFn>);
 
-/// Whether whoever comes may pass, and if not, wakes it when it may.
 type HookFn = dyn Fn(&mut Context<'_>) -> Poll<()> + Send + Sync;
 
 impl PollHook {
-    /// A hook that lets tasks run whenever `open` answers `Ready`. If it answers `Pending` it must see to it that the task is woken when it is to
-    /// be asked again.
+    /// Creates a hook that allows a poll when `open` returns `Ready`. If `open` returns `Pending`,
+    /// it must arrange to wake the task later.
     pub fn new(open: impl Fn(&mut Context<'_>) -> Poll<()> + Send + Sync + 'static) -> Self {
         Self(Arc::new(open))
     }
@@ -27,7 +27,7 @@ impl PollHook {
     /// Polls `future` only when the hook allows it.
     ///
     /// # Cancel safety
-    /// Dropping it drops the future, open or not.
+    /// Dropping the returned future drops `future`, even while the hook blocks polls.
     pub async fn wrap<F: Future>(self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|context| {
@@ -60,11 +60,11 @@ mod tests {
             let mut opened = opened.clone();
             pin!(opened.wait_for(|open| *open)).poll(context).map(|_| ())
         });
-        // A hook of this kind does not keep its waker, so the test polls anew.
+        // This hook does not keep the waker, so the test polls again itself.
         let (start, mut slept) = (Instant::now(), Box::pin(poll_hook.wrap(sleep(Duration::from_secs(2)))));
         assert!(timeout(Duration::from_secs(1), &mut slept).await.is_err(), "it sleeps");
         open.send_replace(false);
-        assert!(timeout(Duration::from_secs(9), &mut slept).await.is_err(), "the gate is shut");
+        assert!(timeout(Duration::from_secs(9), &mut slept).await.is_err(), "the hook blocks polls");
         open.send_replace(true);
         slept.await;
         assert_eq!(start.elapsed(), Duration::from_secs(10));

@@ -2,14 +2,15 @@
 
 use std::sync::{MutexGuard, PoisonError, TryLockError};
 
-/// The standard library's mutex without poisoning: after a panic under the lock, the next caller gets the state as it is.
+/// The standard library's mutex without poisoning. After a panic, the next caller gets the state as
+/// it was left.
 ///
-/// Use it where a change that was made by half does no harm.
+/// Use it only where a partial update is harmless.
 #[derive(Debug, Default)]
 pub struct Mutex<T: ?Sized>(std::sync::Mutex<T>);
 
 impl<T> Mutex<T> {
-    /// Puts a value behind a lock.
+    /// Creates an unlocked mutex.
     pub const fn new(value: T) -> Self {
         Self(std::sync::Mutex::new(value))
     }
@@ -21,12 +22,12 @@ impl<T> Mutex<T> {
 }
 
 impl<T: ?Sized> Mutex<T> {
-    /// Blocks the thread until no other thread has the lock.
+    /// Blocks the thread until the lock is acquired.
     pub fn lock(&self) -> MutexGuard<'_, T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the lock if no other thread has it.
+    /// Acquires the lock if it is free.
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         match self.0.try_lock() {
             Ok(guard) => Some(guard),

@@ -152,6 +152,6 @@ fn password_file_and_env_are_read_with_the_url() {
         assert!(error.to_string().contains(named), "{error}");
     }
     let twice = fails("redis://me:secret@a?password_env=PATH").to_string();
-    assert!(twice.contains("another one") && !twice.contains("secret"), "{twice}");
+    assert!(twice.contains("both a password") && !twice.contains("secret"), "{twice}");
     let _ = leasehold::builder("redis://me@a?password_env=PATH").unwrap();
 }

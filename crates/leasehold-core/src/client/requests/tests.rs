@@ -1,4 +1,4 @@
-//! Requests over a session that answers as it is told, on paused time.
+//! Tests for requests on a scripted session, on paused time.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,13 +20,12 @@ use crate::util::sync::Mutex;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const TTL: Duration = Duration::from_secs(3600);
 
-/// What a call comes to.
 #[derive(Clone)]
 enum ScriptedResponse {
-    /// The register has this version, or the write makes it, or a wait ends.
+    /// A read or write returns this version, or a wait ends.
     Version(u64),
     Fails(Failure),
-    /// Nothing, until it is notified.
+    /// The call blocks until notified.
     After(Arc<Notify>),
     Never,
 }
@@ -37,12 +36,12 @@ use ScriptedResponse::*;
 struct Script {
     responses: Mutex<ScriptedResponses>,
     calls: AtomicUsize,
-    /// How many calls have come to their end.
+    /// The number of completed calls.
     ended: AtomicUsize,
     sessions: AtomicUsize,
 }
 
-/// The last one is for all further calls.
+/// The queued responses. The last response repeats forever.
 #[derive(Default)]
 struct ScriptedResponses(VecDeque<ScriptedResponse>);
 
@@ -187,7 +186,7 @@ impl Fixture {
         self.resource.write_register("write", &self.path, write).await.map_err(|error| error.kind())
     }
 
-    /// Waits for a version that is at least this one.
+    /// Waits until the register has at least `version`.
     async fn wait(&self, version: u64, timeout: AcquireTimeout) -> Result<Option<u64>, ErrorKind> {
         let enough = move |read: Option<&VersionedValue>| {
             read.map(|read| read.version).filter(|present| *present >= version)
@@ -241,7 +240,7 @@ async fn permanent_error_is_returned_without_retry() {
     }
 }
 
-/// A session that is lost each time is no lock that is lost.
+/// Repeated session losses must not be reported as a lost lock.
 #[tokio::test(start_paused = true)]
 async fn timed_out_request_returns_unavailable() {
     for failure in [Failure::Unavailable, Failure::SessionLost] {
@@ -250,7 +249,7 @@ async fn timed_out_request_returns_unavailable() {
         assert_eq!(fixture.read().await, Err(ErrorKind::Unavailable));
         assert_eq!(fixture.write().await, Err(ErrorKind::Unavailable));
         assert!(start.elapsed() <= 2 * REQUEST_TIMEOUT, "{:?}", start.elapsed());
-        assert!(fixture.script.calls() > 6, "it was tried more than once");
+        assert!(fixture.script.calls() > 6, "the requests were retried");
     }
     let fixture = setup([Never]).await;
     let start = Instant::now();
@@ -271,12 +270,12 @@ async fn a_write_goes_on_without_its_caller_and_a_read_does_not() {
         answer.notify_one();
         sleep(shortly).await;
     }
-    assert_eq!(fixture.script.ended.load(Ordering::SeqCst), 1, "the write alone");
+    assert_eq!(fixture.script.ended.load(Ordering::SeqCst), 1, "only the write completes");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_wait_reads_again_after_every_waking() {
-    // Read 1, woken, read 1, woken, …: a waking tells nothing.
+    // Reads and wake-ups alternate. A wake-up does not imply a change.
     let fixture = setup([
         Version(1),
         Version(0),
@@ -307,7 +306,7 @@ async fn timeout_distinguishes_unmet_condition_from_no_response() {
     }
     let fixture = setup([Version(1)]).await;
     assert_eq!(fixture.wait(2, AcquireTimeout::Immediate).await, Ok(None));
-    assert_eq!(fixture.script.calls(), 1, "one look");
+    assert_eq!(fixture.script.calls(), 1, "a single read");
     assert_eq!(fixture.wait(1, AcquireTimeout::Immediate).await, Ok(Some(1)));
 }
 
@@ -333,6 +332,6 @@ async fn a_shutdown_ends_waits_and_lets_requests_end() {
     );
     assert_eq!(written, Ok(RegisterWriteOutcome::Written { version: 1 }));
     assert_eq!(waited, Err(ErrorKind::Closed));
-    assert!(down.is_ok(), "it has waited for the write");
+    assert!(down.is_ok(), "the shutdown waited for the write");
     assert_eq!(fixture.read().await, Err(ErrorKind::Closed));
 }

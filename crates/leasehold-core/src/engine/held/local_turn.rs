@@ -2,13 +2,18 @@
 //!
 //! # Implementation
 //!
-//! A turn has a [`HoldState`] of its own. Who waits for its end waits for that of the entry's hold as well, and the token for its work is a child of
-//! the entry's, so nobody stands in between. The reason is taken over by whoever looks first.
+//! A turn has its own [`HoldState`]. Waiting for its end also waits for the entry's hold, and its
+//! cancellation token is a child of the entry's token. So no task has to forward the end. The first
+//! observer copies the reason.
 //!
-//! **Guarded writes.** The service compares the *entry* when it decides a write on condition of a hold, and the entry outlives the turn. So a
-//! write that is still on its way when its turn is over would be carried out in the next one's. It is counted from before it is sent until
-//! it is known what came of it; one of which that is never known stays counted. Whoever ends a turn closes the count in the same step in which
-//! he reads it ([`HoldState::end_writes`]): a write either is in that count, or finds it closed and is not sent.
+//! Guarded writes (`if_held`) need extra care:
+//!
+//! 1. The service checks only the *entry*, which outlives the turn. So a write still in flight
+//!    could be applied during the next turn.
+//! 2. Each write is counted from before it is sent until its outcome is known. A write with an
+//!    unknown outcome stays counted.
+//! 3. At the end of a turn, [`HoldState::end_writes`] reads and closes the counter atomically. So a
+//!    write is either counted, or finds the counter closed and is not sent.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -20,29 +25,28 @@ use super::{Held, HoldState};
 use crate::contract::fencing_token::FencingToken;
 use crate::observability::stats::StatsRecorder;
 
-/// In the count of writes: no more of them.
+/// The bit in `pending_writes` that forbids new writes.
 const CLOSED: u32 = 1 << 31;
 
-/// What a turn is one of.
+/// A turn's link to the entry's hold.
 pub(super) struct ParentHold {
     entry: Arc<HoldState>,
-    /// How many guarded writes there are of which nobody knows yet what came of them, and [`CLOSED`].
+    /// The number of guarded writes with an unknown outcome, plus the [`CLOSED`] bit.
     pending_writes: AtomicU32,
 }
 
 impl ParentHold {
-    /// The hold of the entry.
     pub(super) fn entry(&self) -> &HoldState {
         &self.entry
     }
 }
 
-/// A write on condition of a hold. Dropped, it may still be carried out.
-#[must_use = "it counts as one that may still be carried out"]
+/// A guarded write in flight. If dropped without `resolve`, it stays counted.
+#[must_use = "the write stays pending until it is resolved"]
 pub(crate) struct PendingWrite<'a>(Option<&'a AtomicU32>);
 
 impl PendingWrite<'_> {
-    /// It is known what came of it, and nothing of it is on its way any more.
+    /// Records that the outcome is known and no request is in flight.
     pub(crate) fn resolve(self) {
         if let Some(writes) = self.0 {
             writes.fetch_sub(1, Ordering::AcqRel);
@@ -51,7 +55,7 @@ impl PendingWrite<'_> {
 }
 
 impl Held {
-    /// A turn on this hold's entry. The sub-order must be higher than that of the turn before.
+    /// Starts a turn on this hold's entry. `sub_order` must exceed the previous turn's.
     pub(crate) fn new_turn(&self, sub_order: u32, stats: &Arc<StatsRecorder>) -> Held {
         let entry = &self.state;
         let reporter = entry.reporter.for_turn(stats);
@@ -74,12 +78,12 @@ impl Held {
 }
 
 impl HoldState {
-    /// What the entry's hold knows of itself.
+    /// Returns the entry's hold: the parent for a turn, otherwise `self`.
     pub(super) fn entry_hold(&self) -> &HoldState {
         self.parent.as_ref().map_or(self, ParentHold::entry)
     }
 
-    /// Notes that something is about to be written on condition of this hold; `None` if it is over.
+    /// Registers a guarded write before it is sent. Returns `None` after `end_writes` on a turn.
     pub(crate) fn begin_write(&self) -> Option<PendingWrite<'_>> {
         let Some(parent) = &self.parent else { return Some(PendingWrite(None)) };
         let counted = parent.pending_writes.fetch_update(Ordering::AcqRel, Ordering::Acquire, |writes| {
@@ -88,7 +92,7 @@ impl HoldState {
         counted.ok().map(|_| PendingWrite(Some(&parent.pending_writes)))
     }
 
-    /// Lets no guarded write of this hold begin any more; whether it is known of all what came of them.
+    /// Forbids further guarded writes in this turn. Returns `true` if none is pending.
     pub(crate) fn end_writes(&self) -> bool {
         let Some(parent) = &self.parent else { return true };
         parent.pending_writes.fetch_or(CLOSED, Ordering::AcqRel) & !CLOSED == 0

@@ -121,7 +121,7 @@ fn password_can_come_from_outside_the_url() {
         assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{bad}");
         assert!(!error.to_string().contains(&text), "{error}");
     }
-    assert!(fails("etcd://me@a?password_env=X").contains("password_env"), "nobody has read it");
+    assert!(fails("etcd://me@a?password_env=X").contains("password_env"), "the option was not taken");
     let mut url = ServiceUrl::parse("a://b?x_env=PATH&y=2&z=1&z_file=/x").unwrap();
     assert_eq!(url.take_secret("x").unwrap(), Some((&text).into()));
     assert_eq!(url.take_secret("y").unwrap(), Some("2".into()));
@@ -152,7 +152,7 @@ fn hosts_get_their_port_or_an_error() {
     }
 }
 
-/// Parts of URLs of all sorts: much of what means something in one, and any character.
+/// Generates URL parts, with many URL delimiters and arbitrary characters.
 fn texts() -> impl Strategy<Value = String> {
     prop_oneof!["[a-z0-9:/?#@%&=,.\\[\\] +-]{0,40}", "\\PC{0,20}", any::<String>()]
 }
@@ -210,7 +210,7 @@ proptest! {
         prop_assert_eq!(url.backend_options, [(name, value)]);
     }
 
-    /// One part is spoiled, and the error says which; the password, whatever it is spoiled with, is not shown.
+    /// Corrupts each part in turn. The error must name the part and hide the password.
     #[test]
     fn the_part_that_is_wrong_is_named_and_the_password_is_not(junk in "[g-zG-Z]{1,9}", secret in "S[0-9]{12}") {
         let whole = |scheme: &str, user: &str, path: &str, option: &str| {
