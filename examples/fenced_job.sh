@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# The guide's page `starting`, as a reader carries it out: its certificates, its etcd, its database, and its job in two processes. One is killed, one
-# stopped for longer than its TTL, one asked to end. It fails unless the other goes on each time, and the database has each run once and in order:
+# Runs the commands of the guide's page `walkthrough`. The leader is killed, paused beyond its TTL,
+# and terminated. Fails unless the waiter takes over each time and the database has each run once,
+# in order.
 #
 #     cargo build --all-features --example fenced_job --package leasehold-examples
 #     examples/fenced_job.sh target/debug/examples/fenced_job
@@ -12,8 +13,8 @@ for program in openssl sqlite3 curl "${LEASEHOLD_ETCD_BIN:-etcd}"; do
     command -v "$program" >/dev/null || { echo "there is no $program (Debian packages openssl, sqlite3, curl, etcd-server)" >&2; exit 1; }
 done
 
-# What any step may take, in seconds.
-readonly patience=30
+# The timeout of each step, in seconds.
+readonly step_timeout=30
 dir=$(mktemp -d)
 cd "$dir"
 children=()
@@ -33,35 +34,35 @@ fail() {
     exit 1
 }
 
-# until_so CONDITION...: fails if it never is.
-until_so() {
-    local deadline=$((SECONDS + patience))
+# wait_until CONDITION...: waits for the condition, or fails on timeout.
+wait_until() {
+    local deadline=$((SECONDS + step_timeout))
     until "$@"; do
-        [ "$SECONDS" -lt "$deadline" ] || fail "it never came to this: $*"
+        [ "$SECONDS" -lt "$deadline" ] || fail "timed out waiting for: $*"
         sleep 0.05
     done
 }
 
-# Ports that nobody has, and a TTL that is not waited for long.
+# Free ports, to replace the ports of the page.
 read -r client peer first second < <(python3 -c '
 import socket
 sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(4)]
 print(*(s.getsockname()[1] for s in sockets))')
 
-# commands HEADING N: the Nth block of commands below a heading of the page.
+# commands HEADING N: prints the Nth command block below a heading, with a shorter TTL.
 commands() {
     local found
-    found=$(cat "$guide"/starting{,_running}.md | awk -v heading="$1" -v wanted="$2" '
+    found=$(cat "$guide"/walkthrough{,_running}.md | awk -v heading="$1" -v wanted="$2" '
         !block && /^#/ { below = ($0 == heading) }
         block && /^```/ { block = 0 }
         block && below && seen == wanted
-        !block && /^```sh/ { block = 1; if (below) seen++ }') # the line of the fence itself is none of them
+        !block && /^```sh/ { block = 1; if (below) seen++ }') # last, to skip the opening fence
     [ -n "$found" ] || fail "the page has no such commands: $1, $2"
     sed -e "s/12379/$client/g" -e "s/12380/$peer/g" -e "s/19001/$first/g" -e "s/19002/$second/g" -e 's/ttl=5s/ttl=2s/' \
         -e "s|target/debug/job|exec $job|" -e "s|^etcd |exec ${LEASEHOLD_ETCD_BIN:-etcd} |" <<<"$found"
 }
 
-# start NAME COMMANDS: in the background; its process id is in $!.
+# start NAME COMMANDS: runs the commands in the background and sets $!.
 start() {
     : >>"$1.log"
     bash -euc "$2" </dev/null >>"$1.log" 2>&1 &
@@ -80,46 +81,46 @@ eval "$(commands '# Certificates' 1)" >certificates.log 2>&1
 start etcd "$(commands '## etcd' 1)"
 eval "$(commands '## etcd' 2)"
 eval "$(commands '# A database with a fence' 1)"
-until_so grep -q 'ready to serve client requests' etcd.log
+wait_until grep -q 'ready to serve client requests' etcd.log
 
-one="$(commands '# Two of them' 1 | sed '/^cargo build$/d')"
-two="$(commands '# Two of them' 2)"
-echo 'who has no certificate is refused'
-LEASEHOLD_URL=${LEASEHOLD_URL%%&tls_cert*} bash -c "$one" >refused.log 2>&1 && fail 'it was let in without a certificate'
-says refused 'asks for a client certificate' || fail 'it was refused for another reason'
+one="$(commands '# Running two processes' 1 | sed '/^cargo build$/d')"
+two="$(commands '# Running two processes' 2)"
+echo 'a client without a certificate is refused'
+LEASEHOLD_URL=${LEASEHOLD_URL%%&tls_cert*} bash -c "$one" >refused.log 2>&1 && fail 'the job connected without a certificate'
+says refused 'asks for a client certificate' || fail 'the job was refused for another reason'
 
 start one "$one"
-until_so says one 'leads'
+wait_until says one 'leads'
 a=$!
 start two "$two"
 b=$!
-until_so says two connected
-until_so ran_since 0
-until_so metric "$first" 'leasehold_holds{backend="etcd",kind="elections"} 1'
-echo 'one leads, and is killed'
-# The shell has a word on this itself.
+wait_until says two connected
+wait_until ran_since 0
+wait_until metric "$first" 'leasehold_holds{backend="etcd",kind="elections"} 1'
+echo 'killing the first leader'
+# Hide the shell's "Killed" message.
 { kill -KILL "$a"; wait "$a" || true; } 2>/dev/null
-until_so leads two "$b"
-until_so ran_since "$(count)"
-echo 'the other leads, and is stopped'
+wait_until leads two "$b"
+wait_until ran_since "$(count)"
+echo 'pausing the second leader'
 start one "$one"
 c=$!
-until_so says one "$c: connected"
+wait_until says one "$c: connected"
 kill -STOP "$b"
-until_so leads one "$c"
-until_so ran_since "$(count)"
+wait_until leads one "$c"
+wait_until ran_since "$(count)"
 kill -CONT "$b"
-until_so says two 'alert: the session on etcd is lost'
-echo 'its successor leads, and is asked to end'
+wait_until says two 'alert: the session on etcd is lost'
+echo 'terminating the third leader'
 kill -TERM "$c"
-wait "$c" || fail 'it did not end well'
-until_so led_times two 2
-until_so ran_since "$(count)"
+wait "$c" || fail 'the job failed after SIGTERM'
+wait_until led_times two 2
+wait_until ran_since "$(count)"
 kill -TERM "$b"
-wait "$b" || fail 'it did not end well'
+wait "$b" || fail 'the job failed after SIGTERM'
 
 wrong=$(runs "
-    SELECT 'nothing was due between', before, due FROM (SELECT due, lag(due) OVER (ORDER BY due) AS before FROM runs) WHERE due <> before + 2;
+    SELECT 'wrong interval between', before, due FROM (SELECT due, lag(due) OVER (ORDER BY due) AS before FROM runs) WHERE due <> before + 2;
     SELECT 'a token fell at', due FROM (SELECT due, token, lag(token) OVER (ORDER BY due) AS before FROM runs) WHERE token < before;")
 [ -z "$wrong" ] || fail "$wrong"
 [ "$(runs 'SELECT count(DISTINCT token) FROM runs')" -eq 4 ] || fail "$(runs 'SELECT * FROM runs')"

@@ -1,8 +1,7 @@
-//! A job that is run every two seconds, by one process of however many are started.
+//! A job that the leader of several processes runs every two seconds.
 //!
-//! The process that leads runs it. What it did goes into a database, with its token; so the
-//! database rejects a leader that was succeeded and does not know it yet. How it is built and
-//! started stands in the guide, on the page `starting`; `examples/fenced_job.sh` runs it.
+//! The leader records each run in a database with its token, so the database can reject a stale
+//! leader. See the guide's page `walkthrough`; `examples/fenced_job.sh` tests this program.
 
 use std::env;
 use std::process::{self, Command};
@@ -16,7 +15,7 @@ use tokio::time::sleep;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Seconds from one run to the next.
+/// Seconds between runs.
 const EVERY: u64 = 2;
 
 #[tokio::main]
@@ -31,40 +30,40 @@ async fn main() -> Result<(), AnyError> {
     let coordinator = builder.alerts(alerts).connect().await?;
     println!("{}: connected", process::id());
 
-    // Waits for its turn, and stands again if the leadership is lost. At SIGTERM it lets the
-    // run that is under way come to its end; then the next process leads at once.
+    // Campaigns, and campaigns again after a loss. On SIGTERM, the current run finishes and the
+    // next process takes over immediately.
     let led = coordinator.election("report").lead(sigterm.recv(), lead).await?;
     coordinator.shutdown(Duration::from_secs(10)).await?;
     led.unwrap_or(Ok(()))
 }
 
-/// One leadership.
+/// Runs the schedule during a leadership.
 async fn lead(held: Held) -> Result<(), AnyError> {
     let (token, stop) = (held.fencing_token(), held.cancellation_token());
     println!("{}: leads, with token {token}", process::id());
-    // The first touch. From here on the database takes nothing from those before.
+    // Raise the fence first, so that the database rejects all earlier leaders.
     let mut last_due = touch(token)?;
     while let Some(last) = last_due {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-        // The first run of all is due now; one that was missed, at once.
+        // The very first run and missed runs start immediately.
         let due = if last == 0 { now } else { last + EVERY };
         tokio::select! {
             () = sleep(Duration::from_secs(due.saturating_sub(now))) => {}
             () = stop.cancelled() => return Ok(()),
         }
-        // Here the job does its work. If it is killed meanwhile, the next leader does it anew.
+        // Do the work here. If this process is killed, the next leader repeats the run.
         last_due = record(token, due)?;
         if last_due.is_some() {
-            println!("{}: ran what was due at {due}", process::id());
+            println!("{}: completed the run due at {due}", process::id());
         }
     }
-    println!("{}: rejected, since another one leads", process::id());
-    // The service will say the same.
+    println!("{}: rejected by the fence: there is a newer leader", process::id());
+    // Wait until leasehold reports the loss too.
     held.lost().await;
     Ok(())
 }
 
-/// Which run was the last, 0 if there was none; nothing if another one has a higher token.
+/// Raises the fence. Returns the last run's due time (0 if none), or `None` for a stale token.
 fn touch(token: FencingToken) -> Result<Option<u64>, AnyError> {
     sql(&format!(
         "UPDATE fence SET token = '{token}' WHERE token <= '{token}'
@@ -72,7 +71,7 @@ fn touch(token: FencingToken) -> Result<Option<u64>, AnyError> {
     ))
 }
 
-/// Notes a run, in one transaction with the look at the fence; nothing if it is rejected.
+/// Checks the fence and records a run in the same transaction. Returns `None` for a stale token.
 fn record(token: FencingToken, due: u64) -> Result<Option<u64>, AnyError> {
     sql(&format!(
         "BEGIN IMMEDIATE;
@@ -83,7 +82,7 @@ fn record(token: FencingToken, due: u64) -> Result<Option<u64>, AnyError> {
     ))
 }
 
-/// What the statements return. A program of yours uses a client of its database.
+/// Runs the statements and returns their output. A real program would use a database client.
 fn sql(statements: &str) -> Result<Option<u64>, AnyError> {
     let database = env::var("DATABASE")?;
     let mut sqlite = Command::new("sqlite3");
@@ -92,6 +91,6 @@ fn sql(statements: &str) -> Result<Option<u64>, AnyError> {
     if !done.status.success() {
         return Err(String::from_utf8_lossy(&done.stderr).into());
     }
-    let told = String::from_utf8(done.stdout)?;
-    Ok(if told.trim().is_empty() { None } else { Some(told.trim().parse()?) })
+    let output = String::from_utf8(done.stdout)?;
+    Ok(if output.trim().is_empty() { None } else { Some(output.trim().parse()?) })
 }
