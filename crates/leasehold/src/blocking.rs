@@ -1,4 +1,4 @@
-//! The same for programs without async: every call blocks its thread until it is done.
+//! A blocking API for programs without async.
 //!
 //! ```
 //! use leasehold::blocking;
@@ -7,47 +7,50 @@
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let coordinator = blocking::connect("memory://")?;
 //! coordinator.mutex("cache/users").with(|held| {
-//!     println!("alone, with token {}", held.fencing_token());
-//! })?; // an error if the lock went away meanwhile
+//!     println!("locked, with token {}", held.fencing_token());
+//! })?; // an error if the lock was lost meanwhile
 //!
 //! if let Some(guard) = coordinator.mutex("cache/users").try_lock_for(Duration::from_secs(3))? {
-//!     assert!(guard.is_held()); // ask before what must not be done without the lock
+//!     assert!(guard.is_held()); // check before each step that needs the lock
 //!     guard.release()?;
 //! }
 //! coordinator.shutdown(Duration::from_secs(10))?;
 //! # Ok(()) }
 //! ```
 //!
-//! Names, guarantees and errors are those of the types that it wraps; what their documentation says of cancel safety and of
-//! dropped futures concerns [`wait_for`] alone. Sessions are renewed on the library's own thread, so a thread that blocks, here or
-//! anywhere, loses no lock for it.
+//! Names, guarantees and errors match the async types. Their notes on cancel safety apply only to
+//! [`wait_for`]. Sessions are renewed on leasehold's own thread, so a blocked thread keeps its
+//! locks.
 //!
-//! What cannot be the same: nobody stops a closure. [`Mutex::with`] tells that the lock was lost when the work is done, and
-//! work that takes long asks [`Held::is_held`](crate::Held::is_held), or `is_cancelled` of its
-//! cancellation token, now and then.
+//! Unlike a future, a closure cannot be cancelled. [`Mutex::with`] reports a lost lock only after
+//! the work has returned. Long work should regularly check [`Held::is_held`](crate::Held::is_held)
+//! or its cancellation token.
 //!
 //! # Panics
 //!
-//! Every method that waits panics when it is called from asynchronous code of Tokio, as those of Tokio do
-//! (`blocking_lock`): it would stop the runtime's thread, and with it perhaps what it waits for. Call the asynchronous types there, or
-//! use `tokio::task::spawn_blocking`, where waiting is fine. Methods that do not wait, and dropping guards, are fine anywhere.
+//! Like Tokio's `blocking_lock`, every method that waits panics when called from async Tokio code.
+//! Blocking a runtime thread could cause a deadlock. Use the async types there, or
+//! `tokio::task::spawn_blocking`. Dropping a guard and calling methods that do not wait are allowed
+//! anywhere.
 //!
-//! A coordinator that is driven on a runtime of the application's ([`runtime`](crate::CoordinatorBuilder::runtime)) can be waited for only while
-//! that runtime runs on another thread.
+//! If the coordinator has a custom [`runtime`](crate::CoordinatorBuilder::runtime), this runtime
+//! must run on another thread while you wait.
 //!
-//! # What is here
+//! # Available types
 //!
-//! Every recipe but one, under its own name, with its guards: [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`], [`MultiLock`], [`QuorumLock`], [`Election`], [`Group`],
-//! [`Register`], [`Counter`], [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] and [`Once`]; and [`Admin`]. With the feature `redis` so is the lock that is one key of Redis, from `SingleKeyClient`. Streams are iterators with a
-//! `next_for` beside `next`. Values, events and errors are the same types in both worlds, and so is [`fencing`](crate::fencing), which waits for nothing.
+//! [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`], [`MultiLock`], [`QuorumLock`],
+//! [`Election`], [`Group`], [`Register`], [`Counter`], [`Barrier`], [`DoubleBarrier`],
+//! [`CountDownLatch`], [`Once`] and [`Admin`], with their guards. The feature `redis` adds
+//! `SingleKeyClient`. Streams become iterators, with `next_for` for a timeout. Values, events,
+//! errors and [`fencing`](crate::fencing) are shared with the async API.
 //!
-//! # What is not here
+//! # Methods without a blocking version
 //!
-//! [`wait`] runs any of this crate's futures, so that a method that has no twin here is called as `wait(handle.as_async().method())`, and
-//! [`wait_for`] does so with a time-out. So it is with
+//! [`wait`] blocks on a future of this crate: `wait(handle.as_async().method())`. [`wait_for`] adds
+//! a timeout. These items have no blocking version:
 //!
-//! * [`Partition`](crate::Partition), which works on many items at once: a closure that blocks has no place there. Its `work` hands each
-//!   item to a thread and waits for that one's word:
+//! * [`Partition`](crate::Partition) processes many items concurrently, so its `work` must not
+//!   block. Pass each item to a thread and await the thread's signal:
 //!
 //!   ```
 //!   use leasehold::blocking::{self, wait};
@@ -56,7 +59,7 @@
 //!   # fn main() -> Result<(), leasehold::Error> {
 //!   let coordinator = blocking::connect("memory://")?;
 //!   let partition = coordinator.group("indexers").as_async().partition(["shard-0", "shard-1"])?;
-//!   let shutdown = async { /* such as the other end of a channel */ };
+//!   let shutdown = async { /* for example, await a channel */ };
 //!   wait(partition.run(shutdown, |item| async move {
 //!       let (done, ended) = oneshot::channel::<()>();
 //!       std::thread::spawn(move || {
@@ -65,16 +68,18 @@
 //!           }
 //!           drop(done);
 //!       });
-//!       let _ = ended.await; // the item is kept until then, or lost
+//!       let _ = ended.await; // keeps the item until the thread is done
 //!   }))?;
 //!   # Ok(()) }
 //!   ```
 //!
-//! * [`Register::watch`](crate::Register::watch): [`Register::changed`] waits for one change after another.
-//! * [`Coordinator::at`](crate::Coordinator::at): what its recipes give turns into the twin, as in `Mutex::from(mutex)`.
-//! * [`Coordinator::server_reports`](crate::Coordinator::server_reports), [`Admin::observe`](crate::Admin::observe) and
+//! * [`Register::watch`](crate::Register::watch): call [`Register::changed`] in a loop.
+//! * [`Coordinator::at`](crate::Coordinator::at): convert its handles, as in `Mutex::from(mutex)`.
+//! * [`Coordinator::server_reports`](crate::Coordinator::server_reports),
+//!   [`Admin::observe`](crate::Admin::observe) and
 //!   [`Admin::with_layout`](crate::Admin::with_layout).
-//! * `release` of a [shared guard](crate::SharedGuard), and what a [`Held`](crate::Held) tells: `wait(held.lost())`.
+//! * `release` of a [shared guard](crate::SharedGuard), and the futures of [`Held`](crate::Held):
+//!   `wait(held.lost())`.
 
 mod admin;
 mod barrier;

@@ -1,87 +1,100 @@
-//! From a URL to a coordinator, over the backends of this library.
+//! Functions that connect to a built-in backend from a URL.
 
 use leasehold_core::{Coordinator, CoordinatorBuilder, Error};
 
 use crate::connector::Connector;
 
-/// Connects to the service that the URL names, and fails at once, saying why, if that does not work.
+/// Connects to the service at `url`. Fails if the service cannot be reached.
 ///
-/// | URL | service |
+/// | URL | Service |
 /// |---|---|
-/// | `memory://`, `memory://NAME/NAMESPACE` | in this process; equal names meet (feature `memory`) |
-/// | `etcd://HOST:PORT,HOST:PORT/NAMESPACE` | an etcd cluster (feature `etcd`) |
-/// | `zookeeper://HOST:PORT,HOST:PORT/NAMESPACE` | a ZooKeeper ensemble (feature `zookeeper`) |
-/// | `redis://HOST:PORT/NAMESPACE` | one Redis server (feature `redis`); `redis://HOST:PORT/3/NAMESPACE` is its database 3 |
-/// | `redis+sentinel://HOST:PORT,HOST:PORT/MASTER/NAMESPACE` | the Redis server that these sentinels watch by the name `MASTER` (feature `redis`) |
-/// | `redis+cluster://HOST:PORT,HOST:PORT/NAMESPACE` | a Redis cluster, of which these are some nodes (feature `redis`) |
+/// | `memory://`, `memory://NAME/NAMESPACE` | in-process; equal names share a service |
+/// | `etcd://HOST:PORT,HOST:PORT/NAMESPACE` | an etcd cluster |
+/// | `zookeeper://HOST:PORT,HOST:PORT/NAMESPACE` | a ZooKeeper ensemble |
+/// | `redis://HOST:PORT/NAMESPACE` | a Redis server |
+/// | `redis://HOST:PORT/3/NAMESPACE` | database 3 of a Redis server |
+/// | `redis+sentinel://HOST:PORT,HOST:PORT/MASTER/NAMESPACE` | `MASTER`, through these sentinels |
+/// | `redis+cluster://HOST:PORT,HOST:PORT/NAMESPACE` | a Redis cluster, through these nodes |
 ///
-/// The scheme with an `s` behind its first word is the same by TLS: `etcds` (feature `etcd-tls`), `zookeepers` (feature
-/// `zookeeper-tls`), `rediss`, `rediss+sentinel` and `rediss+cluster` (feature `redis-tls`).
+/// Each service needs its Cargo feature: `memory`, `etcd`, `zookeeper` or `redis`. The TLS schemes
+/// are `etcds` (feature `etcd-tls`), `zookeepers` (`zookeeper-tls`), and `rediss`,
+/// `rediss+sentinel` and `rediss+cluster` (`redis-tls`).
 ///
-/// Options follow a `?`: `ttl=15s`, `connect_timeout=5s`, `request_timeout=5s`, `epoch=0`, for ZooKeeper `tick=2s`, the
-/// ensemble's tickTime, and for Redis `accept_eviction=false`, whether to use a server that may evict the keys of
-/// locks.
+/// Options follow a `?` and are separated by `&`. The defaults are:
+///
+/// * All services: `ttl=15s`, `connect_timeout=5s`, `request_timeout=5s`, `epoch=0`.
+/// * ZooKeeper: `tick=2s`, the ensemble's `tickTime`.
+/// * Redis: `accept_eviction=false`. Set `true` to accept a server that may evict lock keys.
 ///
 /// # Users, passwords and certificates
 ///
-/// A user and password go before the hosts, percent-encoded where needed: `etcd://me:pass%40word@host`. A URL is seen by others, on a
-/// command line or in a configuration; so the password can stand elsewhere:
+/// The user and password go before the hosts, percent-encoded: `etcd://me:pass%40word@host`. URLs
+/// are visible in command lines and configuration files, so prefer an option for the password.
 ///
-/// | option | says |
+/// | Option | Meaning |
 /// |---|---|
-/// | `password_file=PATH` | the file that holds the password; a line feed at its end is none of it |
-/// | `password_env=NAME` | the variable of the environment that holds it |
-/// | `tls_ca=PATH` | the certificates of the authorities to trust, instead of the system's |
-/// | `tls_cert=PATH`, `tls_key=PATH` | the certificate that we show to servers that ask for one, its chain behind it, and its key |
-/// | `tls_server_name=NAME` | the name that the servers' certificates are for, if it is not the host; not for ZooKeeper |
+/// | `password_file=PATH` | the file with the password; a trailing line feed is ignored |
+/// | `password_env=NAME` | the environment variable with the password |
+/// | `tls_ca=PATH` | the certificate authorities to trust instead of the system's |
+/// | `tls_cert=PATH`, `tls_key=PATH` | the client certificate followed by its chain, and its key |
+/// | `tls_server_name=NAME` | the name to verify instead of the host; not for ZooKeeper |
 ///
-/// Files are read once, here; certificates and keys are PEM. Nothing shows a password: no `Debug`, no error, no log of this library.
+/// Files are read once, by this call. Certificates and keys are PEM. leasehold never prints a
+/// password in `Debug` output, errors or logs.
 ///
-/// * etcd: the user is one of etcd's own. Without one, a server that asks for certificates takes the common name of ours for the user.
-/// * ZooKeeper: the user is one of the digest scheme, or with `auth=sasl` of SASL's DIGEST-MD5 (feature `zookeeper-sasl`). Nodes that a user
-///   creates are its own. `share=SCHEME:ID`, which may stand several times, gives them to another user too, and `share=everybody` to all.
-/// * Redis: the user is one of the access control lists. A password without a user, as `redis://:password@host`, is that of the default
-///   user. With sentinels, that is the servers' user; the sentinels' own is said by `sentinel_user`, and `sentinel_password`,
-///   `sentinel_password_file` or `sentinel_password_env`.
+/// * etcd: the user is an etcd user. Without a user, a server that requires client certificates
+///   uses the certificate's common name.
+/// * ZooKeeper: the user authenticates with the digest scheme, or with SASL DIGEST-MD5 if the URL
+///   has `auth=sasl` (feature `zookeeper-sasl`). A user's nodes are private. `share=SCHEME:ID`
+///   (repeatable) gives access to another user, and `share=everybody` to all clients.
+/// * Redis: the user is an ACL user. `redis://:password@host` uses the default user. Sentinels have
+///   separate credentials: `sentinel_user`, and `sentinel_password`, `sentinel_password_file` or
+///   `sentinel_password_env`.
 ///
-/// Services of other backends are connected to by a [`Connector`] that knows their schemes.
+/// For third-party backends, use a [`Connector`].
 ///
 /// ```
 /// # async fn example() -> Result<(), leasehold::Error> {
 /// let coordinator = leasehold::connect("memory://").await?;
 /// coordinator.mutex("cache/users").with(|held| async move {
-///     println!("alone, with token {}", held.fencing_token());
+///     println!("locked, with token {}", held.fencing_token());
 /// }).await?;
 /// # Ok(()) }
 /// # tokio::runtime::Runtime::new().unwrap().block_on(example()).unwrap();
 /// ```
 ///
 /// # Errors
-/// [`InvalidConfig`](crate::ErrorKind::InvalidConfig) if the URL cannot be read, or the backend cannot work with it;
-/// [`Untrusted`](crate::ErrorKind::Untrusted) if the servers' certificates cannot be believed,
-/// [`Unauthenticated`](crate::ErrorKind::Unauthenticated) if they do not believe us,
-/// [`PermissionDenied`](crate::ErrorKind::PermissionDenied) if the namespace is not ours;
-/// [`UnknownScheme`](crate::ErrorKind::UnknownScheme), naming those that are known;
-/// [`FeatureNotEnabled`](crate::ErrorKind::FeatureNotEnabled); and those of [`CoordinatorBuilder::connect`].
+/// * [`InvalidConfig`](crate::ErrorKind::InvalidConfig) if the URL is malformed or invalid for the
+///   backend.
+/// * [`Untrusted`](crate::ErrorKind::Untrusted) if the servers' certificates fail verification.
+/// * [`Unauthenticated`](crate::ErrorKind::Unauthenticated) if the servers reject the credentials.
+/// * [`PermissionDenied`](crate::ErrorKind::PermissionDenied) if the user has no access to the
+///   namespace.
+/// * [`UnknownScheme`](crate::ErrorKind::UnknownScheme), with a list of the known schemes.
+/// * [`FeatureNotEnabled`](crate::ErrorKind::FeatureNotEnabled) if the URL needs a disabled
+///   feature.
+/// * The errors of [`CoordinatorBuilder::connect`].
 ///
 /// # Cancel safety
-/// As [`CoordinatorBuilder::connect`].
+/// Same as [`CoordinatorBuilder::connect`].
 pub async fn connect(url: &str) -> Result<Coordinator, Error> {
     builder(url)?.connect().await
 }
 
-/// Like [`connect`], but answers at once and keeps trying; acquisitions wait for the service.
+/// Returns a coordinator immediately and connects in the background, with retries.
+///
+/// Acquisitions wait for the connection.
 ///
 /// # Errors
-/// Those of the URL itself, as in [`connect`], and of [`CoordinatorBuilder::connect_lazy`].
+/// The URL errors of [`connect`], and the errors of [`CoordinatorBuilder::connect_lazy`].
 pub fn connect_lazy(url: &str) -> Result<Coordinator, Error> {
     builder(url)?.connect_lazy()
 }
 
-/// A builder set up as the URL says, for options that a URL has not.
+/// Returns a builder configured from `url`, so that you can set further options.
 ///
 /// # Errors
-/// Those of the URL itself, as in [`connect`].
+/// The URL errors of [`connect`].
 pub fn builder(url: &str) -> Result<CoordinatorBuilder, Error> {
     Connector::new().builder(url)
 }

@@ -1,11 +1,11 @@
-//! From a URL's scheme to a backend.
+//! The mapping from URL schemes to backends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind, LockBackend, Scheme, ServiceUrl};
 
-/// The schemes of this library whose backend was not compiled in, and the features that bring them.
+/// The built-in schemes that were not compiled in, each with its feature.
 const DISABLED_SCHEMES: &[(&str, &str)] = &[
     #[cfg(not(feature = "memory"))]
     ("memory", "memory"),
@@ -31,10 +31,10 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
     ("rediss+cluster", "redis-tls"),
 ];
 
-/// Connects by URL to the services of this library, and to others whose schemes it is told.
+/// A registry of URL schemes, for connecting to built-in and third-party backends.
 ///
-/// A backend of somebody else's brings a [`Scheme`], which the application adds where it connects; nothing is registered behind its
-/// back, and two connectors know nothing of each other. How to write such a backend: the guide in `leasehold-testkit`.
+/// A third-party backend provides a [`Scheme`], which the application adds to its connector. There
+/// is no global registry. To write a backend, see the guide in `leasehold-testkit`.
 ///
 /// ```
 /// # use std::sync::Arc;
@@ -50,7 +50,7 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
 /// # async fn example() -> Result<(), leasehold::Error> {
 /// let connector = leasehold::Connector::new().with_scheme(PostgresScheme)?;
 /// let coordinator = connector.connect("postgres://me:secret@db/prod?ttl=15s").await?;
-/// let other = connector.connect("memory://").await?; // those of the library as ever
+/// let other = connector.connect("memory://").await?; // built-in schemes still work
 /// # Ok(()) }
 /// # tokio::runtime::Runtime::new().unwrap().block_on(example()).unwrap();
 /// ```
@@ -60,7 +60,7 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Knows the backends that were compiled in.
+    /// Creates a connector with the enabled built-in backends.
     pub fn new() -> Self {
         let built_in: &[Arc<dyn Scheme>] = &[
             #[cfg(feature = "memory")]
@@ -78,21 +78,22 @@ impl Connector {
         Self { schemes: built_in.iter().flat_map(named).collect() }
     }
 
-    /// Knows one backend more, under all names of its scheme.
+    /// Adds a backend under all names of its scheme.
     ///
     /// # Errors
-    /// [`ErrorKind::SchemeTaken`] if a backend has one of the names already; [`ErrorKind::InvalidArgument`] if one cannot stand in a
-    /// URL, or there is none. The name of a backend of this library that was not compiled in is free.
+    /// [`ErrorKind::SchemeTaken`] if a name is already registered. The names of disabled built-in
+    /// backends are free. [`ErrorKind::InvalidArgument`] if a name is not a valid URL scheme, or if
+    /// the scheme has no name.
     pub fn with_scheme(mut self, scheme: impl Scheme) -> Result<Self, Error> {
         let scheme: Arc<dyn Scheme> = Arc::new(scheme);
         if scheme.names().is_empty() {
-            let detail = format!("{scheme:?} has no name that a URL could begin with");
+            let detail = format!("{scheme:?} has no scheme name");
             return Err(Error::new(ErrorKind::InvalidArgument, "with_scheme", detail));
         }
         for name in scheme.names() {
             if !is_valid_scheme(name) {
                 let detail = format!(
-                    "{name:?} cannot be the scheme of a URL: it is a word of lower-case letters, digits, +, - and ."
+                    "{name:?} is not a valid URL scheme: use lower-case letters, digits, '+', '-' and '.'"
                 );
                 return Err(Error::new(ErrorKind::InvalidArgument, "with_scheme", detail));
             }
@@ -104,34 +105,37 @@ impl Connector {
         Ok(self)
     }
 
-    /// The schemes that it knows, in the order of their text.
+    /// Returns the registered schemes in alphabetical order.
     pub fn schemes(&self) -> impl Iterator<Item = &'static str> + '_ {
         self.schemes.keys().copied()
     }
 
-    /// As [`connect`](crate::connect).
+    /// Connects like [`connect`](crate::connect), with the schemes of this connector.
     ///
     /// # Errors
-    /// As [`connect`](crate::connect).
+    /// Same as [`connect`](crate::connect).
     ///
     /// # Cancel safety
-    /// As [`connect`](crate::connect).
+    /// Same as [`connect`](crate::connect).
     pub async fn connect(&self, url: &str) -> Result<Coordinator, Error> {
         self.builder(url)?.connect().await
     }
 
-    /// As [`connect_lazy`](crate::connect_lazy).
+    /// Connects in the background, like [`connect_lazy`](crate::connect_lazy).
     ///
     /// # Errors
-    /// As [`connect_lazy`](crate::connect_lazy).
+    /// Same as [`connect_lazy`](crate::connect_lazy).
     pub fn connect_lazy(&self, url: &str) -> Result<Coordinator, Error> {
         self.builder(url)?.connect_lazy()
     }
 
-    /// As [`builder`](crate::builder); what it answers goes to [`blocking::Coordinator::open`](crate::blocking::Coordinator::open) too.
+    /// Returns a builder, like [`builder`](crate::builder).
+    ///
+    /// [`blocking::Coordinator::open`](crate::blocking::Coordinator::open) also accepts the
+    /// builder.
     ///
     /// # Errors
-    /// As [`builder`](crate::builder).
+    /// Same as [`builder`](crate::builder).
     pub fn builder(&self, url: &str) -> Result<CoordinatorBuilder, Error> {
         let mut url = ServiceUrl::parse(url).map_err(connect_error)?;
         let Some(scheme) = self.schemes.get(url.scheme()) else {
@@ -149,7 +153,7 @@ impl Connector {
         match DISABLED_SCHEMES.iter().find(|(absent, _)| *absent == scheme) {
             Some((_, feature)) => {
                 let detail = format!(
-                    "{scheme}:// takes the feature {feature:?} of the crate leasehold, which is not enabled"
+                    "{scheme}:// needs the feature {feature:?} of the crate leasehold, which is not enabled"
                 );
                 Error::new(ErrorKind::FeatureNotEnabled, "connect", detail)
             }
@@ -164,7 +168,7 @@ impl Connector {
         }
     }
 
-    /// The scheme that was meant, if one is a slip or two away and most of it is right.
+    /// Returns the closest registered scheme within two edits and a third of the length.
     fn closest_scheme(&self, scheme: &str) -> Option<&'static str> {
         let distance = |known: &&str| strsim::damerau_levenshtein(known, scheme);
         self.schemes().min_by_key(distance).filter(|known| distance(known) <= (scheme.len() / 3).min(2))
@@ -177,7 +181,7 @@ impl Default for Connector {
     }
 }
 
-/// As `ServiceUrl` reads schemes, in lower case; RFC 3986 has them begin with a letter.
+/// Returns `true` if `name` is an RFC 3986 scheme in lower case, as `ServiceUrl` parses schemes.
 fn is_valid_scheme(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_lowercase())
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"+-.".contains(&b))

@@ -1,15 +1,15 @@
-//! Distributed locks for Tokio over pluggable coordination services: etcd, ZooKeeper, Redis, or this process alone.
+//! Distributed locks and leader election for Tokio, on etcd, ZooKeeper, Redis or in memory.
 //!
 //! ```
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! // Or etcd://host:2379, zookeeper://host:2181, redis://host:6379.
 //! let coordinator = leasehold::connect("memory://").await?;
 //! coordinator.mutex("cache/users").with(|held| async move {
-//!     // Alone here. Hand held.fencing_token() to whatever the lock protects.
+//!     // The lock is held here. Pass the token to the protected resource.
 //!     println!("token {}", held.fencing_token());
-//! }).await?; // an error if the lock went away
+//! }).await?; // an error if the lock was lost
 //!
-//! let guard = coordinator.mutex("cache/users").lock().await?; // or the guard, by hand
+//! let guard = coordinator.mutex("cache/users").lock().await?; // or use a guard
 //! guard.while_held(async { /* dropped if the lock is lost */ }).await?;
 //! guard.release().await?;
 //!
@@ -18,40 +18,40 @@
 //! # tokio::runtime::Runtime::new().unwrap().block_on(example()).unwrap();
 //! ```
 //!
-//! A lock alone cannot stop a holder that was paused and does not know that it has lost it; the resource can, by the
-//! holder's token. How, in a database, an object store or a service: [`fencing`].
+//! A lock cannot stop a paused holder from writing after the lock has expired. The resource must
+//! reject such writes by their token; see [`fencing`].
 //!
-//! [From nothing](guide::starting) to a job on schedule, by TLS, observed and fenced, with failover, it takes a page of commands. What to know before a
-//! lock goes into production stands in the [`guide`]: choosing a service, time-outs, fencing, Kubernetes, each error.
-//!
-//! A program without async uses [`blocking`]. A service that is none of these takes a backend and a [`Connector`].
+//! - [Getting started](guide::starting) shows a failover on etcd in ten minutes.
+//! - The [`guide`] covers scheduled jobs, testing, timeouts, Kubernetes, security and errors.
+//! - [`blocking`] is the API for programs without async.
+//! - [`Connector`] adds third-party backends.
 //!
 //! # Recipes
 //!
-//! Nearly all are made by the [`Coordinator`], by name. They are the same on every service.
+//! The [`Coordinator`] creates most recipes by name. They work the same on every service.
 //!
-//! | to | there is |
+//! | Purpose | Recipes |
 //! |---|---|
-//! | exclude each other | [`Mutex`], and its [`cohort`](Mutex::cohort) for many tasks of a process; [`RwLock`], [`Semaphore`] |
-//! | hold several locks at once | [`MultiLock`] over names and services, [`QuorumLock`] over a majority of services |
-//! | lead, and divide work | [`Election`], [`Group`], [`Partition`] |
-//! | wait for each other | [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] |
-//! | do something once, and remember a little | [`Once`], [`Register`], [`Counter`] |
-//! | see who holds, and intervene | [`Admin`] |
+//! | Limit concurrent access | [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`] |
+//! | Lock several names or services | [`MultiLock`] (all), [`QuorumLock`] (a majority) |
+//! | Elect a leader, divide work | [`Election`], [`Group`], [`Partition`] |
+//! | Wait for processes | [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] |
+//! | Run a job once, store small values | [`Once`], [`Register`], [`Counter`] |
+//! | List holders, force a release | [`Admin`] |
 //!
 //! # Features
 //!
-//! | feature | brings | takes |
+//! | Feature | Enables | Build dependencies |
 //! |---|---|---|
-//! | `memory` (default) | `memory://`, [`memory`] | nothing |
-//! | `etcd` | `etcd://`, [`etcd`] | `protoc` to build |
-//! | `etcd-tls` | `etcds://` too | `protoc` and a C compiler to build |
-//! | `zookeeper` | `zookeeper://`, [`zookeeper`] | nothing |
-//! | `zookeeper-sasl` | users of SASL there (`auth=sasl`) | nothing |
-//! | `zookeeper-tls` | `zookeepers://` too | a C compiler to build |
-//! | `redis` | `redis://`, [`redis`] | nothing |
-//! | `redis-tls` | `rediss://` too | a C compiler to build |
-//! | `tracing`, `metrics` | spans and events, metrics: [`observability`] | nothing |
+//! | `memory` (default) | `memory://`, [`memory`] | none |
+//! | `etcd` | `etcd://`, [`etcd`] | `protoc` |
+//! | `etcd-tls` | also `etcds://` | `protoc`, a C compiler |
+//! | `zookeeper` | `zookeeper://`, [`zookeeper`] | none |
+//! | `zookeeper-sasl` | also SASL users (`auth=sasl`) | none |
+//! | `zookeeper-tls` | also `zookeepers://` | a C compiler |
+//! | `redis` | `redis://`, [`redis`] | none |
+//! | `redis-tls` | also `rediss://` | a C compiler |
+//! | `tracing`, `metrics` | spans, events and metrics; see [`observability`] | none |
 
 pub mod blocking;
 mod connect;
@@ -82,13 +82,13 @@ pub use leasehold_core::{
     Barrier, Completion, CountDownLatch, Counter, Once, Register, Updated, VersionedValue,
 };
 
-/// How servers are known, and we to them, by TLS: one type for all services; see [`connect`] for the options of URLs.
+/// TLS settings for all services. See [`connect`] for the URL options.
 #[cfg(any(feature = "etcd-tls", feature = "redis-tls", feature = "zookeeper-tls"))]
 pub mod tls {
     pub use leasehold_tls::{Tls, TlsErrorKind};
 }
 
-/// The embedded backend: [`MemoryService`](memory::MemoryService) for tests of applications.
+/// The in-process backend, with [`MemoryService`](memory::MemoryService) for application tests.
 #[cfg(feature = "memory")]
 pub mod memory {
     pub use leasehold_core::{AttemptId, Entry, KeyPath};
@@ -97,20 +97,20 @@ pub mod memory {
     };
 }
 
-/// The etcd backend, for applications that build it themselves or bring a live client.
+/// The etcd backend, for configuration in code or use of an existing client.
 #[cfg(feature = "etcd")]
 pub mod etcd {
     pub use leasehold_etcd::{EtcdBackend, EtcdConfig};
 }
 
-/// The ZooKeeper backend, for applications that build it themselves or bring a live client.
+/// The ZooKeeper backend, for configuration in code or use of an existing client.
 #[cfg(feature = "zookeeper")]
 pub mod zookeeper {
     pub use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 }
 
-/// The Redis backend, for applications that build it themselves, ask the server what it promises, or share a
-/// [key](redis::SingleKeyLock) with programs in Python.
+/// The Redis backend, for configuration in code, checks of server settings, and
+/// [locks](redis::SingleKeyLock) shared with redis-py.
 #[cfg(feature = "redis")]
 pub mod redis {
     pub use leasehold_redis::{

@@ -1,4 +1,4 @@
-//! The blocking twin of administration.
+//! Blocking administration.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use leasehold_core::{ContenderInfo, EntryId, Recipe, Released};
 use super::twin;
 
 twin::handle! {
-    /// The blocking twin of [`Admin`](crate::Admin).
+    /// The blocking version of [`Admin`](crate::Admin).
     ///
     /// ```
     /// use leasehold::{Recipe, blocking};
@@ -25,40 +25,41 @@ twin::handle! {
 }
 
 impl Admin {
-    /// The same, but [`Admin::force_release`] waits this long for the holder to release the lock itself; 10 s if not set.
+    /// Sets how long [`Admin::force_release`] waits for a voluntary release. The default is 10 s.
     #[must_use]
     pub fn grace(self, grace: Duration) -> Self {
         self.inner.grace(grace).into()
     }
 
     twin::waits! {
-        /// Lists the holders and waiters of that name, in the order of the queue. The list is empty if there is no queue.
+        /// Returns the holders and waiters of `name` in queue order, or an empty list.
         contenders(recipe: Recipe, name: impl AsRef<str>) => Vec<ContenderInfo>
     }
 
     twin::waits! {
-        /// The names of one recipe that begin with `prefix` and have contenders, sorted.
+        /// Returns the sorted names of `recipe` that begin with `prefix` and have contenders.
         names(recipe: Recipe, prefix: impl AsRef<str>) => Vec<String>
     }
 
     twin::waits! {
-        /// Asks the present holders to give up, and answers how many were asked.
+        /// Asks the current holders to release, and returns their number.
         ask_to_release(recipe: Recipe, name: impl AsRef<str>, requester: impl AsRef<str>) => usize
     }
 
     twin::waits! {
-        /// Asks the owner of one entry to give up, and answers whether there was such an entry.
+        /// Asks the owner of `entry` to release. Returns `true` if the entry exists.
         ask_entry_to_release(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, requester: impl AsRef<str>) => bool
     }
 
     twin::waits! {
-        /// Asks the present holders to release the lock, and takes it from those that do not; see
+        /// Asks the current holders to release, then forces the release if necessary; see
         /// [`Admin::force_release`](crate::Admin::force_release).
         force_release(recipe: Recipe, name: impl AsRef<str>, requester: impl AsRef<str>) => Released
     }
 
     twin::waits! {
-        /// Takes away one entry; see [`Admin::force_release_entry`](crate::Admin::force_release_entry).
+        /// Forces the release of an entry; see
+        /// [`Admin::force_release_entry`](crate::Admin::force_release_entry).
         force_release_entry(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, requester: impl AsRef<str>) => Released
     }
 }

@@ -1,42 +1,42 @@
-//! The blocking twin of the barrier.
+//! The blocking barrier.
 
 use std::time::Duration;
 
 use super::twin;
 
 twin::handle! {
-    /// The blocking twin of [`Barrier`](crate::Barrier).
+    /// The blocking version of [`Barrier`](crate::Barrier).
     Barrier
 }
 
 impl Barrier {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
     twin::waits! {
-        /// Sets it: whoever waits from now on is stopped.
+        /// Sets the barrier, so that later waits block.
         set() => ()
     }
 
     twin::waits! {
-        /// Lifts it: whoever waits goes on.
+        /// Lifts the barrier and wakes all waiters.
         lift() => ()
     }
 
     twin::waits! {
-        /// Whether it is set.
+        /// Returns `true` if the barrier is set.
         is_set() => bool
     }
 
     twin::waits! {
-        /// Waits until it is lifted.
+        /// Waits until the barrier is lifted.
         wait() => ()
     }
 
     twin::waits! {
-        /// Waits until it is lifted, for at most `timeout`; whether it was.
+        /// Waits until the barrier is lifted. Returns `false` if `timeout` expires first.
         wait_for(timeout: Duration) => bool
     }
 }

@@ -1,4 +1,4 @@
-//! The blocking twin of the cohort.
+//! The blocking cohort.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use leasehold_core::{Held, ReleaseError, Stats};
 use super::twin;
 
 twin::handle! {
-    /// The blocking twin of [`CohortMutex`](crate::CohortMutex): the threads of a process pass a mutex on among themselves.
+    /// The blocking version of [`CohortMutex`](crate::CohortMutex): a mutex that threads pass on
+    /// without requests.
     CohortMutex
 }
 
@@ -17,33 +18,33 @@ twin::guard! {
 }
 
 impl CohortMutex {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// What became of the calls to it; see [`CohortMutex::stats`](crate::CohortMutex::stats).
+    /// Returns this handle's statistics; see [`CohortMutex::stats`](crate::CohortMutex::stats).
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }
 
     twin::with! {
-        /// Locks, runs `work`, and releases.
+        /// Acquires the lock, runs `work`, and releases the lock.
         with by lock, Held
     }
 
     twin::waits! {
-        /// Locks, waiting as long as it takes.
+        /// Acquires the lock, waiting without a timeout.
         lock() -> CohortMutexGuard
     }
 
     twin::waits! {
-        /// Locks if nobody holds or waits, in the cohort or elsewhere; `Ok(None)` if somebody does.
+        /// Acquires the lock. Returns `Ok(None)` if there is a holder or waiter, in any process.
         try_lock() -> Option<CohortMutexGuard>
     }
 
     twin::waits! {
-        /// Locks, waiting at most `timeout` in all; `Ok(None)` if others had the lock for that long.
+        /// Acquires the lock. Returns `Ok(None)` if the lock is still busy after `timeout`.
         try_lock_for(timeout: Duration) -> Option<CohortMutexGuard>
     }
 }

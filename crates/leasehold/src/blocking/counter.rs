@@ -1,30 +1,30 @@
-//! The blocking twin of the counter.
+//! The blocking counter.
 
 use super::twin;
 
 twin::handle! {
-    /// The blocking twin of [`Counter`](crate::Counter).
+    /// The blocking version of [`Counter`](crate::Counter).
     Counter
 }
 
 impl Counter {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
     twin::waits! {
-        /// The number.
+        /// Returns the current value.
         get() => i64
     }
 
     twin::waits! {
-        /// Adds, and answers the sum.
+        /// Adds `amount` and returns the new value.
         add(amount: i64) => i64
     }
 
     twin::waits! {
-        /// Sets the number if it is the expected one; whether it was.
+        /// Sets the value to `new` if it equals `expected`. Returns `true` on success.
         compare_and_set(expected: i64, new: i64) => bool
     }
 }

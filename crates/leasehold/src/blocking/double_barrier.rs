@@ -1,4 +1,4 @@
-//! The blocking twin of the double barrier.
+//! The blocking double barrier.
 
 use std::ops::Deref;
 
@@ -8,7 +8,7 @@ use super::twin;
 use super::wait::wait;
 
 twin::handle! {
-    /// The blocking twin of [`DoubleBarrier`](crate::DoubleBarrier).
+    /// The blocking version of [`DoubleBarrier`](crate::DoubleBarrier).
     ///
     /// ```
     /// use leasehold::blocking;
@@ -33,55 +33,58 @@ twin::handle! {
 }
 
 impl DoubleBarrier {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// How many parties it takes.
+    /// Returns the number of parties.
     pub fn parties(&self) -> u32 {
         self.inner.parties()
     }
 
     twin::waits! {
-        /// Enters, waiting until all parties have come.
+        /// Enters the barrier and waits until all parties have arrived.
         enter() -> DoubleBarrierGuard
     }
 }
 
-/// The blocking twin of [`DoubleBarrierGuard`](crate::DoubleBarrierGuard): all parties have come.
+/// The blocking version of [`DoubleBarrierGuard`](crate::DoubleBarrierGuard).
 ///
-/// Dropping it without [leaving](DoubleBarrierGuard::leave) breaks the round for the others; it neither waits nor panics, anywhere.
+/// Dropping the guard without [leaving](DoubleBarrierGuard::leave) fails the round for all parties.
+/// The drop never blocks or panics.
 #[derive(Debug)]
-#[must_use = "dropping it without leaving breaks the round for the others"]
+#[must_use = "dropping the guard without leaving fails the round for all parties"]
 pub struct DoubleBarrierGuard {
     inner: leasehold_core::DoubleBarrierGuard,
 }
 
 impl DoubleBarrierGuard {
-    /// The number of the round; see [`DoubleBarrierGuard::round`](crate::DoubleBarrierGuard::round).
+    /// Returns the round number; see
+    /// [`DoubleBarrierGuard::round`](crate::DoubleBarrierGuard::round).
     pub fn round(&self) -> u64 {
         self.inner.round()
     }
 
-    /// The owned, cloneable fact of being inside, for threads that work there.
+    /// Returns an owned, cloneable view of this party's hold, for worker threads.
     pub fn held(&self) -> Held {
         self.inner.held()
     }
 
-    /// Leaves, waiting until all parties do.
+    /// Leaves the barrier and waits until all parties leave.
     ///
     /// # Errors
-    /// As the method of the asynchronous twin.
+    /// Same as the async method.
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics). That breaks the round for the others.
+    /// Panics in async code; see [the module](crate::blocking#panics). The round then fails for all
+    /// parties.
     #[track_caller]
     pub fn leave(self) -> Result<(), Error> {
         wait(self.inner.leave())
     }
 
-    /// The asynchronous twin.
+    /// Converts to the async type.
     pub fn into_async(self) -> leasehold_core::DoubleBarrierGuard {
         self.inner
     }

@@ -1,4 +1,4 @@
-//! The blocking twin of the election.
+//! The blocking election.
 
 use std::future::{Future, ready};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::twin;
 use super::wait::wait;
 
 twin::handle! {
-    /// The blocking twin of [`Election`](crate::Election).
+    /// The blocking version of [`Election`](crate::Election).
     ///
     /// ```
     /// use leasehold::blocking;
@@ -18,7 +18,7 @@ twin::handle! {
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let election = blocking::connect("memory://")?.election("scheduler");
     /// let leadership = election.campaign("10.0.0.7:4000")?;
-    /// let leader = election.leader()?.expect("somebody leads");
+    /// let leader = election.leader()?.expect("there is a leader");
     /// assert_eq!(leader.value(), b"10.0.0.7:4000");
     /// leadership.resign()?;
     /// # Ok(()) }
@@ -32,68 +32,73 @@ twin::guard! {
 }
 
 twin::stream! {
-    /// Who leads, from now on: see [`Election::observe`].
+    /// An iterator over leader changes; see [`Election::observe`].
     LeaderStream of Option<Leader>
 }
 
 impl Election {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// The same election, in which [`Election::lead`] through this handle proclaims `value`; empty if not set.
+    /// Sets the value that [`Election::lead`] proclaims. The default is empty.
     #[must_use]
     pub fn proclaiming(self, value: impl Into<Bytes>) -> Self {
         self.inner.proclaiming(value).into()
     }
 
-    /// What became of the candidacies through it; see [`Election::stats`](crate::Election::stats).
+    /// Returns this handle's statistics; see [`Election::stats`](crate::Election::stats).
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }
 
     twin::waits! {
-        /// Stands for election with `value`, and waits as long as it takes to lead.
+        /// Campaigns with `value` and waits until elected.
         campaign(value: impl Into<Bytes>) -> Leadership
     }
 
     twin::waits! {
-        /// Leads if nobody leads or stands; `Ok(None)` if somebody does.
+        /// Becomes the leader if there is no candidate. Otherwise returns `Ok(None)`.
         try_campaign(value: impl Into<Bytes>) -> Option<Leadership>
     }
 
     twin::waits! {
-        /// Stands for election for at most `timeout` in all; `Ok(None)` if others led for that long.
+        /// Campaigns with `value`. Returns `Ok(None)` if another candidate still leads after
+        /// `timeout`.
         try_campaign_for(value: impl Into<Bytes>, timeout: Duration) -> Option<Leadership>
     }
 
     twin::waits! {
-        /// Who leads, in one look; `None` if nobody stands for election.
+        /// Reads the current leader. Returns `None` if there is no candidate.
         leader() => Option<Leader>
     }
 
     twin::waits! {
-        /// Everybody who stands for election, in order: the first leads.
+        /// Returns all candidates in order, the leader first.
         candidates() => Vec<Candidate>
     }
 
-    /// Follows who leads and with which value: the state of now first, then every change, as
-    /// [`Election::observe`](crate::Election::observe). It does not wait; what it answers does.
+    /// Returns an iterator over the current leader and all later changes; see
+    /// [`Election::observe`](crate::Election::observe). Only the iterator blocks.
     ///
     /// # Errors
-    /// As the method of the asynchronous twin.
+    /// Same as the async method.
     pub fn observe(&self) -> Result<LeaderStream, Error> {
         self.inner.observe().map(From::from)
     }
 
-    /// Stands for election, runs `work` while leading, and stands again whenever the leadership was lost, until `work` has
-    /// returned under a leadership that lasted, or `shutdown` has resolved: then the answer is `None`.
+    /// Campaigns, runs `work` as the leader, and campaigns again after each loss.
     ///
-    /// Nobody stops `work`. It is told of a loss, and of a shutdown of the coordinator, by
-    /// [`Held::cancellation_token`], and should return soon then: what it answers after a loss is dropped, and it is called again
-    /// for the next leadership. `shutdown` is looked at only while it does not run, so `work` has to look by itself at whatever
-    /// resolves that; if it returns for it, its output is answered. If `work` panics, the leadership is resigned.
+    /// Returns the output when `work` returns while still leading. Returns `None` if `shutdown`
+    /// resolves during a campaign.
+    ///
+    /// * `work` is never interrupted. It should return soon after [`Held::cancellation_token`]
+    ///   signals a loss or the coordinator's shutdown.
+    /// * After a loss, the output is dropped, and `work` runs again in the next leadership.
+    /// * `shutdown` is not polled while `work` runs, so `work` must check the stop condition
+    ///   itself.
+    /// * If `work` panics, the leader resigns.
     ///
     /// ```
     /// use leasehold::blocking;
@@ -101,8 +106,9 @@ impl Election {
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # static STOP: AtomicBool = AtomicBool::new(true);
-    /// let election = blocking::connect("memory://")?.election("scheduler").proclaiming("10.0.0.7:4000");
-    /// // `std::future::pending` is no shutdown at all: only that of the coordinator ends the wait for a leadership.
+    /// let coordinator = blocking::connect("memory://")?;
+    /// let election = coordinator.election("scheduler").proclaiming("10.0.0.7:4000");
+    /// // With `pending`, only the coordinator's shutdown cancels the campaign.
     /// election.lead(std::future::pending::<()>(), |held| {
     ///     let stop = held.cancellation_token();
     ///     while !stop.is_cancelled() && !STOP.load(Ordering::Relaxed) {
@@ -113,10 +119,10 @@ impl Election {
     /// ```
     ///
     /// # Errors
-    /// As [`Election::campaign`], each time it stands.
+    /// Same as [`Election::campaign`], for each campaign.
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics).
+    /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
     pub fn lead<T>(
         &self,
@@ -129,17 +135,17 @@ impl Election {
 
 impl Leadership {
     twin::waits! {
-        /// Publishes another value; leadership and token stay.
+        /// Publishes a new value. The leadership and its token do not change.
         proclaim(value: impl Into<Bytes>) => ()
     }
 
-    /// Gives the leadership up and waits for the service to confirm that. The same as [`Leadership::release`].
+    /// Resigns and waits for the service to confirm. Equivalent to [`Leadership::release`].
     ///
     /// # Errors
-    /// As the method of the asynchronous twin.
+    /// Same as the async method.
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics). It is resigned all the same.
+    /// Panics in async code; see [the module](crate::blocking#panics). The leader still resigns.
     #[track_caller]
     pub fn resign(self) -> Result<(), ReleaseError> {
         wait(self.inner.resign())

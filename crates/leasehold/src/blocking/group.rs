@@ -1,4 +1,4 @@
-//! The blocking twin of the group.
+//! The blocking group.
 
 use std::future::Future;
 
@@ -9,7 +9,7 @@ use super::twin;
 use super::wait::wait;
 
 twin::handle! {
-    /// The blocking twin of [`Group`](crate::Group).
+    /// The blocking version of [`Group`](crate::Group).
     ///
     /// ```
     /// use leasehold::{GroupEvent, blocking};
@@ -28,80 +28,82 @@ twin::handle! {
 }
 
 twin::guard! {
-    /// A place in a [`Group`].
+    /// A membership in a [`Group`].
     Membership, Held, ReleaseError
 }
 
 twin::stream! {
-    /// The members of a group, again after every change: see [`Group::watch`].
+    /// An iterator over the member list after each change; see [`Group::watch`].
     MemberStream of Vec<Member>
 }
 
 twin::stream! {
-    /// What happens in a group: see [`Group::events`].
+    /// An iterator over the events of a group; see [`Group::events`].
     MemberEvents of GroupEvent
 }
 
 impl Group {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// What became of the memberships through it; see [`Group::stats`](crate::Group::stats).
+    /// Returns this handle's statistics; see [`Group::stats`](crate::Group::stats).
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }
 
     twin::waits! {
-        /// Joins, with a value that everybody sees.
+        /// Joins the group and publishes `value`.
         join(value: impl Into<Bytes>) -> Membership
     }
 
     twin::waits! {
-        /// Joins, and joins again whenever the membership is lost; see [`Group::join_persistent`](crate::Group::join_persistent).
+        /// Joins the group, and rejoins after each loss; see
+        /// [`Group::join_persistent`](crate::Group::join_persistent).
         join_persistent(value: impl Into<Bytes>) -> PersistentMembership
     }
 
     twin::waits! {
-        /// The members, in the order in which they joined.
+        /// Returns the members in join order.
         members() => Vec<Member>
     }
 
-    /// Follows the members: first as they are, then as they are after each change; see [`Group::watch`](crate::Group::watch). It
-    /// does not wait; what it answers does.
+    /// Returns an iterator over the member list, now and after each change; see
+    /// [`Group::watch`](crate::Group::watch). Only the iterator blocks.
     ///
     /// # Errors
-    /// As the method of the asynchronous twin.
+    /// Same as the async method.
     pub fn watch(&self) -> Result<MemberStream, Error> {
         self.inner.watch().map(From::from)
     }
 
-    /// Follows what happens: who joins, changes and leaves; see [`Group::events`](crate::Group::events). It does not wait; what it
-    /// answers does.
+    /// Returns an iterator over joins, value changes and departures; see
+    /// [`Group::events`](crate::Group::events). Only the iterator blocks.
     ///
     /// # Errors
-    /// As the method of the asynchronous twin.
+    /// Same as the async method.
     pub fn events(&self) -> Result<MemberEvents, Error> {
         self.inner.events().map(From::from)
     }
 }
 
 impl Membership {
-    /// What everybody knows this membership by.
+    /// Returns the id of this membership.
     pub fn id(&self) -> MemberId {
         self.inner.id()
     }
 
     twin::waits! {
-        /// Publishes another value; the order of the members stays.
+        /// Publishes a new value. The order of the members does not change.
         set_value(value: impl Into<Bytes>) => ()
     }
 }
 
-/// The blocking twin of [`PersistentMembership`](crate::PersistentMembership): a place in a [`Group`] that is taken again whenever it is lost, in the background.
+/// The blocking version of [`PersistentMembership`](crate::PersistentMembership), which rejoins its
+/// [`Group`] in the background after each loss.
 ///
-/// Dropping it leaves the group in the background; it neither waits nor panics, anywhere.
+/// Dropping the membership leaves the group in the background, and never blocks or panics.
 #[derive(Debug)]
 #[must_use = "dropping it leaves the group"]
 pub struct PersistentMembership {
@@ -109,38 +111,39 @@ pub struct PersistentMembership {
 }
 
 impl PersistentMembership {
-    /// The membership of the moment; `None` while it is lost and not yet taken again.
+    /// Returns the current member id, or `None` while rejoining.
     pub fn id(&self) -> Option<MemberId> {
         self.inner.id()
     }
 
-    /// Publishes another value, as soon as the service is reached; also in every later membership. It does not wait for that.
+    /// Sets the value for this and later memberships, and publishes it in the background.
     pub fn set_value(&self, value: impl Into<Bytes>) {
         self.inner.set_value(value);
     }
 
-    /// Resolves when the place is given up for good; see [`PersistentMembership::ended`](crate::PersistentMembership::ended).
-    /// A thread [waits](crate::blocking::wait) for it.
+    /// Returns a future that resolves when the membership ends permanently; see
+    /// [`PersistentMembership::ended`](crate::PersistentMembership::ended). A thread can
+    /// [block](crate::blocking::wait) on it.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub fn ended(&self) -> impl Future<Output = Error> + Send + 'static {
         self.inner.ended()
     }
 
-    /// Leaves the group, and waits for the service to confirm that. To have been away at that moment is no error.
+    /// Leaves the group and waits for the service to confirm. Also succeeds while rejoining.
     ///
     /// # Errors
-    /// As the method of the asynchronous twin.
+    /// Same as the async method.
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics). The group is left all the same.
+    /// Panics in async code; see [the module](crate::blocking#panics). The member still leaves.
     #[track_caller]
     pub fn leave(self) -> Result<(), ReleaseError> {
         wait(self.inner.leave())
     }
 
-    /// The asynchronous twin.
+    /// Converts to the async type.
     pub fn into_async(self) -> leasehold_core::PersistentMembership {
         self.inner
     }

@@ -1,37 +1,37 @@
-//! The blocking twin of the count-down latch.
+//! The blocking count-down latch.
 
 use std::time::Duration;
 
 use super::twin;
 
 twin::handle! {
-    /// The blocking twin of [`CountDownLatch`](crate::CountDownLatch).
+    /// The blocking version of [`CountDownLatch`](crate::CountDownLatch).
     CountDownLatch
 }
 
 impl CountDownLatch {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
     twin::waits! {
-        /// How far it still has to count down.
+        /// Returns the remaining count.
         count() => u32
     }
 
     twin::waits! {
-        /// Counts down by one, and answers what is left.
+        /// Decrements the count and returns the remaining count.
         count_down() => u32
     }
 
     twin::waits! {
-        /// Waits until it has counted down.
+        /// Waits until the count reaches zero.
         wait() => ()
     }
 
     twin::waits! {
-        /// Waits until it has counted down, for at most `timeout`; whether it has.
+        /// Waits until the count reaches zero. Returns `false` if `timeout` expires first.
         wait_for(timeout: Duration) => bool
     }
 

@@ -1,4 +1,4 @@
-//! The blocking twin of the multi-lock.
+//! The blocking multi-lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,45 +8,46 @@ use leasehold_core::{MultiHeld, MultiReleaseError};
 use super::{Mutex, twin};
 
 twin::handle! {
-    /// The blocking twin of [`MultiLock`](crate::MultiLock): all of a set of mutexes, of one service or of several, or none.
+    /// The blocking version of [`MultiLock`](crate::MultiLock), which acquires all of its mutexes
+    /// or none.
     #[derive(Default)]
-    #[must_use = "it locks nothing until it is asked to"]
+    #[must_use = "a multi-lock does nothing until it is locked"]
     MultiLock
 }
 
 twin::guard! {
-    /// A locked [`MultiLock`], all members of it.
+    /// A guard for all members of a [`MultiLock`].
     MultiLockGuard, MultiHeld, MultiReleaseError
 }
 
 impl MultiLock {
-    /// With no members yet.
+    /// Creates a multi-lock without members.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The same with one more member; see [`MultiLock`](crate::MultiLock#labels) for what the label decides.
+    /// Adds a member. See [`MultiLock`](crate::MultiLock#labels) for the meaning of the label.
     pub fn member(self, label: impl Into<Arc<str>>, mutex: Mutex) -> Self {
         self.inner.member(label, mutex.as_async().clone()).into()
     }
 
     twin::with! {
-        /// Locks all, runs `work`, and releases them.
+        /// Acquires all members, runs `work`, and releases them.
         with by lock, MultiHeld
     }
 
     twin::waits! {
-        /// Locks all, waiting as long as it takes.
+        /// Acquires all members, waiting without a timeout.
         lock() -> MultiLockGuard
     }
 
     twin::waits! {
-        /// Locks all if nobody holds any of them or waits for one; `Ok(None)` if somebody does.
+        /// Acquires all members. Returns `Ok(None)` if any member has a holder or waiter.
         try_lock() -> Option<MultiLockGuard>
     }
 
     twin::waits! {
-        /// Locks all, waiting at most `timeout` in all; `Ok(None)` if they were not all to be had by then.
+        /// Acquires all members. Returns `Ok(None)` if any member is still busy after `timeout`.
         try_lock_for(timeout: Duration) -> Option<MultiLockGuard>
     }
 }

@@ -1,4 +1,4 @@
-//! The blocking twin of once.
+//! Blocking run-once jobs.
 
 use std::future::ready;
 use std::time::Duration;
@@ -10,42 +10,43 @@ use super::twin;
 use super::wait::wait;
 
 twin::handle! {
-    /// The blocking twin of [`Once`](crate::Once).
+    /// The blocking version of [`Once`](crate::Once).
     Once
 }
 
 impl Once {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// What became of the places in line through it; see [`Once::stats`](crate::Once::stats).
+    /// Returns this handle's statistics; see [`Once::stats`](crate::Once::stats).
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }
 
-    /// The same for one of many occurrences; see [`Once::occurrence`](crate::Once::occurrence).
+    /// Returns a handle to an occurrence; see [`Once::occurrence`](crate::Once::occurrence).
     #[must_use]
     pub fn occurrence(&self, occurrence: impl AsRef<str>) -> Self {
         self.inner.occurrence(occurrence).into()
     }
 
-    /// The same with another time for which completions are remembered; see [`Once::retention`](crate::Once::retention).
+    /// Sets how long completions are kept; see [`Once::retention`](crate::Once::retention).
     #[must_use]
     pub fn retention(self, time: Duration) -> Self {
         self.inner.retention(time).into()
     }
 
-    /// Runs `work` unless it is done, and answers what came of it, here or elsewhere; see [`Once::run`](crate::Once::run).
+    /// Runs `work` unless the job is complete, and returns the completion; see
+    /// [`Once::run`](crate::Once::run).
     ///
-    /// Nobody stops `work` when its place is lost: then its completion is not recorded.
+    /// Losing the lock does not interrupt `work`, but the completion is then not recorded.
     ///
     /// # Errors
-    /// As the method of the asynchronous twin.
+    /// Same as the async method.
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics).
+    /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
     pub fn run<R: Into<Bytes>, E>(
         &self,
@@ -54,13 +55,13 @@ impl Once {
         wait(self.inner.run(|held| ready(work(held))))
     }
 
-    /// As [`Once::run`], but `Ok(None)` at once if another one is about to run it.
+    /// Runs like [`Once::run`], but returns `Ok(None)` instead of waiting for another runner.
     ///
     /// # Errors
-    /// As the method of the asynchronous twin.
+    /// Same as the async method.
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics).
+    /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
     pub fn try_run<R: Into<Bytes>, E>(
         &self,
@@ -70,17 +71,17 @@ impl Once {
     }
 
     twin::waits! {
-        /// What came of it, if it is done.
+        /// Returns the recorded completion, if any.
         completion() => Option<Completion>
     }
 
     twin::waits! {
-        /// Waits until it is done, without doing it.
+        /// Waits until the job is complete, without running it.
         wait() => Completion
     }
 
     twin::waits! {
-        /// Waits until it is done, for at most `timeout`; `Ok(None)` if it was not done by then.
+        /// Waits until the job is complete. Returns `Ok(None)` if `timeout` expires first.
         wait_for(timeout: Duration) => Option<Completion>
     }
 }

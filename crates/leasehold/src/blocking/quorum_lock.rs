@@ -1,4 +1,4 @@
-//! The blocking twin of the quorum lock.
+//! The blocking quorum lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,20 +8,22 @@ use leasehold_core::{Capabilities, Error, QuorumHeld, QuorumReleaseError};
 use super::{Coordinator, twin};
 
 twin::handle! {
-    /// The blocking twin of [`QuorumLock`](crate::QuorumLock): held by a majority of independent services.
+    /// The blocking version of [`QuorumLock`](crate::QuorumLock): a lock on a majority of
+    /// independent services.
     QuorumLock
 }
 
 twin::guard! {
-    /// A held [`QuorumLock`]: a majority of its members, or more.
+    /// A guard for at least a majority of the members of a [`QuorumLock`].
     QuorumGuard, QuorumHeld, QuorumReleaseError
 }
 
 impl QuorumLock {
-    /// The lock of that name over these members, each with its label; see [`QuorumLock`](crate::QuorumLock#the-members).
+    /// Creates the lock `name` over the labelled members; see
+    /// [`QuorumLock`](crate::QuorumLock#the-members).
     ///
     /// # Errors
-    /// As [`QuorumLock::new`](crate::QuorumLock::new) of the asynchronous twin.
+    /// Same as [`QuorumLock::new`](crate::QuorumLock::new).
     pub fn new<L: Into<Arc<str>>>(
         members: impl IntoIterator<Item = (L, Coordinator)>,
         name: impl AsRef<str>,
@@ -30,50 +32,52 @@ impl QuorumLock {
         leasehold_core::QuorumLock::new(members, name).map(From::from)
     }
 
-    /// The same with another time that a member may take to answer; see
+    /// Sets how long a member may take to reply; see
     /// [`QuorumLock::member_timeout`](crate::QuorumLock::member_timeout).
     #[must_use]
     pub fn member_timeout(self, time: Duration) -> Self {
         self.inner.member_timeout(time).into()
     }
 
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// The members' labels, in the order in which they are waited for.
+    /// Returns the labels in the order in which the lock waits for the members.
     pub fn labels(&self) -> impl ExactSizeIterator<Item = &str> {
         self.inner.labels()
     }
 
-    /// How many members it takes.
+    /// Returns the number of members in a majority.
     pub fn majority(&self) -> usize {
         self.inner.majority()
     }
 
-    /// What the members promise together; see [`QuorumLock::capabilities`](crate::QuorumLock::capabilities).
+    /// Returns the members' combined guarantees; see
+    /// [`QuorumLock::capabilities`](crate::QuorumLock::capabilities).
     pub fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
     }
 
     twin::with! {
-        /// Locks, runs `work`, and releases.
+        /// Acquires the lock, runs `work`, and releases the lock.
         with by lock, QuorumHeld
     }
 
     twin::waits! {
-        /// Locks, waiting as long as it takes.
+        /// Acquires the lock, waiting without a timeout.
         lock() -> QuorumGuard
     }
 
     twin::waits! {
-        /// Locks if a majority is free; `Ok(None)` if it is not, for others have members.
+        /// Acquires the lock if a majority is free. Returns `Ok(None)` if too many members are
+        /// busy.
         try_lock() -> Option<QuorumGuard>
     }
 
     twin::waits! {
-        /// Locks, waiting at most `timeout` in all; `Ok(None)` if others held it for that long.
+        /// Acquires the lock. Returns `Ok(None)` if the lock is still busy after `timeout`.
         try_lock_for(timeout: Duration) -> Option<QuorumGuard>
     }
 }

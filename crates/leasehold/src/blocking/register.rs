@@ -1,4 +1,4 @@
-//! The blocking twin of the register.
+//! The blocking register.
 
 use std::time::Duration;
 
@@ -8,23 +8,23 @@ use leasehold_core::{Held, Updated, VersionedValue};
 use super::twin;
 
 twin::handle! {
-    /// The blocking twin of [`Register`](crate::Register).
+    /// The blocking version of [`Register`](crate::Register).
     Register
 }
 
 impl Register {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
     twin::waits! {
-        /// The value and its version; `None` if nothing was ever written.
+        /// Returns the value and its version, or `None` if the register was never written.
         read() => Option<VersionedValue>
     }
 
     twin::waits! {
-        /// Writes whatever is there, and answers the new version.
+        /// Writes unconditionally and returns the new version.
         write(value: impl Into<Bytes>) => u64
     }
 
@@ -34,27 +34,27 @@ impl Register {
     }
 
     twin::waits! {
-        /// Writes if the version is this one; `None` if it is another.
+        /// Writes if the current version is `version`. Otherwise returns `None`.
         compare_and_set(version: u64, value: impl Into<Bytes>) => Option<u64>
     }
 
     twin::waits! {
-        /// Writes if the version is this one and `held` is still held.
+        /// Writes if the current version is `version` and `held` is still held.
         compare_and_set_held(held: &Held, version: u64, value: impl Into<Bytes>) => Option<u64>
     }
 
     twin::waits! {
-        /// Replaces the value by what `compute` makes of it, as often as others are faster.
+        /// Replaces the value with the result of `compute`. Retries after a concurrent write.
         update(compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>) => Updated
     }
 
     twin::waits! {
-        /// As [`Register::update`], giving up when it has lost its races for `timeout`.
+        /// Updates like [`Register::update`], but stops retrying after `timeout`.
         update_for(timeout: Duration, compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>) => Updated
     }
 
     twin::waits! {
-        /// Waits until the version is another one than `version`, and answers what is there then.
+        /// Waits until the version differs from `version`, and returns the current value.
         changed(version: u64) => Option<VersionedValue>
     }
 }

@@ -1,4 +1,4 @@
-//! The blocking twin of the read/write lock.
+//! The blocking read/write lock.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::twin;
 use super::wait::wait;
 
 twin::handle! {
-    /// The blocking twin of [`RwLock`](crate::RwLock).
+    /// The blocking version of [`RwLock`](crate::RwLock).
     RwLock
 }
 
@@ -24,12 +24,12 @@ twin::guard! {
 }
 
 impl RwLock {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// What became of the acquisitions through it; see [`RwLock::stats`](crate::RwLock::stats).
+    /// Returns this handle's statistics; see [`RwLock::stats`](crate::RwLock::stats).
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }
@@ -45,38 +45,38 @@ impl RwLock {
     }
 
     twin::waits! {
-        /// Locks for reading, waiting as long as it takes.
+        /// Locks for reading, waiting without a timeout.
         read() -> RwLockReadGuard
     }
 
     twin::waits! {
-        /// Locks for reading if that is granted at once; `Ok(None)` if not.
+        /// Locks for reading. Returns `Ok(None)` instead of waiting.
         try_read() -> Option<RwLockReadGuard>
     }
 
     twin::waits! {
-        /// Locks for reading, waiting at most `timeout` in all; `Ok(None)` if writers held the lock or waited for that long.
+        /// Locks for reading. Returns `Ok(None)` if a writer is still ahead after `timeout`.
         try_read_for(timeout: Duration) -> Option<RwLockReadGuard>
     }
 
     twin::waits! {
-        /// Locks for writing, waiting as long as it takes.
+        /// Locks for writing, waiting without a timeout.
         write() -> RwLockWriteGuard
     }
 
     twin::waits! {
-        /// Locks for writing if that is granted at once; `Ok(None)` if not.
+        /// Locks for writing. Returns `Ok(None)` instead of waiting.
         try_write() -> Option<RwLockWriteGuard>
     }
 
     twin::waits! {
-        /// Locks for writing, waiting at most `timeout` in all; `Ok(None)` if others held the lock for that long.
+        /// Locks for writing. Returns `Ok(None)` if the lock is still busy after `timeout`.
         try_write_for(timeout: Duration) -> Option<RwLockWriteGuard>
     }
 }
 
 impl RwLockReadGuard {
-    /// Is always refused: see [`RwLockReadGuard::upgrade`](crate::RwLockReadGuard::upgrade).
+    /// Fails in all cases; see [`RwLockReadGuard::upgrade`](crate::RwLockReadGuard::upgrade).
     ///
     /// # Errors
     /// [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported), always.
@@ -86,13 +86,14 @@ impl RwLockReadGuard {
 }
 
 impl RwLockWriteGuard {
-    /// Turns the hold into one for reading: see [`RwLockWriteGuard::downgrade`](crate::RwLockWriteGuard::downgrade).
+    /// Converts the write lock to a read lock; see
+    /// [`RwLockWriteGuard::downgrade`](crate::RwLockWriteGuard::downgrade).
     ///
     /// # Errors
-    /// As the method of the asynchronous twin.
+    /// Same as the async method.
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics). The lock is given up then.
+    /// Panics in async code; see [the module](crate::blocking#panics). The lock is then released.
     #[track_caller]
     pub fn downgrade(self) -> Result<RwLockReadGuard, Error> {
         wait(self.inner.downgrade()).map(From::from)

@@ -1,4 +1,4 @@
-//! The blocking twin of the semaphore.
+//! The blocking semaphore.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use leasehold_core::{Held, ReleaseError, Stats};
 use super::twin;
 
 twin::handle! {
-    /// The blocking twin of [`Semaphore`](crate::Semaphore).
+    /// The blocking version of [`Semaphore`](crate::Semaphore).
     Semaphore
 }
 
@@ -17,24 +17,24 @@ twin::guard! {
 }
 
 impl SemaphorePermit {
-    /// How many permits it is.
+    /// Returns the number of permits held.
     pub fn count(&self) -> u32 {
         self.inner.count()
     }
 }
 
 impl Semaphore {
-    /// The name, as it was given.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// What became of the acquisitions through it; see [`Semaphore::stats`](crate::Semaphore::stats).
+    /// Returns this handle's statistics; see [`Semaphore::stats`](crate::Semaphore::stats).
     pub fn stats(&self) -> Stats {
         self.inner.stats()
     }
 
-    /// How many permits there are.
+    /// Returns the total number of permits.
     pub fn limit(&self) -> u32 {
         self.inner.limit()
     }
@@ -45,32 +45,32 @@ impl Semaphore {
     }
 
     twin::waits! {
-        /// Acquires a permit, waiting as long as it takes.
+        /// Acquires a permit, waiting without a timeout.
         acquire() -> SemaphorePermit
     }
 
     twin::waits! {
-        /// Acquires `count` permits, waiting as long as it takes.
+        /// Acquires `count` permits, waiting without a timeout.
         acquire_many(count: u32) -> SemaphorePermit
     }
 
     twin::waits! {
-        /// Acquires a permit if one is free and nobody waits; `Ok(None)` if not.
+        /// Acquires a permit. Returns `Ok(None)` if none is free or there is a waiter.
         try_acquire() -> Option<SemaphorePermit>
     }
 
     twin::waits! {
-        /// Acquires `count` permits if they are free and nobody waits; `Ok(None)` if not.
+        /// Acquires `count` permits. Returns `Ok(None)` if too few are free or there is a waiter.
         try_acquire_many(count: u32) -> Option<SemaphorePermit>
     }
 
     twin::waits! {
-        /// Acquires a permit, waiting at most `timeout` in all; `Ok(None)` if there was none for that long.
+        /// Acquires a permit. Returns `Ok(None)` if none is available within `timeout`.
         try_acquire_for(timeout: Duration) -> Option<SemaphorePermit>
     }
 
     twin::waits! {
-        /// Acquires `count` permits, waiting at most `timeout` in all; `Ok(None)` if they were not free by then.
+        /// Acquires `count` permits. Returns `Ok(None)` if they are not available within `timeout`.
         try_acquire_many_for(count: u32, timeout: Duration) -> Option<SemaphorePermit>
     }
 }

@@ -1,4 +1,4 @@
-//! The blocking twin of the lock that is one key of Redis.
+//! The blocking single-key Redis lock.
 
 use std::future::Future;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use leasehold_redis::SingleKeyClientBuilder;
 use super::{twin, wait};
 
 twin::handle! {
-    /// The blocking twin of [`SingleKeyClient`](crate::redis::SingleKeyClient): a connection for locks that are single keys, shared
+    /// The blocking version of [`SingleKeyClient`](crate::redis::SingleKeyClient), for locks shared
     /// with redis-py.
     ///
     /// ```no_run
@@ -17,7 +17,8 @@ twin::handle! {
     /// use leasehold::blocking::SingleKeyClient;
     /// use leasehold::redis::{self, RedisConfig};
     ///
-    /// let keys = SingleKeyClient::connect(redis::SingleKeyClient::builder(RedisConfig::new("127.0.0.1:6379")))?;
+    /// let config = RedisConfig::new("127.0.0.1:6379");
+    /// let keys = SingleKeyClient::connect(redis::SingleKeyClient::builder(config))?;
     /// // In Python: redis.Redis().lock("report", timeout=15)
     /// keys.lock("report").with(|held| while held.is_held() { /* one step of the work */ })?;
     /// # Ok(()) }
@@ -26,59 +27,60 @@ twin::handle! {
 }
 
 impl SingleKeyClient {
-    /// Connects as `builder` says.
+    /// Connects with the settings of `builder`.
     ///
     /// # Errors
-    /// As [`SingleKeyClientBuilder::connect`].
+    /// Same as [`SingleKeyClientBuilder::connect`].
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics).
+    /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
     pub fn connect(builder: SingleKeyClientBuilder) -> Result<Self, Error> {
         wait(builder.connect()).map(From::from)
     }
 
-    /// The lock that is the key of this name, verbatim. It touches no server.
+    /// Returns a handle to the lock at exactly this key, without I/O.
     pub fn lock(&self, key: impl Into<String>) -> SingleKeyLock {
         self.inner.lock(key).into()
     }
 }
 
 twin::handle! {
-    /// The blocking twin of [`SingleKeyLock`](crate::redis::SingleKeyLock), which says what it promises and what it cannot.
+    /// The blocking version of [`SingleKeyLock`](crate::redis::SingleKeyLock), with the same
+    /// guarantees and limits.
     SingleKeyLock of leasehold_redis::SingleKeyLock
 }
 
 impl SingleKeyLock {
-    /// The same lock with this TTL; see [`SingleKeyLock::ttl`](crate::redis::SingleKeyLock::ttl).
+    /// Sets the TTL; see [`SingleKeyLock::ttl`](crate::redis::SingleKeyLock::ttl).
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         self.inner.ttl(ttl).into()
     }
 
-    /// The same lock, polled at least that often; see
+    /// Sets the maximum time between polls; see
     /// [`SingleKeyLock::poll_interval`](crate::redis::SingleKeyLock::poll_interval).
     #[must_use]
     pub fn poll_interval(self, interval: Duration) -> Self {
         self.inner.poll_interval(interval).into()
     }
 
-    /// The key.
+    /// Returns the key.
     pub fn key(&self) -> &str {
         self.inner.key()
     }
 
-    /// Locks, runs `work`, and releases.
+    /// Acquires the lock, runs `work`, and releases the lock.
     ///
-    /// Nobody stops `work` when the hold is lost: it is told afterwards. If `work` panics, the hold is given up.
+    /// A loss does not interrupt `work`. If `work` panics, the lock is released.
     ///
     /// # Errors
-    /// Those of the acquisition, and [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the hold was lost before `work` had ended;
-    /// then what `work` answered is dropped. A release that the server does not confirm in time is no error here: the
-    /// removal goes on in the background.
+    /// The errors of the acquisition. [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the lock was
+    /// lost before `work` returned; the output is then dropped. An unconfirmed release is not an
+    /// error and continues in the background.
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics).
+    /// Panics in async code; see [the module](crate::blocking#panics).
     #[track_caller]
     pub fn with<T>(&self, work: impl FnOnce(&SingleKeyGuard) -> T) -> Result<T, Error> {
         let guard = self.lock()?;
@@ -90,62 +92,64 @@ impl SingleKeyLock {
     }
 
     twin::waits! {
-        /// Locks, waiting as long as it takes.
+        /// Acquires the lock, waiting without a timeout.
         lock() -> SingleKeyGuard
     }
 
     twin::waits! {
-        /// Locks if nobody holds it; `Ok(None)` if somebody does.
+        /// Acquires the lock if it is free. Otherwise returns `Ok(None)`.
         try_lock() -> Option<SingleKeyGuard>
     }
 
     twin::waits! {
-        /// Locks, waiting at most `timeout` in all; `Ok(None)` if others held it for that long.
+        /// Acquires the lock. Returns `Ok(None)` if the lock is still busy after `timeout`.
         try_lock_for(timeout: Duration) -> Option<SingleKeyGuard>
     }
 }
 
 /// A held [`SingleKeyLock`].
 ///
-/// Dropping it gives the hold up in the background; it neither waits nor panics, anywhere.
+/// Dropping the guard releases the hold in the background, and never blocks or panics.
 #[derive(Debug)]
-#[must_use = "a guard that is dropped at once gives its hold up at once"]
+#[must_use = "dropping the guard releases the hold immediately"]
 pub struct SingleKeyGuard {
     inner: leasehold_redis::SingleKeyGuard,
 }
 
 impl SingleKeyGuard {
-    /// The key.
+    /// Returns the key.
     pub fn key(&self) -> &str {
         self.inner.key()
     }
 
-    /// Whether it is held, by the local deadline; see [`SingleKeyGuard::is_held`](crate::redis::SingleKeyGuard::is_held).
+    /// Returns `true` if the lock is held according to the local deadline; see
+    /// [`SingleKeyGuard::is_held`](crate::redis::SingleKeyGuard::is_held).
     pub fn is_held(&self) -> bool {
         self.inner.is_held()
     }
 
-    /// Resolves when the hold is over, with the reason: for [`wait`] and [`wait_for`](crate::blocking::wait_for), on any thread.
+    /// Returns a future that resolves with the reason when the hold ends. Pass it to [`wait`] or
+    /// [`wait_for`](crate::blocking::wait_for) on any thread.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect.
     pub fn lost(&self) -> impl Future<Output = LossReason> + Send + 'static {
         self.inner.lost()
     }
 
-    /// Gives it up and waits for the server to confirm that.
+    /// Releases the lock and waits for the server to confirm.
     ///
     /// # Errors
-    /// As [`SingleKeyGuard::release`](crate::redis::SingleKeyGuard::release) of the asynchronous twin.
+    /// Same as [`SingleKeyGuard::release`](crate::redis::SingleKeyGuard::release).
     ///
     /// # Panics
-    /// When called from asynchronous code; see [the module](crate::blocking#panics). The hold is given up all the same.
+    /// Panics in async code; see [the module](crate::blocking#panics). The hold is still released.
     #[track_caller]
     pub fn release(self) -> Result<(), ReleaseError> {
         wait(self.inner.release())
     }
 
-    /// The asynchronous twin.
+    /// Converts to the async type.
     pub fn into_async(self) -> leasehold_redis::SingleKeyGuard {
         self.inner
     }

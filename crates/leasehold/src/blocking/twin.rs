@@ -1,7 +1,6 @@
-//! What the types of this module have in common. A recipe's file is its handle and its guards by these macros, and a line for each of
-//! its methods.
+//! Macros that define the blocking wrappers of async types and methods.
 
-/// A handle: the blocking twin of the type of the same name, or of that type.
+/// Defines a handle that wraps the core type of the same name, or the type after `of`.
 macro_rules! handle {
     ($(#[$attribute:meta])* $name:ident) => {
         $crate::blocking::twin::handle! { $(#[$attribute])* $name of leasehold_core::$name }
@@ -14,7 +13,7 @@ macro_rules! handle {
         }
 
         impl $name {
-            /// The asynchronous twin.
+            /// Returns the async handle.
             pub fn as_async(&self) -> &$twin {
                 &self.inner
             }
@@ -28,43 +27,46 @@ macro_rules! handle {
     };
 }
 
-/// A guard: the blocking twin of the type of the same name, with what it dereferences to and what its release fails with.
+/// Defines a guard that wraps the core type of the same name, given its `Deref` target and its
+/// release error.
 macro_rules! guard {
     ($(#[$attribute:meta])* $name:ident, $held:ty, $error:ty) => {
         $(#[$attribute])*
         ///
-        /// Dropping it gives the hold up in the background; it neither waits nor panics, anywhere.
+        /// Dropping the guard releases the hold in the background, and never blocks or panics.
         #[derive(Debug)]
-        #[must_use = "a guard that is dropped at once gives its hold up at once"]
+        #[must_use = "dropping the guard releases the hold immediately"]
         pub struct $name {
             inner: leasehold_core::$name,
         }
 
         impl $name {
-            /// The owned, cloneable fact of holding, for threads that work under it.
+            /// Returns an owned, cloneable view of the hold, for worker threads.
             pub fn held(&self) -> $held {
                 self.inner.held()
             }
 
-            /// Gives it up and waits for the service to confirm that.
+            /// Releases the hold and waits for the service to confirm.
             ///
             /// # Errors
-            /// As the release of the asynchronous twin.
+            /// Same as the async method.
             ///
             /// # Panics
-            /// When called from asynchronous code; see [the module](crate::blocking#panics). The hold is given up all the same.
+            /// Panics in async code; see [the module](crate::blocking#panics). The hold is still
+            /// released.
             #[track_caller]
             pub fn release(self) -> Result<(), $error> {
                 $crate::blocking::wait(self.inner.release())
             }
 
-            /// Makes it one that can be cloned; the hold is given up with the last clone. To wait for the release of one:
-            /// [`wait(shared.release())`](crate::blocking::wait).
+            /// Converts to a cloneable guard, which is released with its last clone.
+            ///
+            /// To wait for a release, call [`wait(shared.release())`](crate::blocking::wait).
             pub fn share(self) -> leasehold_core::SharedGuard<leasehold_core::$name> {
                 self.inner.share()
             }
 
-            /// The asynchronous twin.
+            /// Converts to the async type.
             pub fn into_async(self) -> leasehold_core::$name {
                 self.inner
             }
@@ -86,17 +88,17 @@ macro_rules! guard {
     };
 }
 
-/// A method that waits for the twin's of the same name, and answers the like: `-> Guard` and `-> Option<Guard>` wrap the guard, `=> Type`
-/// answers what the twin does.
+/// Defines a method that blocks on the async method of the same name. `-> Guard` and
+/// `-> Option<Guard>` wrap the guard. `=> Type` returns the output unchanged.
 macro_rules! waits {
     ($(#[$attribute:meta])* $method:ident($($argument:ident: $type:ty),*) -> $guard:ident) => {
         $(#[$attribute])*
         ///
         /// # Errors
-        /// As the method of the asynchronous twin.
+        /// Same as the async method.
         ///
         /// # Panics
-        /// When called from asynchronous code; see [the module](crate::blocking#panics).
+        /// Panics in async code; see [the module](crate::blocking#panics).
         #[track_caller]
         pub fn $method(&self, $($argument: $type),*) -> Result<$guard, leasehold_core::Error> {
             $crate::blocking::wait(self.inner.$method($($argument),*)).map(From::from)
@@ -106,10 +108,10 @@ macro_rules! waits {
         $(#[$attribute])*
         ///
         /// # Errors
-        /// As the method of the asynchronous twin.
+        /// Same as the async method.
         ///
         /// # Panics
-        /// When called from asynchronous code; see [the module](crate::blocking#panics).
+        /// Panics in async code; see [the module](crate::blocking#panics).
         #[track_caller]
         pub fn $method(&self, $($argument: $type),*) -> Result<Option<$guard>, leasehold_core::Error> {
             let guard = $crate::blocking::wait(self.inner.$method($($argument),*))?;
@@ -120,10 +122,10 @@ macro_rules! waits {
         $(#[$attribute])*
         ///
         /// # Errors
-        /// As the method of the asynchronous twin.
+        /// Same as the async method.
         ///
         /// # Panics
-        /// When called from asynchronous code; see [the module](crate::blocking#panics).
+        /// Panics in async code; see [the module](crate::blocking#panics).
         #[track_caller]
         pub fn $method(&self, $($argument: $type),*) -> Result<$output, leasehold_core::Error> {
             $crate::blocking::wait(self.inner.$method($($argument),*))
@@ -131,20 +133,20 @@ macro_rules! waits {
     };
 }
 
-/// A method that runs a closure under a guard which another method of the handle acquires.
+/// Defines a method that runs a closure under the guard returned by `$acquire`.
 macro_rules! with {
     ($(#[$attribute:meta])* $method:ident by $acquire:ident, $held:ty) => {
         $(#[$attribute])*
         ///
-        /// Nobody stops `work` when the hold is lost: it is told afterwards. If `work` panics, the hold is given up.
+        /// A loss does not interrupt `work`. If `work` panics, the hold is released.
         ///
         /// # Errors
-        /// Those of the acquisition, and [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the hold was lost before `work` had ended;
-        /// then what `work` answered is dropped. A release that the service does not confirm in time is no error here: the removal goes on
-        /// in the background.
+        /// The errors of the acquisition. [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the hold
+        /// was lost before `work` returned; the output is then dropped. An unconfirmed release is
+        /// not an error and continues in the background.
         ///
         /// # Panics
-        /// When called from asynchronous code; see [the module](crate::blocking#panics).
+        /// Panics in async code; see [the module](crate::blocking#panics).
         #[track_caller]
         pub fn $method<T>(&self, work: impl FnOnce($held) -> T) -> Result<T, leasehold_core::Error> {
             let guard = self.$acquire()?;
@@ -157,34 +159,34 @@ macro_rules! with {
     };
 }
 
-/// What follows something: the blocking twin of the stream of the same name, with what comes next.
+/// Defines an iterator that wraps the core stream of the same name.
 macro_rules! stream {
     ($(#[$attribute:meta])* $name:ident of $item:ty) => {
         $(#[$attribute])*
         ///
-        /// As an iterator it waits for what comes next, and ends when the coordinator is shut down.
+        /// The iterator blocks until the next item, and ends when the coordinator shuts down.
         ///
         /// # Panics
-        /// `next` panics when it is called from asynchronous code; see [the module](crate::blocking#panics).
+        /// `next` panics in async code; see [the module](crate::blocking#panics).
         #[derive(Debug)]
-        #[must_use = "it tells nothing unless it is asked"]
+        #[must_use = "iterators do nothing unless consumed"]
         pub struct $name {
             inner: leasehold_core::$name,
         }
 
         impl $name {
-            /// The name of what is followed, as it was given.
+            /// Returns the name of the watched election or group.
             pub fn name(&self) -> &str {
                 self.inner.name()
             }
 
-            /// What comes next, waiting for at most `timeout`; `Ok(None)` if nothing came. Nothing is lost by that.
+            /// Waits for the next item. Returns `Ok(None)` after `timeout`, without losing an item.
             ///
             /// # Errors
-            /// [`ErrorKind::Closed`](crate::ErrorKind::Closed) if it has ended.
+            /// [`ErrorKind::Closed`](crate::ErrorKind::Closed) if the stream has ended.
             ///
             /// # Panics
-            /// When called from asynchronous code; see [the module](crate::blocking#panics).
+            /// Panics in async code; see [the module](crate::blocking#panics).
             #[track_caller]
             pub fn next_for(&mut self, timeout: std::time::Duration) -> Result<Option<$item>, leasehold_core::Error> {
                 match $crate::blocking::wait_for(self.inner.next(), timeout) {
@@ -198,7 +200,7 @@ macro_rules! stream {
                 }
             }
 
-            /// The asynchronous twin.
+            /// Converts to the async type.
             pub fn into_async(self) -> leasehold_core::$name {
                 self.inner
             }

@@ -1,14 +1,15 @@
-//! Waits for a future on a thread.
+//! Functions that block a thread on a future.
 //!
 //! # Implementation
 //!
-//! The work is done by tasks on the driver's thread. All that the futures of this crate's methods do is to wait for an answer of theirs,
-//! so they need no runtime here: a waker that unparks the thread is enough. A wake-up is remembered in a flag, since whatever is polled
-//! may park this thread itself and so use up the one token that `unpark` leaves. The flag is set before the token is given and
-//! taken before the poll, so a wake-up that comes during a poll leads to another one.
-//!
-//! Where there is a timeout, it is the parking that ends. There is one poll after it, whether or not the flag is set, so what has come by
-//! then is not missed, and a future that wakes itself in every poll is given up all the same.
+//! 1. Tasks on the driver thread do the work, and this crate's futures only wait for their results.
+//!    So no runtime is needed here: a waker that unparks the thread is enough.
+//! 2. The polled future may park this thread itself and consume the token of `unpark`. So a flag
+//!    records each wake-up.
+//! 3. The flag is set before `unpark` and cleared before the poll. So a wake-up during a poll
+//!    causes another poll.
+//! 4. After a timeout, the future is polled exactly once more, regardless of the flag. So a ready
+//!    result is not missed, and a future that always wakes itself still times out.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-/// Waits for a future of this crate, and answers its output: the bridge from code without async to what has no twin here.
+/// Blocks on a future of this crate and returns its output.
 ///
 /// ```
 /// use leasehold::blocking::{self, wait};
@@ -28,14 +29,15 @@ use tokio::sync::oneshot;
 /// # fn main() -> Result<(), leasehold::Error> {
 /// let guard = blocking::connect("memory://")?.mutex("one").lock()?;
 /// let lost = guard.lost();
-/// std::thread::spawn(move || println!("{}", wait(lost))); // told as soon as the lock is released or lost
+/// std::thread::spawn(move || println!("{}", wait(lost))); // prints on release or loss
 /// # Ok(()) }
 /// ```
 ///
-/// Futures of others work if they need no runtime to be polled in. Of this crate's, `inspect` of the Redis backend alone needs one.
+/// Any future works if it needs no runtime. In this crate, only the Redis backend's `inspect` needs
+/// a runtime.
 ///
 /// # Panics
-/// When called from asynchronous code of Tokio; see [the module](crate::blocking#panics).
+/// Panics in async code; see [the module](crate::blocking#panics).
 #[track_caller]
 pub fn wait<F: Future>(future: F) -> F::Output {
     let parking = Parker::new();
@@ -48,10 +50,10 @@ pub fn wait<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// As [`wait`], but for at most `timeout`: then the future is dropped, and the answer is `None`.
+/// Blocks like [`wait`], but drops the future and returns `None` after `timeout`.
 ///
-/// What that means for each future is in its documentation, under the heading of cancel safety. Methods that have a time-out of their
-/// own (`try_lock_for` and its like) tell more.
+/// See each future's "Cancel safety" section for the effect of the drop. Methods with their own
+/// timeout, such as `try_lock_for`, return more precise results.
 ///
 /// ```
 /// use leasehold::blocking::{self, wait_for};
@@ -61,17 +63,17 @@ pub fn wait<F: Future>(future: F) -> F::Output {
 /// let coordinator = blocking::connect("memory://")?;
 /// let barrier = coordinator.double_barrier("handover", 2);
 /// let entered = wait_for(barrier.as_async().enter(), Duration::from_millis(10));
-/// assert!(entered.is_none(), "the other one has not come");
+/// assert!(entered.is_none(), "the second party has not arrived");
 /// # Ok(()) }
 /// ```
 ///
 /// # Panics
-/// When called from asynchronous code of Tokio; see [the module](crate::blocking#panics).
+/// Panics in async code; see [the module](crate::blocking#panics).
 #[track_caller]
 pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
     let parking = Parker::new();
     let mut future = pin!(future);
-    // A timeout beyond what the clock can tell has no end.
+    // A timeout that overflows the clock never expires.
     let deadline = Instant::now().checked_add(timeout);
     let mut timed_out = false;
     loop {
@@ -88,13 +90,13 @@ pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
     }
 }
 
-/// Tokio knows whether this thread drives tasks, which is not the same as whether it has a runtime at hand: threads of `spawn_blocking`
-/// have. It tells by a panic, in whatever of its methods waits.
+/// Panics if this thread drives Tokio tasks. Tokio reveals this only by a panic in its blocking
+/// methods. Checking for a runtime handle would wrongly reject `spawn_blocking` threads.
 #[track_caller]
 fn panic_in_async_code() {
     let (sender, receiver) = oneshot::channel::<()>();
     drop(sender);
-    // It is closed, so there is nothing to wait for.
+    // Returns immediately because the channel is closed.
     let _ = receiver.blocking_recv();
 }
 
@@ -105,7 +107,7 @@ struct Parker {
 }
 
 impl Parker {
-    /// Of this thread.
+    /// Creates a parker for the current thread.
     #[track_caller]
     fn new() -> Self {
         panic_in_async_code();
@@ -117,14 +119,14 @@ impl Parker {
         future.poll(&mut Context::from_waker(&self.waker))
     }
 
-    /// Until the future wants to be polled.
+    /// Parks until the future is woken.
     fn park(&self) {
         while !self.thread_waker.take_wake_up() {
             thread::park();
         }
     }
 
-    /// As that, until the deadline; whether that has passed.
+    /// Parks until a wake-up or the deadline. Returns `true` if the deadline has passed.
     fn park_until(&self, deadline: Instant) -> bool {
         loop {
             let woken = self.thread_waker.take_wake_up();
@@ -175,7 +177,7 @@ mod tests {
                     return Poll::Ready("done");
                 }
                 context.waker().wake_by_ref();
-                // Uses up the token, as a lock of the standard library may.
+                // Consumes the unpark token, as a lock of the standard library may do.
                 thread::park();
                 Poll::Pending
             });
@@ -213,7 +215,7 @@ mod tests {
             assert_eq!(wait_for(pending::<()>(), timeout), None);
             assert_eq!(wait_for(restless(), timeout), None);
             assert!(start.elapsed() >= 2 * timeout);
-            assert_eq!(wait_for(ready(7), timeout), Some(7), "what is there is answered without waiting");
+            assert_eq!(wait_for(ready(7), timeout), Some(7), "a ready future returns without waiting");
         }
     }
 }

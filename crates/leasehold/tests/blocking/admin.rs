@@ -1,4 +1,4 @@
-//! Looking at others, and taking their locks.
+//! Tests of listing contenders and forcing releases.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn admin_lists_asks_and_force_releases_holders() {
 
     assert_eq!(admin.ask_to_release(Recipe::Mutex, "cache/users", "ops").unwrap(), 1);
     assert_eq!(wait(guard.asked_to_release()), "ops");
-    assert!(guard.is_held(), "it was a question");
+    assert!(guard.is_held(), "a request does not end the hold");
     let entry = contenders[0].entry;
     assert!(admin.ask_entry_to_release(Recipe::Mutex, "cache/users", entry, "ops").unwrap());
 

@@ -1,4 +1,4 @@
-//! Threads that block, and asynchronous code.
+//! Tests of the blocking API together with async code.
 
 use std::future::{pending, ready};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,7 +32,7 @@ fn message(panic: Box<dyn std::any::Any + Send>) -> String {
     }
 }
 
-/// What would stop a runtime's thread panics at once instead, on runtimes of both kinds, and nothing is left behind.
+/// A blocking call panics on both runtime flavours and leaves no entry.
 #[test]
 fn waiting_in_asynchronous_code_panics() {
     let service = MemoryService::new();
@@ -65,13 +65,13 @@ fn waiting_in_asynchronous_code_panics() {
             let task = tokio::spawn(async move { drop(mutex.lock()) });
             says(task.await.unwrap_err().into_panic());
         });
-        assert!(service.keys("").is_empty(), "nothing was asked of the service");
+        assert!(service.keys("").is_empty(), "no request reached the service");
     }
-    assert!(coordinator.mutex("one").try_lock().unwrap().is_some(), "the coordinator is as it was");
+    assert!(coordinator.mutex("one").try_lock().unwrap().is_some(), "the coordinator still works");
 }
 
 #[test]
-fn a_guard_is_given_up_in_asynchronous_code_too() {
+fn guard_is_released_in_async_code_too() {
     let service = MemoryService::new();
     let mutex = open(&service).mutex("one");
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -97,7 +97,7 @@ fn a_guard_is_given_up_in_asynchronous_code_too() {
 }
 
 #[test]
-fn threads_for_blocking_work_may_wait() {
+fn spawn_blocking_threads_may_wait() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
     let sums = runtime.block_on(async {
         let work = || blocking::connect("memory://").unwrap().mutex("may wait").with(|_| 1).unwrap();

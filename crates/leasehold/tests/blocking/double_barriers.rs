@@ -1,4 +1,4 @@
-//! Threads that enter together and leave together.
+//! Tests of the blocking double barrier.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -27,7 +27,7 @@ fn threads_enter_and_leave_together() {
                     let all = round * u64::from(PARTIES);
                     come.fetch_add(1, Ordering::SeqCst);
                     let guard = barrier.enter().unwrap();
-                    assert_eq!(come.load(Ordering::SeqCst), all, "all have come, and none for the next");
+                    assert_eq!(come.load(Ordering::SeqCst), all, "all parties are in the same round");
                     assert!(guard.round() > last && guard.is_held() && guard.held().is_held());
                     last = guard.round();
                     done.fetch_add(1, Ordering::SeqCst);
@@ -52,12 +52,12 @@ fn dropped_guard_fails_other_parties_with_peer_lost() {
     assert_eq!(two.leave().unwrap_err().kind(), ErrorKind::PeerLost);
     let barrier = open(&service).double_barrier("two", 2);
     let waited = wait_for(barrier.as_async().enter(), SHORT_TIMEOUT);
-    assert!(waited.is_none(), "the other one has not come");
+    assert!(waited.is_none(), "the second party has not arrived");
     assert_eq!(
         open(&service).double_barrier("two", 0).enter().unwrap_err().kind(),
         ErrorKind::InvalidArgument
     );
-    // Whoever gave up waiting is in nobody's way.
+    // A party that timed out does not block the next round.
     let (admin, deadline) = (open(&service).admin(), Instant::now() + TIMEOUT);
     while !admin.contenders(Recipe::DoubleBarrier, "two").unwrap().is_empty() {
         assert!(Instant::now() < deadline);

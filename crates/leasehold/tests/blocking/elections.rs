@@ -1,4 +1,4 @@
-//! Threads that lead, and threads that watch who does.
+//! Tests of the blocking election.
 
 use std::future::{pending, ready};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -55,7 +55,7 @@ fn leader_stream_reports_changes_until_shutdown() {
     let (watching, candidate) = (open(&service), open(&service).election("one"));
     let mut leaders = watching.election("one").observe().unwrap();
     assert_eq!(leaders.name(), "one");
-    assert_eq!(leaders.next(), Some(None), "nobody yet");
+    assert_eq!(leaders.next(), Some(None), "no leader yet");
     assert_eq!(leaders.next_for(SHORT_TIMEOUT).unwrap(), None, "nothing has changed");
     assert_eq!(leaders.next_for(Duration::ZERO).unwrap(), None);
     let leadership = candidate.campaign("a").unwrap();
@@ -66,17 +66,17 @@ fn leader_stream_reports_changes_until_shutdown() {
 
     let rest = thread::spawn(move || (leaders.by_ref().collect::<Vec<_>>(), leaders));
     leadership.resign().unwrap();
-    // The end is seen by the other thread, which may not have seen the resignation by then.
+    // The observer thread may see the shutdown before the resignation.
     watching.shutdown(TIMEOUT).unwrap();
     let (seen, mut leaders) = rest.join().unwrap();
     assert!(seen.is_empty() || seen == [None], "{seen:?}");
-    assert_eq!(leaders.next(), None, "it stays so");
+    assert_eq!(leaders.next(), None, "the iterator is fused");
     let error = leaders.next_for(TIMEOUT).unwrap_err();
     assert_eq!((error.kind(), error.name()), (ErrorKind::Closed, Some("one")));
     assert_eq!(watching.election("\0").observe().unwrap_err().kind(), ErrorKind::InvalidName);
 }
 
-/// What was lost is led again, by the same closure; what returns is not.
+/// The closure runs again after a loss, but not after a normal return.
 #[test]
 fn lead_campaigns_again_after_a_loss() {
     let service = MemoryService::new();
@@ -93,7 +93,7 @@ fn lead_campaigns_again_after_a_loss() {
         }
         tokens.len()
     });
-    assert_eq!(led.unwrap(), Some(3), "what was answered after a loss is dropped");
+    assert_eq!(led.unwrap(), Some(3), "the output after a loss is dropped");
     assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "{tokens:?}");
     assert!(service.keys("").is_empty(), "resigned");
     assert_eq!(election.stats().losses, 2);
@@ -112,16 +112,16 @@ fn lead_ends_on_its_signal_or_on_coordinator_shutdown() {
     let (stop, stopped) = oneshot::channel::<()>();
     let led = thread::spawn({
         let election = standing.election("one");
-        move || election.lead(stopped, |_| unreachable!("another one leads"))
+        move || election.lead(stopped, |_| unreachable!("another candidate leads"))
     });
     while leader.candidates().unwrap().len() < 2 {
         thread::yield_now();
     }
     stop.send(()).unwrap();
     assert_eq!(led.join().unwrap().unwrap(), None::<()>);
-    assert_eq!(standing.election("one").lead(ready(()), |_| ()).unwrap(), None, "it had not even begun");
+    assert_eq!(standing.election("one").lead(ready(()), |_| ()).unwrap(), None, "the work never started");
 
-    // The coordinator's own shutdown is told to who works, and ends the wait of who stands.
+    // The coordinator's shutdown notifies the leader's work and ends a candidate's wait.
     let (working, works) = mpsc::channel();
     let standing_too = thread::spawn({
         let election = standing.election("one");

@@ -1,4 +1,4 @@
-//! Threads that are members, and threads that watch who is.
+//! Tests of the blocking group.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc;
@@ -28,21 +28,23 @@ fn members_come_change_and_go() {
     assert_eq!(states.next_for(SHORT_TIMEOUT).unwrap(), None, "nothing has changed");
 
     let membership = one.join("a").unwrap();
-    let Some(GroupEvent::Joined(joined)) = events.next() else { panic!("somebody joins") };
+    let Some(GroupEvent::Joined(joined)) = events.next() else { panic!("expected a join") };
     assert_eq!((joined.id, &joined.value[..]), (membership.id(), &b"a"[..]));
     assert_eq!(states.next_for(TIMEOUT).unwrap().expect("in time"), [joined]);
     membership.set_value("b").unwrap();
-    let Some(GroupEvent::Changed(changed)) = events.next() else { panic!("it changes") };
+    let Some(GroupEvent::Changed(changed)) = events.next() else { panic!("expected a change") };
     assert_eq!((changed.id, &changed.value[..]), (membership.id(), &b"b"[..]));
     let another = one.join("c").unwrap();
-    let Some(GroupEvent::Joined(joined)) = events.next() else { panic!("another one joins") };
+    let Some(GroupEvent::Joined(joined)) = events.next() else { panic!("expected a second join") };
     assert_eq!(joined.id, another.id());
     assert_eq!(values(&two.members().unwrap()), [b"b", b"c"]);
     membership.release().unwrap();
-    let Some(GroupEvent::Left(left)) = events.next() else { panic!("one leaves") };
+    let Some(GroupEvent::Left(left)) = events.next() else { panic!("expected a departure") };
     assert_eq!(left, changed);
     drop(another);
-    let Ok(Some(GroupEvent::Left(left))) = events.next_for(TIMEOUT) else { panic!("the other one as well") };
+    let Ok(Some(GroupEvent::Left(left))) = events.next_for(TIMEOUT) else {
+        panic!("expected a second departure")
+    };
     assert_eq!(left, joined);
     wait_until_empty(&service);
     assert_eq!((one.stats().acquisitions(), one.stats().holds.count()), (2, 2));
@@ -58,7 +60,7 @@ fn watching_ends_with_the_coordinator() {
     let (mut states, mut events) = (group.watch().unwrap(), group.events().unwrap());
     let watching = thread::spawn(move || {
         let seen = (states.by_ref().collect::<Vec<_>>(), events.by_ref().collect::<Vec<_>>());
-        assert_eq!((states.next(), events.next()), (None, None), "it stays so");
+        assert_eq!((states.next(), events.next()), (None, None), "the iterators are fused");
         let errors = [states.next_for(TIMEOUT).unwrap_err(), events.next_for(TIMEOUT).unwrap_err()];
         assert!(errors.iter().all(|error| (error.kind(), error.name()) == (ErrorKind::Closed, Some("one"))));
         seen
@@ -82,7 +84,7 @@ fn persistent_membership_rejoins_after_a_loss() {
     persistent.set_value("b");
     let again = until(&|state| values(state) == [b"b"]);
     assert_ne!(again[0].id, first, "another membership");
-    // Others may see it before its own task is told.
+    // Observers may see the new membership before its own task does.
     let deadline = Instant::now() + TIMEOUT;
     while persistent.id() != Some(again[0].id) {
         assert!(Instant::now() < deadline, "{:?}", persistent.id());
@@ -101,7 +103,7 @@ fn persistent_membership_rejoins_after_a_loss() {
     wait_until_empty(&service);
 }
 
-/// The way that the documentation shows, with what it leaves out.
+/// The complete version of the partition example in the `blocking` documentation.
 #[test]
 fn items_are_divided_among_threads() {
     const ITEMS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -124,7 +126,7 @@ fn items_are_divided_among_threads() {
                             let stop = item.cancellation_token();
                             worked.send((item.item().to_owned(), item.held().fencing_token())).unwrap();
                             wait(stop.cancelled());
-                            // The run may have been dropped, in a test that fails.
+                            // If the test fails, the run may already be dropped.
                             let _ = done.send(item.held().is_held());
                         });
                         assert!(ended.await.unwrap(), "kept until the work has ended");

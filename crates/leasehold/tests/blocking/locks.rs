@@ -1,4 +1,4 @@
-//! The locks: mutex, read/write lock, semaphore, several at once.
+//! Tests of the blocking locks and semaphore.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex as StdMutex;
@@ -57,12 +57,12 @@ fn a_waiting_thread_is_granted_when_another_releases() {
             guard.release().unwrap();
         }
     });
-    assert!(grants.recv_timeout(Duration::from_millis(100)).is_err(), "it is held");
+    assert!(grants.recv_timeout(Duration::from_millis(100)).is_err(), "the lock is still held");
     let first = guard.fencing_token();
     guard.release().unwrap();
     assert!(grants.recv_timeout(TIMEOUT).unwrap() > first);
     waiting.join().unwrap();
-    assert!(mutex.try_lock().unwrap().is_some(), "a release that returned is done");
+    assert!(mutex.try_lock().unwrap().is_some(), "the lock is free after the release");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn tries_and_time_outs_end_without_a_guard() {
 }
 
 #[test]
-fn a_service_that_does_not_answer_is_an_error_in_time() {
+fn unresponsive_service_fails_within_the_timeout() {
     let service = MemoryService::new();
     let builder =
         leasehold::Coordinator::builder(service.backend()).request_timeout(Duration::from_millis(100));
@@ -219,7 +219,7 @@ fn a_multi_lock_of_two_services() {
 }
 
 #[test]
-fn a_majority_of_three_services() {
+fn quorum_lock_holds_a_majority_of_three_services() {
     let services = [MemoryService::new(), MemoryService::new(), MemoryService::new()];
     let members = || services.iter().enumerate().map(|(at, service)| (at.to_string(), open(service)));
     let [one, other] = [QuorumLock::new(members(), "x").unwrap(), QuorumLock::new(members(), "x").unwrap()];

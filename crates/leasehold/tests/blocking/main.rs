@@ -1,4 +1,4 @@
-//! The library for programs without async. No test has a runtime but where it says so.
+//! Tests of the blocking API. They run without a runtime unless stated otherwise.
 
 #![cfg(feature = "memory")]
 
@@ -17,7 +17,7 @@ use leasehold::blocking::Coordinator;
 use leasehold::memory::MemoryService;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// For what does not happen; the service answers in less, also on a machine that is busy.
+/// A timeout that is meant to expire. The service replies sooner, even on a busy machine.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 fn open(service: &MemoryService) -> Coordinator {
@@ -29,7 +29,7 @@ fn expire(service: &MemoryService, coordinator: &Coordinator) {
     assert!(service.expire_session(&session));
 }
 
-/// Waits until the service keeps nothing, which is what happens in the background after a drop.
+/// Waits until the background cleanup after a drop has emptied the service.
 fn wait_until_empty(service: &MemoryService) {
     let deadline = Instant::now() + TIMEOUT;
     while !service.keys("").is_empty() {

@@ -1,4 +1,4 @@
-//! A connector that knows more backends than the library brings.
+//! Tests of a connector with third-party schemes.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use leasehold::memory::MemoryService;
 use leasehold::{Connector, Error, ErrorKind};
 use leasehold_core::{BackendError, BackendErrorKind, LockBackend, Scheme, ServiceUrl};
 
-/// What a URL said to the scheme.
+/// The URL parts that the scheme received.
 type RecordedOptions = Arc<Mutex<Vec<(Option<String>, Option<Duration>)>>>;
 
 #[derive(Debug, Clone)]
@@ -52,25 +52,25 @@ async fn custom_scheme_connects_by_each_name_and_gets_its_options() {
     let connector = connector_with(&scheme);
     let a = connector.connect("mine://me:secret@host/team?pace=2s&ttl=7s").await.unwrap();
     let b = connector.connect("MY+OWN://host/team").await.unwrap();
-    assert_eq!(a.status().borrow().ttl, Some(Duration::from_secs(7)), "that is the coordinator's");
+    assert_eq!(a.status().borrow().ttl, Some(Duration::from_secs(7)), "the coordinator applies the TTL");
     let held = a.mutex("one").lock().await.unwrap();
     assert!(b.mutex("one").try_lock().await.unwrap().is_none(), "one service, one namespace");
     held.release().await.unwrap();
     let seen = scheme.recorded.lock().unwrap().clone();
     assert_eq!(seen, [(Some("me".to_owned()), Some(Duration::from_secs(2))), (None, None)]);
-    // Those of the library are there as ever.
+    // The built-in schemes still work.
     connector.connect("memory://").await.unwrap();
     let lazy = connector.connect_lazy("mine://host/team").unwrap();
     assert!(lazy.mutex("one").try_lock().await.unwrap().is_some());
 }
 
 #[test]
-fn an_unknown_scheme_lists_those_that_are_known() {
+fn unknown_scheme_error_lists_custom_schemes() {
     let error = fails(&connector_with(&CustomScheme::named(&["mine"])), "mime://host");
     assert_eq!(error.kind(), ErrorKind::UnknownScheme);
     let line = error.to_string();
     assert!(line.contains("\"mime\"") && line.contains("memory://") && line.contains("mine://"), "{line}");
-    // A connector that was not told knows nothing of it.
+    // Connectors do not share schemes.
     assert_eq!(fails(&Connector::new(), "mine://host").kind(), ErrorKind::UnknownScheme);
 }
 
@@ -90,7 +90,7 @@ fn a_scheme_is_taken_once() {
 }
 
 #[test]
-fn a_name_that_no_url_could_have_is_refused() {
+fn invalid_scheme_name_is_refused() {
     for names in [&[][..], &[""], &["Mine"], &["my own"], &["1mine"], &["mine://"], &["mïne"]] {
         let error = Connector::new().with_scheme(CustomScheme::named(names)).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{names:?}");

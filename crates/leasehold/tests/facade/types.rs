@@ -1,4 +1,4 @@
-//! What the types promise, checked by the compiler.
+//! Compile-time checks of trait bounds. The `futures_*` functions only need to compile.
 
 use std::time::Duration;
 
@@ -111,7 +111,7 @@ fn values_are_plain_types() {
     plain::<Cohort>();
 }
 
-/// They can be kept anywhere and moved to other tasks.
+/// Guards and streams can be stored anywhere and moved between tasks.
 #[test]
 fn guards_and_streams_are_owned() {
     owned::<MutexGuard>();
@@ -147,7 +147,7 @@ fn guards_and_streams_are_owned() {
 }
 
 #[test]
-fn errors_are_errors() {
+fn error_types_implement_error() {
     error::<Error>();
     error::<ReleaseError>();
     error::<MultiReleaseError>();
@@ -161,7 +161,6 @@ fn errors_are_errors() {
     error::<ParseModeError>();
 }
 
-/// Never run: it is enough that it compiles.
 #[allow(dead_code)]
 fn futures_are_send(coordinator: &Coordinator, mutex: &Mutex, guard: MutexGuard) {
     send(&leasehold::connect("memory://"));
@@ -182,7 +181,6 @@ fn futures_are_send(coordinator: &Coordinator, mutex: &Mutex, guard: MutexGuard)
     independent(guard.release());
 }
 
-/// Likewise.
 #[allow(dead_code)]
 fn futures_of_a_cohort_are_send(mutex: &CohortMutex, guard: CohortMutexGuard) {
     send(&mutex.lock());
@@ -193,7 +191,6 @@ fn futures_of_a_cohort_are_send(mutex: &CohortMutex, guard: CohortMutexGuard) {
     independent(guard.release());
 }
 
-/// Likewise.
 #[allow(dead_code)]
 fn futures_of_a_multi_lock_are_send(
     multi: &MultiLock,
@@ -210,7 +207,6 @@ fn futures_of_a_multi_lock_are_send(
     independent(shared.release());
 }
 
-/// Likewise.
 #[allow(dead_code)]
 fn futures_of_a_quorum_are_send(quorum: &QuorumLock, guard: QuorumGuard) {
     send(&quorum.lock());
@@ -222,7 +218,6 @@ fn futures_of_a_quorum_are_send(quorum: &QuorumLock, guard: QuorumGuard) {
     independent(guard.release());
 }
 
-/// Likewise.
 #[allow(dead_code)]
 fn futures_on_registers_are_send(held: &Held, register: &Register, counter: &Counter) {
     send(&register.read());
@@ -239,7 +234,6 @@ fn futures_on_registers_are_send(held: &Held, register: &Register, counter: &Cou
     send(&counter.compare_and_set(0, 1));
 }
 
-/// The same.
 #[allow(dead_code)]
 fn futures_of_barriers_are_send(barrier: &Barrier, latch: &CountDownLatch, once: &Once) {
     send(&barrier.set());
@@ -259,7 +253,6 @@ fn futures_of_barriers_are_send(barrier: &Barrier, latch: &CountDownLatch, once:
     send(&once.wait_for(Duration::ZERO));
 }
 
-/// The same.
 #[allow(dead_code)]
 fn futures_of_locks_are_send(lock: &RwLock, writer: RwLockWriteGuard, semaphore: &Semaphore) {
     send(&lock.read());
@@ -280,7 +273,6 @@ fn futures_of_locks_are_send(lock: &RwLock, writer: RwLockWriteGuard, semaphore:
     send(&semaphore.with(|held| async move { held.fencing_token() }));
 }
 
-/// The same.
 #[allow(dead_code)]
 fn futures_of_elections_are_send(election: &Election, leadership: Leadership, mut stream: LeaderStream) {
     send(&election.campaign("x"));
@@ -294,7 +286,6 @@ fn futures_of_elections_are_send(election: &Election, leadership: Leadership, mu
     send(&stream.next());
 }
 
-/// The same.
 #[allow(dead_code)]
 fn futures_of_groups_are_send(
     group: &Group,
@@ -317,7 +308,6 @@ fn futures_of_groups_are_send(
     send(&events.next());
 }
 
-/// The same.
 #[allow(dead_code)]
 fn futures_of_double_barriers_are_send(barrier: &DoubleBarrier, guard: DoubleBarrierGuard) {
     send(&barrier.enter());

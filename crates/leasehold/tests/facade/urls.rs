@@ -1,4 +1,4 @@
-//! URLs that lead nowhere say why.
+//! Tests of URLs and their error messages.
 
 use leasehold::{Error, ErrorKind};
 

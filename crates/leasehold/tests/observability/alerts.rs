@@ -8,7 +8,7 @@ use leasehold::observability::{Alert, Alerts};
 
 use crate::test_service::{TTL, TestService, run_until_idle};
 
-/// A hook that keeps what it is told.
+/// Returns a hook that records all alerts.
 fn recording_alerts() -> (Alerts, Arc<Mutex<Vec<Alert>>>) {
     let recorded = Arc::new(Mutex::new(Vec::new()));
     let sink = recorded.clone();
@@ -27,7 +27,7 @@ async fn long_hold_raises_one_alert() {
     let node = test_service.node_with(test_service.service.backend(), alerts).await;
     let mutex = node.mutex("a");
     mutex.with(async |_held| tokio::time::sleep(Duration::from_secs(59)).await).await.unwrap();
-    assert!(recorded.lock().unwrap().is_empty(), "a hold within its time");
+    assert!(recorded.lock().unwrap().is_empty(), "a short hold raises no alert");
 
     let guard = mutex.lock().await.unwrap();
     tokio::time::sleep(Duration::from_secs(600)).await;

@@ -150,7 +150,6 @@ async fn losses_are_traced_and_counted_by_reason() {
     assert_eq!(test_service.trace.events("lost").len(), 6);
 }
 
-/// What a handle counts and what the metrics count is one.
 #[tokio::test(start_paused = true)]
 async fn the_metrics_are_the_stats_of_all_handles() {
     let test_service = TestService::new();
@@ -191,7 +190,7 @@ async fn spans_last_from_the_call_to_the_end_of_the_entry() {
     assert!(test_service.trace.spans("acquisition")[0].closed && test_service.trace.spans("hold")[0].closed);
 }
 
-/// An entry whose removal nobody confirms is counted until somebody does.
+/// A withdrawal counts as pending until the service confirms it.
 #[tokio::test(start_paused = true)]
 async fn withdrawals_pending() {
     let test_service = TestService::new();

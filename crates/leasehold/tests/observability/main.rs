@@ -1,5 +1,6 @@
-//! What can be seen of a coordinator: each name of `leasehold::observability`, as a subscriber and a recorder get it, over the memory service and
-//! its faults, on paused time. Each test has a thread of its own, to which subscriber and recorder belong, and drives the session on it.
+//! Tests of each span, event and metric in `leasehold::observability`, with the memory service on
+//! paused time. The subscriber and recorder are thread-local, so each test drives its session on
+//! its own thread.
 
 mod alerts;
 mod holds;

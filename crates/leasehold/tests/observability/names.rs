@@ -1,4 +1,4 @@
-//! The table of names says all there is, and nothing else; no field says what it must not.
+//! Tests that the table of names matches the code, and that no field leaks an entry's value.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,19 +8,19 @@ use crate::test_service::{TestService, run_until_idle};
 
 const TABLE: &str = include_str!("../../../leasehold-core/src/observability/names.md");
 
-/// The first cells of the tables.
+/// Returns the first cell of each table row.
 fn documented() -> BTreeSet<&'static str> {
     let cells = TABLE.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     cells.collect()
 }
 
-/// The fields or labels of a row.
+/// Returns the row that lists the fields or labels of `name`.
 fn row_of(name: &str) -> &'static str {
     let row = TABLE.lines().find(|line| line.starts_with(&format!("| `{name}` ")));
     row.unwrap_or_else(|| panic!("{name:?} is in no table"))
 }
 
-/// Whatever a test has seen is in the table.
+/// Asserts that the table documents everything a test has recorded.
 pub(crate) fn check(trace: &Trace, series: &[String]) {
     for series in series {
         let (name, labels) = series.split_once('{').unwrap();

@@ -27,13 +27,13 @@ pub(crate) struct RecordedEvent {
 pub(crate) struct RecordedSpan {
     pub(crate) name: &'static str,
     pub(crate) fields: Fields,
-    /// The name of the span that it is a child of.
+    /// The name of the parent span.
     pub(crate) parent: Option<&'static str>,
     pub(crate) closed: bool,
     references: u32,
 }
 
-/// What the library told of itself.
+/// The recorded spans and events.
 #[derive(Default)]
 pub(crate) struct Trace {
     events: Mutex<Vec<RecordedEvent>>,
@@ -51,12 +51,12 @@ impl Trace {
         self.spans.lock().values().cloned().collect()
     }
 
-    /// The events of that name, as far as there are any.
+    /// Returns the events named `name`.
     pub(crate) fn events(&self, name: &str) -> Vec<RecordedEvent> {
         self.all_events().into_iter().filter(|event| event.fields["message"] == name).collect()
     }
 
-    /// The only event of that name.
+    /// Returns the only event named `name`.
     pub(crate) fn event(&self, name: &str) -> RecordedEvent {
         let mut events = self.events(name);
         assert_eq!(events.len(), 1, "of the events {name:?} in {:?}", self.events.lock());
@@ -67,7 +67,7 @@ impl Trace {
         self.all_spans().into_iter().filter(|span| span.name == name).collect()
     }
 
-    /// Every text that any field has.
+    /// Returns the text of all fields.
     pub(crate) fn everything(&self) -> String {
         format!("{:?} {:?}", self.events.lock(), self.spans.lock())
     }
@@ -138,7 +138,7 @@ impl Subscriber for Trace {
     }
 }
 
-/// What was measured: the sum of what was counted or recorded, and how often, by `name{label="value",…}`.
+/// The sum and the sample count of each series, keyed by `name{label="value",…}`.
 #[derive(Default)]
 pub(crate) struct RecordedMetrics {
     values: Arc<Mutex<BTreeMap<String, (f64, u64)>>>,
@@ -146,17 +146,17 @@ pub(crate) struct RecordedMetrics {
 }
 
 impl RecordedMetrics {
-    /// The sum and the number of what was recorded under that name and these labels.
+    /// Returns the sum and the sample count of a series.
     pub(crate) fn get(&self, series: &str) -> (f64, u64) {
         self.values.lock().get(series).copied().unwrap_or_default()
     }
 
-    /// The sum alone.
+    /// Returns the sum of a series.
     pub(crate) fn value(&self, series: &str) -> f64 {
         self.get(series).0
     }
 
-    /// The names of all series.
+    /// Returns the names of all series.
     pub(crate) fn series(&self) -> Vec<String> {
         self.values.lock().keys().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! What becomes of the session.
+//! Tests of session events and metrics.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ async fn suspect_and_recovered_by_a_late_renewal() {
     let _node = test_service.connect(backend.clone()).await;
     // Some time after a renewal.
     tokio::time::sleep(TTL * 3 + Duration::from_secs(1)).await;
-    assert!(test_service.trace.events("renewal late").is_empty(), "all is well");
+    assert!(test_service.trace.events("renewal late").is_empty(), "no renewal is late yet");
     backend.cut();
     run_until_idle().await;
     let suspect = test_service.trace.event("session suspect");
@@ -56,7 +56,7 @@ async fn suspect_and_recovered_by_a_late_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_and_opened_anew() {
+async fn lost_session_is_reopened() {
     let test_service = TestService::new();
     let _node = test_service.node().await;
     run_until_idle().await;

@@ -1,4 +1,4 @@
-//! A memory service, a coordinator, and whoever looks.
+//! A fixture with a memory service, a coordinator, a subscriber and a recorder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::recording::{RecordedEvent, RecordedMetrics, Trace};
 
 pub(crate) const TTL: Duration = Duration::from_secs(12);
 
-/// Time for whatever follows to happen, on a clock that costs nothing.
+/// Advances paused time so that background tasks can finish.
 pub(crate) async fn run_until_idle() {
     tokio::time::sleep(Duration::from_millis(200)).await;
 }
@@ -71,7 +71,7 @@ impl Drop for TestService {
 }
 
 impl RecordedEvent {
-    /// A field that is a time.
+    /// Parses a field as a time in seconds.
     pub(crate) fn seconds(&self, field: &str) -> f64 {
         self.fields[field].parse().unwrap()
     }
