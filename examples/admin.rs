@@ -1,7 +1,9 @@
-//! Who holds, who waits, asking and breaking: `cargo run --example admin [-- --url etcd://host:2379]`.
+//! Lock administration: `cargo run --example admin`.
 //!
-//! One process holds a lock and listens to being asked; another one waits. An administrator looks, asks the first, which brings its
-//! work to an end; then asks the second, which does not listen, and takes the lock from it.
+//! An administrator lists the contenders and asks the holder to release. The first holder complies.
+//! The second holder ignores the request, so the administrator forces the release.
+//!
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ async fn main() -> Result<(), Failure> {
     };
     let (polite, stubborn) = (connect("a polite job").await?, connect("a stubborn job").await?);
     let admin = connect("administration").await?.admin().grace(Duration::from_secs(1));
-    // A name of its own, in case that somebody else runs this over the same service.
+    // A unique name, in case several copies of this example share a service.
     let name = format!("examples/admin/{}", std::process::id());
 
     let first = polite.mutex(&name).lock().await?;
@@ -34,10 +36,10 @@ async fn main() -> Result<(), Failure> {
         tokio::time::sleep(Duration::from_millis(10)).await;
     };
     println!(
-        "The names below examples/admin/ that are in use: {:?}",
+        "Names in use below examples/admin/: {:?}",
         admin.names(Recipe::Mutex, "examples/admin/").await?
     );
-    println!("One holds and one waits:");
+    println!("The holder and the waiter:");
     for contender in &contenders {
         println!("  {contender}");
     }
@@ -47,18 +49,18 @@ async fn main() -> Result<(), Failure> {
     );
     assert_eq!(contenders[0].token, first.fencing_token());
 
-    println!("The holder is asked to give up.");
+    println!("The administrator asks the holder to release.");
     admin.ask_to_release(Recipe::Mutex, &name, "ops: maintenance").await?;
-    let who = first.asked_to_release().await;
-    println!("  the polite job hears {who:?}, and releases");
-    assert!(first.is_held(), "asking takes nothing away");
+    let requester = first.asked_to_release().await;
+    println!("  the polite job receives the request {requester:?} and releases");
+    assert!(first.is_held(), "a request does not end the hold");
     first.release().await?;
 
     let second = second.await??;
-    println!("The stubborn job is next, and does not listen. A second later the lock is taken from it.");
+    println!("The stubborn job ignores the request. The release is forced a second later.");
     let released = admin.force_release(Recipe::Mutex, &name, "ops: maintenance").await?;
     let reason = second.lost().await;
-    println!("  {released:?}; the stubborn job is told: {reason}");
+    println!("  {released:?}; the stubborn job is notified: {reason}");
     assert_eq!(released, Released::ByForce);
     assert!(second.release().await.is_err_and(|error| error.is_lost()));
 
@@ -66,7 +68,7 @@ async fn main() -> Result<(), Failure> {
     again.lock().await?.release().await?;
     let stats = again.stats();
     println!(
-        "The lock is free: taken once more in {:?}, held for {:?}.",
+        "The lock is free: acquired again in {:?}, held for {:?}.",
         stats.waits.max(),
         stats.holds.max()
     );

@@ -1,7 +1,7 @@
 //! Locks in a program without async: `cargo run --example blocking`.
 //!
-//! Threads share a number, one waits for another, one gives up after a while, one is told that it has lost its lock. There is no
-//! runtime here: each call blocks its thread, and the library's own thread does the rest.
+//! Threads share a number, wait for a lock, time out, and detect a lost lock. The program has no
+//! runtime: each call blocks, and leasehold's own thread talks to the service.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,11 +39,11 @@ fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let other = blocking::connect("memory://blocking")?.mutex("the door");
     assert!(other.try_lock()?.is_none());
     assert!(other.try_lock_for(Duration::from_millis(50))?.is_none());
-    println!("somebody else tried, waited for 50 ms, and went away");
+    println!("a second client timed out after 50 ms");
     let waiting = thread::spawn(move || other.with(|held| held.fencing_token()));
     guard.release()?;
     let token = waiting.join().map_err(|_| "the thread panicked")??;
-    println!("somebody waited and was next, with token {token:?}");
+    println!("the second client waited and acquired the lock, with token {token:?}");
     coordinator.shutdown(Duration::from_secs(5))?;
 
     let service = MemoryService::new();
@@ -51,13 +51,13 @@ fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let worked = unlucky.mutex("the door").with(|held| {
         let session = unlucky.status().borrow().session.clone().unwrap_or_default();
         service.expire_session(&session);
-        // Nobody can stop this closure. It asks, or waits to be told.
+        // A closure cannot be cancelled. It must check for the loss, or wait for it.
         let reason = blocking::wait(held.lost());
-        println!("the work hears of it: {reason}, is_held is {}", held.is_held());
+        println!("the work detects the loss: {reason}, is_held is {}", held.is_held());
     });
     match worked {
-        Err(error) => println!("and its caller: {error}"),
-        Ok(()) => return Err("work without the lock passed for done".into()),
+        Err(error) => println!("the caller gets an error: {error}"),
+        Ok(()) => return Err("the loss of the lock was not reported".into()),
     }
     unlucky.shutdown(Duration::from_secs(5))?;
     Ok(())
@@ -65,7 +65,7 @@ fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// The bug that locks are for: what was read may be old by the time the sum is written.
+/// Increments non-atomically. Without a lock, concurrent calls lose updates.
 fn read_think_write(number: &AtomicU64) {
     let read = number.load(Ordering::SeqCst);
     thread::yield_now();

@@ -1,11 +1,13 @@
-//! A hundred requesters find that an entry of a cache has expired, and one of them loads it anew: `cargo run --example cache_refresh`.
+//! A single reload of a cache entry for 100 requesters: `cargo run --example cache_refresh`.
 //!
-//! The pattern is a [`once`](Coordinator::once) with one occurrence for each generation of the entry. Who has nothing that can be served waits (`run`), and
-//! who has the old value serves that at once (`try_run`). A mutex would do as well, but each of the hundred would get its turn, one after the
-//! other, only to see that there is nothing left to do; here one event releases all, and who was slow to come does not load it once more either. If
-//! the one that loads dies, the next in line takes over.
+//! Each generation of the entry is an occurrence of a [`once`](Coordinator::once). A requester
+//! without a usable value waits (`run`). A requester that accepts the old value serves it
+//! immediately (`try_run`). If the loader dies, the next waiter takes over.
 //!
-//! `--url URL` runs it over a real service, with the feature of its name.
+//! With a mutex, every requester would acquire the lock in turn, only to find the work done. With
+//! `once`, a single event wakes all waiters, and late requesters do not reload.
+//!
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -29,19 +31,19 @@ struct Entry {
     expired: bool,
 }
 
-/// What the nodes share, beside the service.
+/// The cache and the database, shared by all nodes.
 struct SharedState {
     /// The name of the entry.
     key: String,
     /// The cache has this entry only.
     cache: Mutex<Option<Entry>>,
-    /// How many loads the database was asked for.
+    /// The number of loads started.
     loads: watch::Sender<usize>,
-    /// Whether the database answers.
+    /// `true` while the database replies.
     answers: watch::Sender<bool>,
 }
 
-/// What a requester got, and whether it was the one that loaded it.
+/// The served entry, and `true` if this requester loaded it.
 type Served = (Entry, bool);
 
 #[tokio::main]
@@ -63,21 +65,21 @@ async fn main() -> Result<(), AnyError> {
     let served = collect(spawn_requesters(&nodes, &shared, false)).await?;
     assert!(served.iter().all(|(entry, _)| entry.generation == 1));
     assert_eq!((shared.loads(), loaders(&served)), (1, 1));
-    println!("  nothing to serve:       one loads it, the others wait; {:.1?}", start.elapsed());
+    println!("  empty cache:       1 requester loads, the rest wait; {:.1?}", start.elapsed());
 
     shared.expire();
-    // The database answers only after somebody was served.
+    // The database replies only after the first requester is served.
     shared.answers.send_replace(false);
     let mut requesters = spawn_requesters(&nodes, &shared, true);
-    let first = requesters.join_next().await.ok_or("nobody came")???;
-    assert_eq!((first.0.generation, first.1), (1, false), "while one loads, the old value is served");
+    let first = requesters.join_next().await.ok_or("no requester finished")???;
+    assert_eq!((first.0.generation, first.1), (1, false), "the old value is served during the load");
     shared.answers.send_replace(true);
     let mut served = collect(requesters).await?;
     served.push(first);
     let old = served.iter().filter(|(entry, _)| entry.generation == 1).count();
     assert!(served.iter().all(|(entry, _)| entry.generation <= 2));
     assert_eq!((shared.loads(), loaders(&served)), (2, 1));
-    println!("  the old one will do:    one loads it, {old} are served the old one meanwhile");
+    println!("  old value allowed: 1 requester loads, {old} get the old value");
 
     shared.expire();
     shared.answers.send_replace(false);
@@ -95,7 +97,7 @@ async fn main() -> Result<(), AnyError> {
     })?;
     tokio::select! {
         loads = shared.wait_for_loads(3) => loads?,
-        how = has_ended => return Err(format!("it should load, and ended: {how:?}").into()),
+        how = has_ended => return Err(format!("the node ended before loading: {how:?}").into()),
     }
     doomed.kill()?;
     let start = Instant::now();
@@ -103,7 +105,7 @@ async fn main() -> Result<(), AnyError> {
     let served = collect(spawn_requesters(&nodes, &shared, false)).await?;
     assert!(served.iter().all(|(entry, _)| entry.generation == 3));
     assert_eq!((shared.loads(), loaders(&served)), (4, 1), "one more load than refreshes");
-    println!("  the loader dies:        another takes over, the others wait; {:.1?}", start.elapsed());
+    println!("  the loader dies:   a waiter takes over, the rest wait; {:.1?}", start.elapsed());
 
     for node in nodes {
         node.shutdown(Duration::from_secs(5)).await?;
@@ -111,7 +113,7 @@ async fn main() -> Result<(), AnyError> {
     Ok(())
 }
 
-/// All look at the cache before any of them does something about it.
+/// Spawns requesters that all read the cache before any refresh starts.
 fn spawn_requesters(
     nodes: &[Coordinator],
     shared: &Arc<SharedState>,
@@ -130,7 +132,7 @@ fn spawn_requesters(
     requesters
 }
 
-/// Serves the entry as a requester saw it, or refreshes it.
+/// Returns the cached entry, or refreshes it if it has expired.
 async fn get(
     node: &Coordinator,
     shared: &SharedState,
@@ -154,7 +156,7 @@ async fn get(
         },
         None => refresh.run(load).await?,
     };
-    Ok((shared.cached_entry().ok_or("it was loaded, and is not there")?, done.ran_here()))
+    Ok((shared.cached_entry().ok_or("the loaded entry is missing")?, done.ran_here()))
 }
 
 async fn collect(mut requesters: JoinSet<Result<Served, AnyError>>) -> Result<Vec<Served>, AnyError> {
@@ -184,20 +186,20 @@ impl SharedState {
         *self.loads.borrow()
     }
 
-    /// Resolves when the database was asked so many times.
+    /// Waits until `loads` loads have started.
     async fn wait_for_loads(&self, loads: usize) -> Result<(), AnyError> {
         self.loads.subscribe().wait_for(|begun| *begun == loads).await?;
         Ok(())
     }
 
-    /// Asks the database, and puts what it answers into the cache.
+    /// Loads the entry from the database into the cache.
     async fn load(&self, generation: u64) {
         self.loads.send_modify(|loads| *loads += 1);
-        // The sender is here.
+        // Cannot fail: `self` owns the sender.
         let _ = self.answers.subscribe().wait_for(|answers| *answers).await;
         let mut cache = self.cache.lock().unwrap();
-        // Only on top of the generation before: the fence here. (Each occurrence is a line of its own, and tokens of different lines
-        // do not compare.) One that was taken for dead and wakes up late finds its generation there, or a later one.
+        // The generation acts as the fence: a stale loader finds its own or a later generation.
+        // Tokens cannot be used, because each occurrence has its own queue.
         if cache.as_ref().map_or(0, |entry| entry.generation) + 1 == generation {
             *cache = Some(Entry { generation, expired: false });
         }

@@ -1,4 +1,4 @@
-//! A node that is a process: this program, started once more, and talked to by lines.
+//! A node that runs as a child process and exchanges text lines with the supervisor.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -10,46 +10,47 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use crate::lines::{LineChannel, Message, SendLine};
 
-/// A process of this program, which ends with this.
+/// A child process running the current executable. Dropping the handle kills the process.
 pub struct ChildProcess {
     child: Child,
     stdin: ChildStdin,
 }
 
 impl ChildProcess {
-    /// Starts it, as number `by`, with these arguments. What it says, the judge hears; after the last line, `failed its process has ended`.
+    /// Starts node number `by` and forwards its output lines to the supervisor. The final line is
+    /// `failed its process has ended`.
     ///
-    /// Call it on the main thread: see [`ChildProcess::parent_channel`].
+    /// Call this on the main thread; see [`ChildProcess::parent_channel`].
     ///
     /// # Errors
-    /// If it cannot be started.
-    pub fn start(by: usize, arguments: &[String], judge: UnboundedSender<Message>) -> io::Result<Self> {
+    /// Fails if the process cannot be started.
+    pub fn start(by: usize, arguments: &[String], supervisor: UnboundedSender<Message>) -> io::Result<Self> {
         let mut child = Command::new(std::env::current_exe()?)
             .args(arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
         let (Some(tell), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err(io::Error::other("a process without its pipes"));
+            return Err(io::Error::other("the child process has no pipes"));
         };
         let process = Self { child, stdin: tell };
         std::thread::spawn(move || {
             let lines = BufReader::new(output).lines().map_while(Result::ok);
-            // The last counts only if the process has not said before how it ended.
+            // The supervisor ignores the final line if the process has already reported its end.
             for line in lines.chain(["failed its process has ended".into()]) {
-                let _ = judge.send(Message { sender: by, at: Instant::now(), line });
+                let _ = supervisor.send(Message { sender: by, at: Instant::now(), line });
             }
         });
         Ok(process)
     }
 
-    /// For the process that was started: its line to the judge. It ends with the judge, whatever it is doing.
+    /// Returns the child's channel to the supervisor, and makes the child exit with the supervisor.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the system call fails.
     pub fn parent_channel() -> io::Result<LineChannel> {
-        // A stopped process does not see its input end when the judge dies. (The signal comes when the thread ends that started this
-        // process, which was the judge's main thread.)
+        // A stopped process cannot notice the end of its input. The signal arrives when the
+        // spawning thread exits, so that must be the supervisor's main thread.
         #[cfg(target_os = "linux")]
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
         let (tell, heard) = unbounded_channel();
@@ -67,72 +68,72 @@ impl ChildProcess {
         Ok(LineChannel { send: say, incoming: heard })
     }
 
-    /// Tells it a line.
+    /// Sends a line to the process.
     ///
     /// # Errors
-    /// If it does not listen any more.
+    /// Fails if the process has closed its input.
     pub fn send_line(&mut self, line: &str) -> io::Result<()> {
         writeln!(self.stdin, "{line}")
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Stops it with SIGSTOP; returns when it stands still.
+    /// Sends SIGSTOP and waits until the process has stopped.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the system call fails.
     pub fn stop(&mut self) -> io::Result<()> {
         self.signal(Signal::STOP)?;
-        // The signal takes effect some time later; this waits until the last thread stands.
+        // The signal is asynchronous, so wait until all threads have stopped.
         waitid(WaitId::Pid(Pid::from_child(&self.child)), WaitIdOptions::STOPPED)?;
         Ok(())
     }
 
-    /// Lets it run again, with SIGCONT.
+    /// Sends SIGCONT.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the system call fails.
     pub fn resume(&mut self) -> io::Result<()> {
         self.signal(Signal::CONT)
     }
 
-    /// Asks it to end, with SIGTERM.
+    /// Sends SIGTERM.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the system call fails.
     pub fn terminate(&mut self) -> io::Result<()> {
         self.signal(Signal::TERM)
     }
 
-    /// Kills it with SIGKILL.
+    /// Sends SIGKILL.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the system call fails.
     pub fn kill(&mut self) -> io::Result<()> {
         self.child.kill()
     }
 
-    /// Waits for its end.
+    /// Waits until the process exits.
     ///
     /// # Errors
-    /// If the kernel refuses.
+    /// Fails if the system call fails.
     pub fn wait(&mut self) -> io::Result<ExitStatus> {
         self.child.wait()
     }
 
-    /// It has not been waited for, so its id is not another's.
+    /// Sends a signal. The process id cannot be reused before the child is reaped.
     fn signal(&self, signal: Signal) -> io::Result<()> {
         Ok(kill_process(Pid::from_child(&self.child), signal)?)
     }
 }
 
-/// Resolves when this process is asked to end, by SIGTERM, which ends it no longer by itself.
+/// Installs a SIGTERM handler and returns a future that resolves on the signal.
 ///
 /// # Errors
-/// If the kernel refuses; and without a feature that brings a service which processes can share, since nothing else here takes signals.
+/// Fails if the system call fails, or if no service feature has enabled Tokio's signals.
 pub fn terminated() -> io::Result<impl Future> {
     #[cfg(any(feature = "etcd", feature = "zookeeper", feature = "redis"))]
     {
@@ -146,7 +147,7 @@ pub fn terminated() -> io::Result<impl Future> {
 
 impl Drop for ChildProcess {
     fn drop(&mut self) {
-        // SIGKILL reaches a stopped process as well. Neither fails but on one that was collected before.
+        // SIGKILL also ends a stopped process. Errors mean that the process was already reaped.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

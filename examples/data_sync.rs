@@ -1,10 +1,12 @@
-//! A replica is kept in step with its source by one of two syncers, and refuses the one that is late: `cargo run --example data_sync`.
+//! Fenced replication with two syncers: `cargo run --example data_sync`.
 //!
-//! Syncer A has read a batch of changes, and loses its lock before it writes them: its session expires (over a service, an administrator takes the lock from
-//! it). B goes on from where the replica is, to the end. Then A's batch arrives, which is out of date by now. The replica has a fence
-//! and rejects it; a second one that has none takes it, and is wrong from then on.
+//! 1. Syncer A reads a batch of changes and loses its lock. In memory, its session expires. On a
+//!    real service, an administrator forces the release.
+//! 2. Syncer B continues from the replica's position and finishes.
+//! 3. A's outdated batch arrives. The fenced replica rejects the batch. An unfenced replica accepts
+//!    the batch and is corrupted.
 //!
-//! `--url URL` runs it over a real service, with the feature of its name.
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,14 +21,14 @@ type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 const BATCH: usize = 10;
 
-/// What the rows are after so many changes of the source.
+/// The rows after a number of changes.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Table {
     rows: BTreeMap<usize, usize>,
     changes: usize,
 }
 
-/// Changes of the source, in order: which row, and to what.
+/// Consecutive changes of the source, as pairs of row and value.
 #[derive(Clone)]
 struct Batch {
     from: usize,
@@ -50,14 +52,14 @@ async fn main() -> Result<(), AnyError> {
     let guard = a.mutex(&lock).lock().await?;
     let token = guard.fencing_token();
     let behind = databases.sync_batches(token, 2)?;
-    println!("A, token {token:?}: has written 2 batches, read the third, and {behind} changes are to come");
-    let batch = databases.read(token)?.ok_or("there is nothing to be read")?;
+    println!("A, token {token:?}: wrote 2 batches and reads the third; {behind} changes remain");
+    let batch = databases.read(token)?.ok_or("no batch is left")?;
     let takes_over = tokio::spawn({
         let (mutex, databases) = (b.mutex(&lock), databases.clone());
         async move {
             let guard = mutex.lock().await?;
             let behind = databases.sync_batches(guard.fencing_token(), usize::MAX)?;
-            println!("B, token {:?}: has written the rest, {behind} are to come", guard.fencing_token());
+            println!("B, token {:?}: wrote the rest; {behind} changes remain", guard.fencing_token());
             let token = guard.fencing_token();
             guard.release().await?;
             Ok::<_, AnyError>(token)
@@ -67,7 +69,7 @@ async fn main() -> Result<(), AnyError> {
     println!("A: has lost the lock: {}", guard.lost().await);
     let next = takes_over.await??;
 
-    // A had no chance to look: its batch was on its way.
+    // A check of the lock would not help: A's batch is already in flight.
     let late = databases.write(token, &batch);
     assert_eq!(late, Err(StaleToken { token, highest: next }));
     println!("A: its third batch arrives late, and is rejected");
@@ -77,7 +79,7 @@ async fn main() -> Result<(), AnyError> {
     let guard = a.mutex(&lock).lock().await?;
     let behind = databases.sync_batches(guard.fencing_token(), usize::MAX)?;
     println!(
-        "A, token {:?}: has locked anew and written the rest, {behind} are to come",
+        "A, token {:?}: locked again and wrote the rest; {behind} changes remain",
         guard.fencing_token()
     );
     let replica = databases.fenced.read(guard.fencing_token())?;
@@ -91,8 +93,8 @@ async fn main() -> Result<(), AnyError> {
         source.changes
     );
     let wrong = source.rows.iter().filter(|(row, value)| unfenced.rows.get(row) != Some(value)).count();
-    assert!(wrong > 0, "the run shows nothing: the replica without a fence is right");
-    println!("The one without a fence has {wrong} rows that are out of date.");
+    assert!(wrong > 0, "the unfenced replica should be corrupted");
+    println!("The unfenced replica has {wrong} outdated rows.");
 
     for syncer in [a, b] {
         syncer.shutdown(Duration::from_secs(5)).await?;
@@ -112,16 +114,13 @@ async fn revoke_lock(
         let service = MemoryService::named(name.split('/').next().unwrap_or_default());
         assert!(service.expire_session(&session));
     } else {
-        b.admin()
-            .grace(Duration::ZERO)
-            .force_release(Recipe::Mutex, guard.name(), "whoever shows this")
-            .await?;
+        b.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, guard.name(), "the example").await?;
     }
     Ok(())
 }
 
 impl Databases {
-    /// The source changes so many times, each of its ten rows in turn.
+    /// Appends `times` changes to the source, cycling through its ten rows.
     fn change(&self, times: usize) {
         let mut source = self.source.lock().unwrap();
         let from = source.len();
@@ -134,7 +133,7 @@ impl Databases {
         table
     }
 
-    /// Writes up to so many batches under one hold; answers how many changes are left.
+    /// Writes up to `batches` batches and returns the number of remaining changes.
     fn sync_batches(&self, token: FencingToken, batches: usize) -> Result<usize, StaleToken> {
         for _ in 0..batches {
             let Some(batch) = self.read(token)? else { break };
@@ -143,7 +142,7 @@ impl Databases {
         Ok(self.source.lock().unwrap().len() - self.fenced.read(token)?.changes)
     }
 
-    /// What comes next, by the replica itself: from this touch on it takes nothing of earlier holders.
+    /// Returns the batch at the replica's position. Also raises the fence against earlier holders.
     fn read(&self, token: FencingToken) -> Result<Option<Batch>, StaleToken> {
         let from = self.fenced.update(token, |replica| replica.changes)?;
         let changes: Vec<_> = self.source.lock().unwrap().iter().skip(from).take(BATCH).copied().collect();
@@ -152,7 +151,7 @@ impl Databases {
 
     fn write(&self, token: FencingToken, batch: &Batch) -> Result<(), StaleToken> {
         self.unfenced.lock().unwrap().apply(batch);
-        // Rows and position change in one step with the check.
+        // The fence check, the rows and the position are updated atomically.
         self.fenced.update(token, |replica| replica.apply(batch))
     }
 }

@@ -1,8 +1,9 @@
-//! Steps that several parties do together: `cargo run --example double_barrier`.
+//! A computation in synchronised steps: `cargo run --example double_barrier`.
 //!
-//! Three parties go through four steps of a computation; nobody begins a step before all are there, nobody goes on
-//! before all are done. Then one party dies in the middle of a step, and the others are told instead of waiting for
-//! ever. With `--url etcd://host:2379` or `zookeeper://…` the same over a service.
+//! Three parties start and finish each of four steps together. Then a party dies during a step, and
+//! the remaining parties get an error instead of waiting forever.
+//!
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
                     let inside = barrier.enter().await?;
                     let early = ended.load(Ordering::SeqCst) < step * PARTIES;
                     begun.fetch_add(1, Ordering::SeqCst);
-                    // The work of the step takes some longer than others.
+                    // Each party needs a different time.
                     tokio::time::sleep(Duration::from_millis(10 * u64::from(party))).await;
                     ended.fetch_add(1, Ordering::SeqCst);
                     inside.leave().await?;
@@ -47,7 +48,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     }
     println!("  all {} parts of the work are done, in step", ended.load(Ordering::SeqCst));
 
-    println!("One of them is gone in the middle of a step.");
+    println!("A party dies during a step.");
     let entering = |_| {
         tokio::spawn({
             let barrier = barrier.clone();
@@ -59,16 +60,16 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         inside.push(party.await??);
     }
     let start = Instant::now();
-    // A process that dies does the same, when its session ends.
+    // A dead process has the same effect when its session expires.
     drop(inside.pop());
     let leaving: Vec<_> = inside.into_iter().map(|inside| tokio::spawn(inside.leave())).collect();
     for party in leaving {
         match party.await? {
-            Err(error) if error.kind() == ErrorKind::PeerLost => println!("  told: {error}"),
-            other => return Err(format!("not told of the loss: {other:?}").into()),
+            Err(error) if error.kind() == ErrorKind::PeerLost => println!("  notified: {error}"),
+            other => return Err(format!("the loss was not reported: {other:?}").into()),
         }
     }
-    println!("  within {:.1} ms, and they may begin again", start.elapsed().as_secs_f64() * 1e3);
+    println!("  after {:.1} ms, the parties can start a new round", start.elapsed().as_secs_f64() * 1e3);
 
     coordinator.shutdown(Duration::from_secs(5)).await?;
     Ok(())

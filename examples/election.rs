@@ -1,6 +1,9 @@
-//! One leads, the others stand by, everybody sees who: `cargo run --example election`, or with `-- --url etcd://127.0.0.1:2379`.
+//! Leader election with an observer: `cargo run --example election`.
 //!
-//! Three schedulers campaign. The first proclaims its address, and then another one. Then it resigns, and the second takes over. An observer prints what it sees.
+//! Two schedulers campaign. The first leads, changes its proclaimed address, and resigns. The
+//! second takes over. An observer prints the changes.
+//!
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +19,12 @@ const GRACE: Duration = Duration::from_secs(2);
 async fn main() -> Result<(), Error> {
     let builder = builder()?;
     let observer = builder.clone().connect().await?;
-    // A name of this run's own, should others run it on the same service.
+    // A unique name, in case several copies of this example share a service.
     let name = format!("scheduler of process {}", std::process::id());
     let mut seen = observer.election(&name).observe()?;
     let leader = seen.next().await.ok_or("the stream has ended")?;
     assert!(leader.is_none());
-    println!("observer: nobody leads");
+    println!("observer: no leader");
     let watching = tokio::spawn(async move {
         let mut leaders: Vec<Leader> = Vec::new();
         while let Some(leader) = seen.next().await {
@@ -30,7 +33,7 @@ async fn main() -> Result<(), Error> {
                     let value = String::from_utf8_lossy(leader.value());
                     println!("observer: {value:?} leads under {:?}", leader.fencing_token());
                 }
-                None => println!("observer: nobody leads"),
+                None => println!("observer: no leader"),
             }
             leaders.extend(leader);
         }
@@ -44,7 +47,7 @@ async fn main() -> Result<(), Error> {
 
     let second = builder.clone().connect().await?;
     assert!(second.election(&name).try_campaign("10.0.0.2:4000").await?.is_none());
-    println!("second:   somebody else leads, so it stands by");
+    println!("second:   waits, because the first scheduler leads");
     let (stop, stopped) = oneshot::channel::<()>();
     let working = Arc::new(Notify::new());
     let standing = tokio::spawn({
@@ -52,7 +55,7 @@ async fn main() -> Result<(), Error> {
         async move {
             let work = async |held: leasehold::Held| {
                 working.notify_one();
-                println!("second:   leads, and works until it is told to stop");
+                println!("second:   leads, and works until the stop signal");
                 held.cancellation_token().cancelled().await;
                 assert!(held.is_held(), "the leadership is kept until the work has ended");
                 held.fencing_token()
@@ -62,7 +65,7 @@ async fn main() -> Result<(), Error> {
     });
 
     leadership.proclaim("10.0.0.1:5000").await?;
-    assert_eq!(leadership.fencing_token(), token, "another value, the same leadership");
+    assert_eq!(leadership.fencing_token(), token, "proclaiming keeps the token");
     println!("first:    proclaims another address");
 
     assert!(!standing.is_finished());
@@ -70,8 +73,8 @@ async fn main() -> Result<(), Error> {
     leadership.resign().await?;
     println!("first:    has resigned");
     working.notified().await;
-    stop.send(()).map_err(|()| "the second has ended by itself")?;
-    let last = standing.await??.ok_or("the second has led")?;
+    stop.send(()).map_err(|()| "the second scheduler ended early")?;
+    let last = standing.await??.ok_or("the second scheduler never led")?;
     assert!(last > token, "tokens rise from leader to leader");
 
     for coordinator in [first, second, observer] {
@@ -84,7 +87,7 @@ async fn main() -> Result<(), Error> {
     Ok(())
 }
 
-/// Over the service of `--url`, or the one in this process.
+/// Returns a builder for `--url`, or for the memory service.
 fn builder() -> Result<CoordinatorBuilder, Error> {
     Ok(leasehold::builder(&leasehold_examples::url_argument()?)?)
 }

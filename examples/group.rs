@@ -1,8 +1,9 @@
-//! Workers that know each other and divide twelve shards among themselves: `cargo run --example group`.
+//! Workers that divide twelve shards: `cargo run --example group`.
 //!
-//! Three workers join a group; whoever looks sees them, with their addresses, and what happens. Each shard is worked
-//! on by one of them at a time. When one worker leaves, its shards go to the others, and theirs stay where they are.
-//! With `--url etcd://host:2379` or `zookeeper://…` the same over a service.
+//! Three workers join a group, and an observer prints the events. Each shard has a single owner at
+//! a time. When a worker leaves, only its shards move.
+//!
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -17,7 +18,7 @@ use tokio::time::timeout;
 const SHARDS: usize = 12;
 const GROUP: &str = "examples/workers";
 
-/// Who works on which shard.
+/// The worker of each shard.
 type Owners = BTreeMap<String, &'static str>;
 
 struct Worker {
@@ -31,7 +32,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let mut events = coordinator.group(GROUP).events()?;
     let owners = Arc::new(watch::Sender::new(Owners::new()));
 
-    println!("Three workers come.");
+    println!("Three workers join.");
     let names = ["ada", "bob", "cyd"];
     let mut workers = names.map(|name| (name, start(&coordinator, name, owners.clone()))).into_iter();
     for _ in names {
@@ -43,31 +44,32 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
                     member.holder.pid
                 );
             }
-            other => return Err(format!("not a worker that joins: {other:?}").into()),
+            other => return Err(format!("expected a join, got {other:?}").into()),
         }
     }
     let before = wait_until_balanced(&owners, &names).await?;
     show(&before);
 
-    let (name, worker) = workers.next().ok_or("there are three")?;
+    let (name, worker) = workers.next().ok_or("no workers")?;
     println!("{name} leaves.");
-    // It listens: the worker has not ended.
-    worker.leave.send(()).map_err(|()| "the worker has ended by itself")?;
+    worker.leave.send(()).map_err(|()| "the worker ended early")?;
     worker.running.await??;
     match events.next().await {
-        Some(GroupEvent::Left(member)) if member.value == name => println!("  the group has seen it"),
-        other => return Err(format!("not {name} that leaves: {other:?}").into()),
+        Some(GroupEvent::Left(member)) if member.value == name => {
+            println!("  the group reports the departure")
+        }
+        other => return Err(format!("expected {name} to leave, got {other:?}").into()),
     }
     let after = wait_until_balanced(&owners, &names[1..]).await?;
     show(&after);
     let moved: Vec<_> = before.iter().filter(|(shard, owner)| after.get(*shard) != Some(owner)).collect();
     println!("  {} of {SHARDS} shards have moved", moved.len());
     if moved.iter().any(|(_, owner)| **owner != name) {
-        return Err("a shard has moved whose owner stayed".into());
+        return Err("a shard moved although its owner stayed".into());
     }
 
     for (_, worker) in workers {
-        worker.leave.send(()).map_err(|()| "the worker has ended by itself")?;
+        worker.leave.send(()).map_err(|()| "the worker ended early")?;
         worker.running.await??;
     }
     coordinator.shutdown(Duration::from_secs(5)).await?;
@@ -75,7 +77,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     Ok(())
 }
 
-/// A worker, which would be a process of its own.
+/// Starts a worker. In production, each worker would be a process.
 fn start(coordinator: &Coordinator, name: &'static str, owners: Arc<watch::Sender<Owners>>) -> Worker {
     let group = coordinator.group(GROUP);
     let (leave, told) = oneshot::channel::<()>();
@@ -87,7 +89,7 @@ fn start(coordinator: &Coordinator, name: &'static str, owners: Arc<watch::Sende
                 owners.send_modify(|owners| {
                     owners.insert(shard.item().to_owned(), name);
                 });
-                // Real work hands the fencing token to what it writes to.
+                // Real work would pass the fencing token to its storage.
                 shard.cancellation_token().cancelled().await;
                 owners.send_modify(|owners| {
                     owners.remove(shard.item());
@@ -95,7 +97,7 @@ fn start(coordinator: &Coordinator, name: &'static str, owners: Arc<watch::Sende
             }
         };
         let told = async {
-            // A main program that has ended is a reason to end as well.
+            // Also stop if the sender is dropped.
             let _ = told.await;
         };
         group.partition(shards)?.value(name).run(told, work).await
@@ -103,7 +105,7 @@ fn start(coordinator: &Coordinator, name: &'static str, owners: Arc<watch::Sende
     Worker { leave, running }
 }
 
-/// Waits until all shards are worked on by these and nobody else, and nothing has moved for a while.
+/// Waits until the workers in `names` own all shards and the assignment is stable.
 async fn wait_until_balanced(
     owners: &watch::Sender<Owners>,
     names: &[&'static str],

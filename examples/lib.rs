@@ -1,4 +1,4 @@
-//! What the examples share.
+//! Helpers for the examples.
 
 pub mod child_process;
 pub mod lines;
@@ -8,16 +8,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use lexopt::prelude::*;
 
-/// The URL of a service (`etcd`, `zookeeper`, `redis`) that the environment names as `LEASEHOLD_<SERVICE>_URL`, as
-/// `ci/with-servers.sh` does.
+/// Returns the variable `LEASEHOLD_<SERVICE>_URL`, which `ci/with-servers.sh` sets for `etcd`,
+/// `zookeeper` and `redis`.
 pub fn url_from_environment(service: &str) -> Option<String> {
     std::env::var(format!("LEASEHOLD_{}_URL", service.to_uppercase())).ok()
 }
 
-/// The service that the command line names with `--url`, or else this process's memory.
+/// Returns the value of `--url`, or `memory://` by default.
 ///
 /// # Errors
-/// If the command line says anything else.
+/// Fails on an unknown or incomplete argument.
 pub fn url_argument() -> Result<String, lexopt::Error> {
     let mut url = "memory://".to_owned();
     let mut arguments = lexopt::Parser::from_env();
@@ -30,7 +30,7 @@ pub fn url_argument() -> Result<String, lexopt::Error> {
     Ok(url)
 }
 
-/// A name that no run before has used, for what stays at a service.
+/// Returns a unique name, for data that stays in the service after a run.
 pub fn fresh_name(what: &str) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     format!("{what} {}-{}", now.as_millis(), std::process::id())

@@ -1,4 +1,4 @@
-//! How a judge and those it judges talk: by lines, over channels or over pipes.
+//! Text lines between a supervisor and its nodes, over channels or pipes.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -6,65 +6,65 @@ use std::time::Instant;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// What one of them said.
+/// A line from a node.
 #[derive(Debug)]
 pub struct Message {
-    /// Who.
+    /// The number of the node.
     pub sender: usize,
-    /// When the judge heard it.
+    /// The time of arrival.
     pub at: Instant,
-    /// What.
+    /// The text.
     pub line: String,
 }
 
-/// Says a line to the judge.
+/// A function that sends a line to the supervisor.
 pub type SendLine = Arc<dyn Fn(String) + Send + Sync>;
 
-/// The line to the judge.
+/// A node's connection to the supervisor.
 pub struct LineChannel {
-    /// Its one end.
+    /// The sender of lines to the supervisor.
     pub send: SendLine,
-    /// Its other end.
+    /// The lines from the supervisor.
     pub incoming: UnboundedReceiver<String>,
 }
 
 impl LineChannel {
-    /// A line within this process, and by what its owner, number `by`, is told something.
-    pub fn in_process(by: usize, judge: UnboundedSender<Message>) -> (UnboundedSender<String>, Self) {
+    /// Creates an in-process channel for node `by`. Also returns the supervisor's sender.
+    pub fn in_process(by: usize, supervisor: UnboundedSender<Message>) -> (UnboundedSender<String>, Self) {
         let (tell, heard) = unbounded_channel();
         let say: SendLine = Arc::new(move |line| {
-            // The judge has gone if a run is given up.
-            let _ = judge.send(Message { sender: by, at: Instant::now(), line });
+            // The supervisor is gone if the run was aborted.
+            let _ = supervisor.send(Message { sender: by, at: Instant::now(), line });
         });
         (tell, Self { send: say, incoming: heard })
     }
 
-    /// Says a line.
+    /// Sends a line.
     pub fn send(&self, line: impl Into<String>) {
         (self.send)(line.into());
     }
 
-    /// What is heard next.
+    /// Waits for the next line.
     ///
     /// # Errors
-    /// If the judge is gone.
+    /// Fails if the supervisor is gone.
     pub async fn receive(&mut self) -> Result<String, Box<dyn Error>> {
-        self.incoming.recv().await.ok_or_else(|| "the judge is gone".into())
+        self.incoming.recv().await.ok_or_else(|| "the supervisor is gone".into())
     }
 
-    /// Says a line and waits for the answer.
+    /// Sends a line and waits for the reply.
     ///
     /// # Errors
-    /// If the judge is gone.
+    /// Fails if the supervisor is gone.
     pub async fn request(&mut self, line: String) -> Result<String, Box<dyn Error>> {
         self.send(line);
         self.receive().await
     }
 
-    /// Says a line and waits until it is told to go on with `word`.
+    /// Sends a line and waits for the reply `word`.
     ///
     /// # Errors
-    /// If the judge is gone or says something else.
+    /// Fails if the supervisor is gone or sends a different reply.
     pub async fn send_and_expect(&mut self, line: &str, word: &str) -> Result<(), Box<dyn Error>> {
         let heard = self.request(line.into()).await?;
         if heard == word { Ok(()) } else { Err(format!("{heard:?} instead of {word:?}").into()) }

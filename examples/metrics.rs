@@ -1,10 +1,9 @@
-//! What a fleet's monitoring sees of its locks: `cargo run --example metrics --features metrics`.
+//! Prometheus metrics of a lock: `cargo run --example metrics --features metrics`.
 //!
-//! Four workers contend for a lock, a try meets a holder, and an administrator takes the lock from one that holds it for too long. Then
-//! what the library has counted is printed in the text format of Prometheus, as an endpoint `/metrics` would answer it.
-//! It fails unless the numbers are those of what was done.
+//! Four workers contend, a `try_lock` finds the lock busy, and an administrator ends a long hold.
+//! The example then prints the metrics in the Prometheus text format and checks their values.
 //!
-//! `--url URL` runs it over a real service, with the feature of its name.
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +22,8 @@ const ROUNDS: u64 = 5;
 
 #[tokio::main]
 async fn main() -> Result<(), AnyError> {
-    // With a server of its own: `PrometheusBuilder::new().install()`, and the exporter's default features.
+    // For an HTTP endpoint, use `PrometheusBuilder::new().install()` with the exporter's default
+    // features.
     let exporter =
         PrometheusBuilder::new().set_buckets(&[0.001, 0.01, 0.1, 1.0, 10.0])?.install_recorder()?;
     observability::describe_metrics();
@@ -55,7 +55,7 @@ async fn main() -> Result<(), AnyError> {
     }
 
     let held = mutex.lock().await?;
-    assert!(mutex.try_lock().await?.is_none(), "a try meets the holder");
+    assert!(mutex.try_lock().await?.is_none(), "the lock is busy");
     while alerts_heard.load(Ordering::SeqCst) == 0 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -83,7 +83,7 @@ async fn main() -> Result<(), AnyError> {
         let line = format!("{metric} {value}");
         assert!(text.lines().any(|seen| seen == line), "there is no line {line:?}");
     }
-    // On a busy machine one of the workers may have held for so long, too.
+    // On a busy machine, a worker's hold may also have raised the alert.
     let alerts = format!("leasehold_alerts_total{{backend=\"{backend}\",alert=\"held_long\"}} ");
     let raised = text.lines().find_map(|line| line.strip_prefix(&alerts)).ok_or("no alert is counted")?;
     assert!(raised.parse::<u64>()? >= 1);

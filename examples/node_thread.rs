@@ -1,22 +1,23 @@
-//! A node that is a thread with a runtime of its own.
+//! A node that runs as a thread with its own runtime.
 
 use std::io;
 use std::sync::mpsc::{Sender, channel};
 
 use tokio::runtime::{Builder, Handle};
 
-/// All of the node, the drivers of its sessions included, runs on one thread, so that what blocks that thread stops it whole.
+/// A node on a single thread. Blocking the thread pauses the node, including its session drivers.
 pub struct NodeThread {
     runtime: Handle,
-    /// Dropping it ends the stop.
+    /// The sender that resumes the node when dropped.
     stopped: Option<Sender<()>>,
 }
 
 impl NodeThread {
-    /// Starts it. `work` is given the runtime, for [`runtime`](leasehold::CoordinatorBuilder::runtime).
+    /// Starts the node. `work` receives the handle for
+    /// [`runtime`](leasehold::CoordinatorBuilder::runtime).
     ///
     /// # Errors
-    /// If the thread or its runtime cannot be made.
+    /// Fails if the thread or its runtime cannot be created.
     pub fn start<W>(name: String, work: W) -> io::Result<Self>
     where
         W: AsyncFnOnce(Handle) + Send + 'static,
@@ -30,10 +31,10 @@ impl NodeThread {
         Ok(Self { runtime: handle, stopped: None })
     }
 
-    /// Stops it; returns when it stands still.
+    /// Pauses the node and waits until its thread is blocked.
     ///
     /// # Errors
-    /// If it has ended.
+    /// Fails if the node has ended.
     pub fn stop(&mut self) -> io::Result<()> {
         let (release, released) = channel::<()>();
         let (stands, standing) = channel();
@@ -47,15 +48,15 @@ impl NodeThread {
         Ok(())
     }
 
-    /// Lets it run again.
+    /// Resumes the node.
     pub fn resume(&mut self) {
         self.stopped = None;
     }
 
-    /// Stops it for ever. Like a process that was killed it has no chance to say goodbye, to the service or to anybody.
+    /// Pauses the node forever. Like a killed process, the node cannot release its locks.
     ///
     /// # Errors
-    /// If it has ended.
+    /// Fails if the node has ended.
     pub fn kill(mut self) -> io::Result<()> {
         self.stop()?;
         std::mem::forget(self.stopped.take());

@@ -1,9 +1,9 @@
-//! A scheduled job that exactly one of several nodes runs, occurrence by occurrence: `cargo run --example once`.
+//! A daily job shared by several nodes: `cargo run --example once`.
 //!
-//! Every node comes for every day, one of them a little late. Whoever is first runs the day's job, the others are given its result. On the second
-//! day the first runner gives up in the middle, and another one takes over.
+//! Each day, the first node runs the job and all nodes receive the result, including a late node.
+//! On the second day, the first run fails and another node takes over.
 //!
-//! `--url URL` runs it over a real service, with the feature of its name.
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +25,7 @@ async fn main() -> Result<(), AnyError> {
     for _ in 0..NODES {
         nodes.push(leasehold::connect(&url).await?);
     }
-    // A name of its own, so that the example can be run again over a service that remembers.
+    // A unique name, because a real service keeps the completions of earlier runs.
     let job = leasehold_examples::fresh_name("billing");
     for day in DAYS {
         println!("{day}");
@@ -41,7 +41,7 @@ async fn main() -> Result<(), AnyError> {
         let ran = done.iter().filter(|done| done.ran_here()).count();
         assert_eq!((ran, begun), (1, if day == UNLUCKY { 2 } else { 1 }));
         assert!(done.iter().all(|each| each.result() == done[0].result()));
-        println!("  begun {begun} time(s), completed once: {}", String::from_utf8_lossy(done[0].result()));
+        println!("  started {begun} time(s), completed once: {}", String::from_utf8_lossy(done[0].result()));
     }
     for node in nodes {
         node.shutdown(Duration::from_secs(5)).await?;
@@ -49,7 +49,7 @@ async fn main() -> Result<(), AnyError> {
     Ok(())
 }
 
-/// One node's day.
+/// Runs a day's job on a node, or waits for its result.
 async fn bill(
     node: Coordinator,
     job: String,
@@ -57,7 +57,7 @@ async fn bill(
     number: usize,
     runs: Arc<AtomicUsize>,
 ) -> Result<Completion, AnyError> {
-    // The clock of the last node is late: by the time that it comes, everything is done.
+    // The last node has a late clock and finds the job complete.
     let late = if number == NODES - 1 { 150 } else { 0 };
     sleep(Duration::from_millis(late)).await;
     let today = node.once(job).occurrence(day);
@@ -66,7 +66,7 @@ async fn bill(
             let runs = &runs;
             async move {
                 let run = runs.fetch_add(1, Ordering::SeqCst);
-                println!("  node {number} runs it under token {:?}", held.fencing_token());
+                println!("  node {number} runs the job with token {:?}", held.fencing_token());
                 sleep(Duration::from_millis(20)).await;
                 if day == UNLUCKY && run == 0 {
                     return Err("the printer is out of paper");
@@ -76,8 +76,8 @@ async fn bill(
         });
         match ran.await? {
             Ok(done) => return Ok(done),
-            // Nothing was recorded: another one has taken over, and this one comes again for its result.
-            Err(failure) => println!("  node {number} gives up: {failure}"),
+            // Nothing was recorded. Call `run` again to get the result of the next runner.
+            Err(failure) => println!("  node {number} fails: {failure}"),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Locks in a minute, with no server: `cargo run --example quickstart`.
 //!
-//! Eight workers add to one number, reading it, thinking and writing it back: first without a lock, then with one. Then a
-//! holder loses its lock without noticing and writes all the same; the fencing token gives it away.
+//! Eight workers increment a shared number, first without a lock and then with a lock. Then a
+//! holder writes after losing its lock, and the store rejects its fencing token.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,11 +60,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     println!("  the second holder has token {:?}", fresh.fencing_token());
     store.write(fresh.fencing_token(), 42)?;
     match store.write(stale.fencing_token(), 13) {
-        Err(rejected) => println!("  the store rejects the first one's late write: {rejected}"),
-        Ok(()) => return Err("the store took a stale write".into()),
+        Err(rejected) => println!("  the store rejects the first holder's late write: {rejected}"),
+        Ok(()) => return Err("the store accepted a stale write".into()),
     }
     println!("  the store still has {}", store.read(fresh.fencing_token())?);
-    println!("  and the first holder was told: {}", stale.lost().await);
+    println!("  the first holder is notified: {}", stale.lost().await);
     drop(stale);
 
     fresh.release().await?;
@@ -74,7 +74,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     Ok(())
 }
 
-/// The bug that locks are for: what was read may be old by the time the sum is written.
+/// Increments non-atomically. Without a lock, concurrent calls lose updates.
 async fn read_think_write(number: &AtomicU64) {
     let read = number.load(Ordering::SeqCst);
     tokio::task::yield_now().await;

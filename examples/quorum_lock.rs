@@ -1,12 +1,13 @@
 //! A lock over a majority of independent services: `cargo run --example quorum_lock`.
 //!
-//! Several workers add to one number, one at a time. Then a holder loses its members one after the other: a minority does it no harm, with the
-//! majority it is told that the lock is lost.
+//! Workers increment a number under the lock. Then a holder loses its members in turn. The lock
+//! survives the loss of a minority, and is lost with the majority.
 //!
 //! ```sh
-//! cargo run --example quorum_lock                                             # three memory services, no server
-//! cargo run --example quorum_lock --features redis -- --url redis://a:6379 --url redis://b:6379 --url redis://c:6379
-//! ci/with-servers.sh cargo run --example quorum_lock --features etcd,zookeeper,redis   # one of each kind
+//! cargo run --example quorum_lock   # three memory services, no server
+//! cargo run --example quorum_lock --features redis -- \
+//!     --url redis://a:6379 --url redis://b:6379 --url redis://c:6379
+//! ci/with-servers.sh cargo run --example quorum_lock --features etcd,zookeeper,redis
 //! ```
 
 use std::sync::Arc;
@@ -47,9 +48,9 @@ async fn main() -> Result<(), AnyError> {
     while !guard.members().iter().all(|member| member.is_held) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    println!("A holder has all of its members, for {:?} if it hears of none any more.", guard.remaining());
+    println!("A holder has all members. Without renewals, the lock lasts {:?}.", guard.remaining());
     let spare = nodes.len() - lock.majority();
-    // What an administrator takes away is not taken again. A member that is merely down would be.
+    // A force-released member is not acquired again, unlike a member that was down.
     let admins = connect(&urls).await?;
     for (taken_away, admin) in (1..).zip(&admins) {
         admin.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, &name, "the example").await?;
@@ -64,8 +65,8 @@ async fn main() -> Result<(), AnyError> {
         }
     }
     assert!(!guard.is_held() && guard.release().await.is_err_and(|error| error.is_lost()));
-    let again = lock.try_lock_for(Duration::from_secs(5)).await?.ok_or("nobody holds it")?;
-    println!("  what was left of it is released, and the lock is free");
+    let again = lock.try_lock_for(Duration::from_secs(5)).await?.ok_or("the lock should be free")?;
+    println!("  the remaining members are released, and the lock is free");
     again.release().await?;
     for node in nodes.into_iter().chain(admins) {
         node.shutdown(Duration::from_secs(5)).await?;
@@ -94,7 +95,7 @@ async fn work(urls: Vec<String>, name: String, number: Arc<AtomicUsize>) -> Resu
     Ok(())
 }
 
-/// The members with their labels, which all processes agree on: here their places in the list.
+/// Labels the members by their position. All processes must use the same labels.
 fn labelled(nodes: &[Coordinator]) -> impl Iterator<Item = (String, Coordinator)> {
     nodes.iter().enumerate().map(|(at, node)| (format!("member {at}"), node.clone()))
 }
@@ -107,7 +108,8 @@ async fn connect(urls: &[String]) -> Result<Vec<Coordinator>, leasehold::Error> 
     Ok(nodes)
 }
 
-/// Those of the command line; or else one of each kind, if the environment names all three; or else services of this process.
+/// Returns the `--url` values. The default is the three services from the environment if all are
+/// set, or else three memory services.
 fn urls() -> Result<Vec<String>, lexopt::Error> {
     let mut urls = Vec::new();
     let mut arguments = lexopt::Parser::from_env();

@@ -1,9 +1,9 @@
-//! Optimistic locking, counters, and a write that only the holder of a lock can make: `cargo run --example registers`.
+//! Optimistic locking, counters and writes under a lock: `cargo run --example registers`.
 //!
-//! Several nodes book seats in one register, each on the version that it has read: whoever was overtaken looks again, and no booking is
-//! lost. A counter counts them. Then a holder that has lost its lock tries to write, and the service refuses it.
+//! Nodes book seats in a shared register and retry after a conflict, so no booking is lost. A
+//! counter counts the bookings. Then the service rejects the write of a former lock holder.
 //!
-//! `--url URL` runs it over a real service, with the feature of its name.
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::time::Instant;
 
@@ -21,7 +21,7 @@ async fn main() -> Result<(), AnyError> {
     for _ in 0..NODES {
         nodes.push(leasehold::connect(&url).await?);
     }
-    // A name of its own, so that the example can be run again over a service that remembers.
+    // A unique name, because a real service keeps the registers of earlier runs.
     let flight = leasehold_examples::fresh_name("flight");
 
     println!("{NODES} nodes book {BOOKINGS} seats each, in one register.");
@@ -33,16 +33,13 @@ async fn main() -> Result<(), AnyError> {
     for booking in booking {
         computed += booking.await??;
     }
-    let seats = nodes[0].register(&flight).read().await?.ok_or("nobody has booked")?;
+    let seats = nodes[0].register(&flight).read().await?.ok_or("the register has no bookings")?;
     let booked = std::str::from_utf8(&seats.value)?.lines().count();
     let counted = nodes[0].counter(format!("{flight} booked")).get().await?;
     assert_eq!((booked, counted), (NODES * BOOKINGS, i64::try_from(NODES * BOOKINGS)?));
-    println!(
-        "  {booked} are booked, and {counted} counted; computed {computed} times, in {:?}",
-        start.elapsed()
-    );
+    println!("  {booked} booked and {counted} counted, with {computed} attempts in {:?}", start.elapsed());
 
-    println!("A holder of a lock writes, and once more when it holds it no longer.");
+    println!("A holder writes before and after releasing its lock.");
     let position = nodes[0].register(format!("{flight} position"));
     let guard = nodes[0].mutex(&flight).lock().await?;
     let held = guard.held();
@@ -55,7 +52,7 @@ async fn main() -> Result<(), AnyError> {
     }
     let seen = position.read().await?.ok_or("nothing was written")?;
     assert_eq!((seen.value.as_ref(), seen.version), (&b"52.37,4.89"[..], version));
-    println!("  the register still says {}", String::from_utf8_lossy(&seen.value));
+    println!("  the register still contains {}", String::from_utf8_lossy(&seen.value));
 
     for node in nodes {
         node.shutdown(std::time::Duration::from_secs(5)).await?;
@@ -63,12 +60,12 @@ async fn main() -> Result<(), AnyError> {
     Ok(())
 }
 
-/// Books some seats, and answers how often that had to be computed.
+/// Books seats and returns the number of attempts.
 async fn book(node: Coordinator, flight: String, number: usize) -> Result<usize, AnyError> {
     let (seats, counter) = (node.register(&flight), node.counter(format!("{flight} booked")));
     let mut computed = 0;
     for booking in 0..BOOKINGS {
-        // The closure runs again whenever somebody else was faster.
+        // The closure runs again after a concurrent write.
         let updated = seats.update(|seen| {
             computed += 1;
             let mut seats = seen.map(|seen| seen.value.to_vec()).unwrap_or_default();

@@ -1,8 +1,9 @@
-//! Many readers or one writer: `cargo run --example rw_lock`, over a service with `-- --url etcd://HOST:PORT`.
+//! Many readers or a single writer: `cargo run --example rw_lock`.
 //!
-//! A table is read by many and renewed by one at a time. Readers come without end and do not starve the writer; the
-//! writer looks at what it has written as a reader, with nobody in between; and a writer that comes late with an old
-//! token is rejected by the table, which keeps two marks.
+//! Continuous readers do not starve the writer. The writer downgrades its lock and reads its own
+//! write. The table stores the highest read and write tokens, and rejects a stale writer.
+//!
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,7 +12,7 @@ use std::time::Duration;
 use leasehold::{ErrorKind, FencingToken, RwLock};
 use leasehold_examples::url_argument;
 
-/// What the lock protects: a row of a database, say, with a column for each mark.
+/// The protected resource, like a database row with a column for each of the two tokens.
 #[derive(Default)]
 struct Table {
     contents: Mutex<Contents>,
@@ -32,7 +33,7 @@ impl Table {
         self.contents.lock().unwrap()
     }
 
-    /// The version, unless a writer with a higher token has come since.
+    /// Returns the version, or `None` if the table has seen a higher write token.
     fn read(&self, token: FencingToken) -> Option<u64> {
         let mut contents = self.contents();
         if Some(token) < contents.written_under {
@@ -42,7 +43,7 @@ impl Table {
         Some(contents.version)
     }
 
-    /// Renews it, unless a writer or a reader with a higher token has come since.
+    /// Writes a new version. Returns `None` if the table has seen a higher read or write token.
     fn renew(&self, token: FencingToken) -> Option<u64> {
         let mut contents = self.contents();
         if Some(token) < contents.written_under || Some(token) < contents.read_under {
@@ -60,7 +61,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let (office, desk) = (leasehold::connect(&url).await?, leasehold::connect(&url).await?);
     let table = Arc::new(Table::default());
 
-    println!("Six readers over {}, and a writer that comes while they read.", desk.backend_name());
+    println!("Six readers and a writer contend on {}.", desk.backend_name());
     let readers: Vec<_> =
         (0..6).map(|_| tokio::spawn(read_repeatedly(desk.rw_lock("table"), table.clone()))).collect();
     while table.most_readers.load(Ordering::SeqCst) < 2 {
@@ -70,15 +71,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let writer = lock.write().await?;
     assert_eq!(table.readers.load(Ordering::SeqCst), 0, "the writer is alone");
     let version = table.renew(writer.fencing_token()).ok_or("the table rejected the writer")?;
-    println!("  the writer came in between them and wrote version {version}");
+    println!("  the writer acquired the lock and wrote version {version}");
 
     let written_under = writer.fencing_token();
     let reader = writer.downgrade().await?;
-    assert_eq!(table.read(reader.fencing_token()), Some(version), "nobody wrote in between");
-    println!("  and reads it, now as one of the readers");
-    let refused = reader.upgrade().expect_err("two readers that became writers would wait for each other");
+    assert_eq!(table.read(reader.fencing_token()), Some(version), "the downgrade is atomic");
+    println!("  the writer downgraded and read the same version");
+    let refused = reader.upgrade().expect_err("two upgrading readers would deadlock");
     assert_eq!(refused.kind(), ErrorKind::Unsupported);
-    println!("  it cannot go back: {refused}");
+    println!("  an upgrade is refused: {refused}");
     reader.release().await?;
 
     table.closing.store(true, Ordering::SeqCst);
@@ -87,7 +88,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         reads += reader.await??;
     }
     let most = table.most_readers.load(Ordering::SeqCst);
-    println!("  {reads} reads, up to {most} side by side");
+    println!("  {reads} reads, up to {most} at the same time");
     assert!(most >= 2);
 
     println!("A writer with the old token comes late, as after a pause.");
@@ -102,14 +103,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     Ok(())
 }
 
-/// Reads again and again; answers how often.
+/// Reads until the table closes, and returns the number of reads.
 async fn read_repeatedly(lock: RwLock, table: Arc<Table>) -> Result<u32, leasehold::Error> {
     let mut reads = 0;
     while !table.closing.load(Ordering::SeqCst) {
         let guard = lock.read().await?;
         let now = table.readers.fetch_add(1, Ordering::SeqCst) + 1;
         table.most_readers.fetch_max(now, Ordering::SeqCst);
-        assert!(table.read(guard.fencing_token()).is_some(), "a reader in its rights passes");
+        assert!(table.read(guard.fencing_token()).is_some(), "the table accepts a current reader");
         tokio::time::sleep(Duration::from_millis(10)).await;
         table.readers.fetch_sub(1, Ordering::SeqCst);
         guard.release().await?;

@@ -1,13 +1,12 @@
-//! A job that is due every so often, and that one of several nodes runs each time, whoever is late and whoever dies:
-//! `cargo run --example scheduled_job`.
+//! A scheduled job with a late clock and a dying runner: `cargo run --example scheduled_job`.
 //!
-//! Every node has a clock of its own and comes for every occurrence that is due by it. One clock is late: when that node comes, the occurrence is
-//! long done, and a mere lock would be free again, so that the job would run twice. The first runner of one occurrence dies in the middle. When the
-//! service has missed it for a TTL, another node runs that one from its beginning; the others go as scheduled meanwhile.
+//! Every node tries each occurrence by its own clock. The late node finds the occurrence complete;
+//! with a plain lock, the job would run twice. A runner dies during an occurrence, and another node
+//! repeats the occurrence after the TTL. Later occurrences run on schedule meanwhile.
 //!
-//! Every occurrence is *completed* exactly once and *executed* at least once: the one whose runner died, twice.
+//! Every occurrence is *completed* exactly once and *executed* at least once.
 //!
-//! `--url URL` runs it over a real service, with the feature of its name.
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -29,27 +28,27 @@ type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 const NODES: usize = 4;
 const MINUTES: u32 = 5;
-/// The runs are too short for a real minute.
+/// A simulated minute, to keep the example short.
 const MINUTE: Duration = Duration::from_millis(200);
 const TTL: Duration = Duration::from_secs(2);
 
-/// Whose clock is late, and by how much.
+/// The node with the late clock, and its delay.
 const LATE: (usize, Duration) = (NODES - 1, Duration::from_millis(900));
 
-/// Whose first runner dies.
+/// The minute in which the first runner dies.
 const UNLUCKY: u32 = 2;
 
 struct SharedState {
     url: String,
     job: String,
-    /// Everybody is connected.
+    /// A barrier that opens when all nodes are connected.
     together: Barrier,
-    /// Whether somebody has begun the unlucky one.
+    /// `true` once a node has started the minute `UNLUCKY`.
     unlucky: AtomicBool,
     reports: UnboundedSender<Report>,
 }
 
-/// What a node has to tell of a minute.
+/// A node's progress report.
 enum Report {
     Runs { node: usize, minute: u32 },
     Done { node: usize, minute: u32, was_done: bool, completion: Completion },
@@ -82,26 +81,28 @@ async fn main() -> Result<(), AnyError> {
         nodes.insert(number, node);
     }
 
-    // Who began which minute, in order; who has not come to its end; what came of it, for each who asked; who came too late.
+    // The runners of each minute, the unfinished runs, the completions seen, and the late calls.
     let mut runs: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     let mut under_way = BTreeSet::new();
     let mut done: BTreeMap<u32, Vec<Completion>> = BTreeMap::new();
     let mut late = 0;
     let mut died = None;
     while !nodes.is_empty() {
-        match reported.recv().await.ok_or("nobody reports")? {
+        match reported.recv().await.ok_or("all nodes have exited")? {
             Report::Runs { node, minute } => {
                 let runners = runs.entry(minute).or_default();
                 runners.push(node);
                 under_way.insert((node, minute));
-                print!("  minute {minute}: node {node} runs it");
+                print!("  minute {minute}: node {node} runs the job");
                 match died {
                     None if minute == UNLUCKY => {
-                        nodes.remove(&node).ok_or("a node that is gone")?.kill()?;
+                        nodes.remove(&node).ok_or("the node has already exited")?.kill()?;
                         died = Some((node, Instant::now()));
                         println!(", and dies in the middle");
                     }
-                    Some((_, since)) if minute == UNLUCKY => println!(" anew, {:.1?} later", since.elapsed()),
+                    Some((_, since)) if minute == UNLUCKY => {
+                        println!(" again, {:.1?} later", since.elapsed())
+                    }
                     _ => println!(),
                 }
             }
@@ -117,26 +118,26 @@ async fn main() -> Result<(), AnyError> {
         }
     }
 
-    assert!(late > 0, "the late node came too early to show anything");
-    println!("node {} found {late} of them done when it came", LATE.0);
+    assert!(late > 0, "the late node found no completed minute");
+    println!("node {} found {late} minutes already complete", LATE.0);
     let observer = leasehold::connect(&url).await?;
     for minute in 0..MINUTES {
         let recorded =
             occurrence(&observer, &job, minute).completion().await?.ok_or("a minute is not done")?;
         let (runs, done) = (&runs[&minute], &done[&minute]);
-        assert!(done.iter().all(|seen| seen.result() == recorded.result()), "one result for everybody");
-        // Once more only if the dead one may have been in the middle of it.
+        assert!(done.iter().all(|seen| seen.result() == recorded.result()), "all nodes see the same result");
+        // A second run is allowed only if the dead node was running this minute.
         let interrupted = under_way.iter().filter(|(_, of)| *of == minute).count();
         assert!((1..=1 + interrupted).contains(&runs.len()), "minute {minute} was run by {runs:?}");
         assert!(done.iter().filter(|seen| seen.ran_here()).count() <= 1, "completed once");
     }
     assert_eq!(runs[&UNLUCKY].len(), 2);
-    println!("all {MINUTES} minutes are completed, each once; minute {UNLUCKY} was begun twice");
+    println!("all {MINUTES} minutes are completed, each once; minute {UNLUCKY} started twice");
     observer.shutdown(Duration::from_secs(5)).await?;
     Ok(())
 }
 
-/// A node's life.
+/// Runs the schedule on a node.
 async fn run_node(shared: Arc<SharedState>, number: usize, runtime: Handle) -> Result<(), AnyError> {
     let node = leasehold::builder(&shared.url)?.ttl(TTL).runtime(runtime).connect().await?;
     shared.together.wait().await;
@@ -144,7 +145,7 @@ async fn run_node(shared: Arc<SharedState>, number: usize, runtime: Handle) -> R
     let mut minutes = JoinSet::new();
     for minute in 0..MINUTES {
         let (shared, node) = (shared.clone(), node.clone());
-        // One that is long under way does not keep the next ones.
+        // Separate tasks keep a slow occurrence from delaying later occurrences.
         minutes.spawn(async move {
             sleep_until((start + minute * MINUTE).into()).await;
             run(&shared, &node, number, minute).await
@@ -161,10 +162,10 @@ async fn run(shared: &SharedState, node: &Coordinator, number: usize, minute: u3
     let was_done = occurrence.completion().await?.is_some();
     let Ok(completion) = occurrence
         .run(async |_held| {
-            // Who hears it outlives the nodes.
+            // The receiver outlives the nodes.
             let _ = shared.reports.send(Report::Runs { node: number, minute });
             if minute == UNLUCKY && !shared.unlucky.swap(true, Ordering::SeqCst) {
-                // In the middle of it for the rest of its life.
+                // Hang until this node is killed.
                 pending::<()>().await;
             }
             sleep(Duration::from_millis(20)).await;
@@ -174,7 +175,7 @@ async fn run(shared: &SharedState, node: &Coordinator, number: usize, minute: u3
     Ok(shared.reports.send(Report::Done { node: number, minute, was_done, completion })?)
 }
 
-/// Remembered for longer than any node can be late.
+/// Returns the occurrence for `minute`, with a retention longer than any node's delay.
 fn occurrence(node: &Coordinator, job: &str, minute: u32) -> Once {
     node.once(job).retention(Duration::from_secs(60 * 60)).occurrence(format!("minute {minute}"))
 }

@@ -1,7 +1,9 @@
-//! No more than so many at a time: `cargo run --example semaphore`, over a service with `-- --url etcd://HOST:PORT`.
+//! A concurrency limit across processes: `cargo run --example semaphore`.
 //!
-//! Twelve exports of two processes share three permits. Then a large request waits, and small ones that would fit do not
-//! overtake it. At last somebody comes who believes that there are five.
+//! Twelve exports share three permits. Then a large request waits, and small requests do not
+//! overtake it. Finally, a client with a different limit gets an error.
+//!
+//! To use a real service, enable its Cargo feature and pass `--url URL`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -29,7 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         export.await??;
     }
     let most = running.1.load(Ordering::SeqCst);
-    println!("  all done; {most} at the most were running together");
+    println!("  all done; at most {most} ran at the same time");
     assert_eq!(most, PERMITS, "the limit is reached and not exceeded");
 
     println!("One permit is in use, and a request for all of them waits.");
@@ -37,12 +39,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         (processes[0].semaphore("exports", PERMITS), processes[1].semaphore("exports", PERMITS));
     let held = small.acquire().await?;
     let waiting = tokio::spawn(async move { large.acquire_many(PERMITS).await });
-    // Until it stands in the queue, a try still gets one.
+    // `try_acquire` succeeds until the large request is in the queue.
     while let Some(permit) = small.try_acquire().await? {
         permit.release().await?;
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    println!("  two are free, but a try does not overtake it");
+    println!("  two permits are free, but try_acquire does not overtake the waiter");
     let behind = tokio::spawn({
         let small = small.clone();
         async move { small.acquire().await }
@@ -50,11 +52,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     held.release().await?;
     let all = waiting.await??;
     assert!(!behind.is_finished() && all.count() == PERMITS);
-    println!("  it has got all {}, and who came later waits", all.count());
+    println!("  the large request has all {} permits, and a later request waits", all.count());
 
     let wrong = processes[1].semaphore("exports", 5).acquire().await.expect_err("the limits differ");
     assert_eq!(wrong.kind(), ErrorKind::Mismatch);
-    println!("Somebody believes in five: {wrong}");
+    println!("A client with a limit of five fails: {wrong}");
 
     all.release().await?;
     behind.await??.release().await?;
@@ -64,7 +66,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     Ok(())
 }
 
-/// Counts who is running now, and the most that ever were.
+/// Runs an export, and tracks the current and the maximum number of concurrent exports.
 async fn export(exports: Semaphore, running: Arc<(AtomicU32, AtomicU32)>) -> Result<(), leasehold::Error> {
     exports
         .with(|_held| async move {

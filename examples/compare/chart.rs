@@ -10,7 +10,7 @@ const LEFT: f64 = 110.0;
 const WIDTH: f64 = 440.0;
 const TOP: f64 = 64.0;
 
-/// Handoffs per second and L = N/T of every service, on a logarithmic scale: memory is far from the others.
+/// Draws handoffs per second and L = N/T. The scale is logarithmic because memory is far faster.
 pub(crate) fn svg(workers: usize, rows: &[Measurement]) -> String {
     let largest = rows.iter().flat_map(|row| [row.handoffs_per_second, row.throughput]).fold(10.0, f64::max);
     let decades = largest.log10().ceil();

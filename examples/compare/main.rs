@@ -1,12 +1,13 @@
-//! The same workers over every backend, side by side.
+//! A comparison of the latency and throughput of all backends.
 //!
 //! ```sh
-//! cargo run --release --example compare                                   # memory alone, no server
+//! cargo run --release --example compare   # memory only, no server
 //! ci/with-servers.sh cargo run --release --example compare --features etcd,zookeeper,redis
-//! cargo run --release --example compare --features etcd -- --etcd etcd://host:2379 --workers 16 --plot chart.svg
+//! cargo run --release --example compare --features etcd -- \
+//!     --etcd etcd://host:2379 --workers 16 --plot chart.svg
 //! ```
 //!
-//! Every worker is a node of its own: it has its own coordinator, and so its own session.
+//! Each worker has its own coordinator and session.
 
 mod chart;
 mod measure;
@@ -57,5 +58,5 @@ fn print_table(options: &Options, rows: &[Measurement]) {
         "handoffs/s: {workers} nodes lock and release {} times each, all at once.",
         measure::contended_rounds(rounds, workers)
     );
-    println!("L = N/T: N = {workers} nodes each obtain the lock once; T is until the last one has.");
+    println!("L = N/T: N = {workers} nodes each acquire the lock once; T ends at the last grant.");
 }

@@ -1,4 +1,4 @@
-//! Measures one service.
+//! The measurement of a service.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -7,7 +7,7 @@ use leasehold::{Coordinator, Error};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
-/// What was measured of one service.
+/// The results for a service.
 pub(crate) struct Measurement {
     pub(crate) backend: String,
     pub(crate) lock_p50: Duration,
@@ -17,7 +17,7 @@ pub(crate) struct Measurement {
     pub(crate) throughput: f64,
 }
 
-/// How many rounds each of the contending workers does.
+/// Returns the number of rounds per contending worker.
 pub(crate) fn contended_rounds(rounds: usize, workers: usize) -> usize {
     (rounds / workers).max(10)
 }
@@ -28,7 +28,7 @@ pub(crate) async fn measure(
     workers: usize,
     rounds: usize,
 ) -> Result<Measurement, Error> {
-    // Names of this run only, so that nobody else's queue is measured.
+    // Unique names keep concurrent runs out of the measured queues.
     let run = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
     let mut nodes = Vec::new();
     for _ in 0..workers {
@@ -36,7 +36,7 @@ pub(crate) async fn measure(
     }
     let (mut locks, mut pairs) = measure_uncontended(&nodes[0], &format!("alone-{run}"), rounds).await?;
     let contended = contended_rounds(rounds, workers);
-    // Once to warm up: the queue's directory, the watch streams.
+    // Warm up the queue's directory and the watch streams.
     measure_contended(&nodes, &format!("warm-up-{run}"), 1).await?;
     let (_, all) = measure_contended(&nodes, &format!("together-{run}"), contended).await?;
     let (last, _) = measure_contended(&nodes, &format!("once-{run}"), 1).await?;
@@ -53,7 +53,7 @@ pub(crate) async fn measure(
     })
 }
 
-/// One worker locks and releases; answers how long the locking took, and both together.
+/// Returns a single worker's times for acquiring, and for acquiring plus releasing.
 async fn measure_uncontended(
     node: &Coordinator,
     lock: &str,
@@ -75,8 +75,8 @@ async fn measure_uncontended(
     Ok((locks, pairs))
 }
 
-/// All nodes lock and release at once; answers how long it took until each had obtained the lock `rounds` times, and until
-/// all was released.
+/// Lets all nodes contend `rounds` times. Returns the times until the last grant and until the last
+/// release.
 async fn measure_contended(
     nodes: &[Coordinator],
     lock: &str,

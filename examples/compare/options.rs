@@ -8,14 +8,14 @@ use lexopt::prelude::*;
 const HELP: &str = "\
 compare [--etcd URL] [--zookeeper URL] [--redis URL] [--workers N] [--rounds N] [--plot FILE]
 
-Measures memory and every service that is named, by an option or by the variables
+Measures memory and every service given by an option or by the variables
 LEASEHOLD_ETCD_URL, LEASEHOLD_ZOOKEEPER_URL and LEASEHOLD_REDIS_URL (ci/with-servers.sh sets them).
 
-  --workers N   how many nodes contend (8)
-  --rounds N    how many rounds one worker does alone, and all together (400)
+  --workers N   number of contending nodes (default 8)
+  --rounds N    total rounds of each measurement (default 400)
   --plot FILE   write a chart as SVG";
 
-/// What to measure.
+/// The services and the size of the measurement.
 pub(crate) struct Options {
     pub(crate) services: Vec<(&'static str, String)>,
     pub(crate) workers: usize,
@@ -24,7 +24,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Reads the command line; `None` if it asked for help, which is printed.
+    /// Parses the command line. Returns `None` after printing the help.
     pub(crate) fn read() -> Result<Option<Self>, lexopt::Error> {
         let [mut etcd, mut zookeeper, mut redis] = ["etcd", "zookeeper", "redis"].map(url_from_environment);
         let (mut workers, mut rounds, mut plot) = (8, 400, None);
@@ -45,7 +45,7 @@ impl Options {
             }
         }
         if workers == 0 || rounds == 0 {
-            return Err("--workers and --rounds take a number from 1 on".into());
+            return Err("--workers and --rounds must be at least 1".into());
         }
         let memory = Some("memory://compare".to_owned());
         let services = [("memory", memory), ("etcd", etcd), ("zookeeper", zookeeper), ("redis", redis)];

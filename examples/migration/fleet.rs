@@ -1,4 +1,4 @@
-//! The workers together, and the operator's hands on them.
+//! The set of workers and the operator's controls.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -54,13 +54,13 @@ impl Fleet {
         &self.database.store
     }
 
-    /// Lets them work for a while.
+    /// Waits for `UPDATES` more updates and returns a status line.
     pub(crate) async fn work(&mut self) -> Result<String, Failure> {
         let mut updates = self.database.updates.subscribe();
         let until = *updates.borrow() + UPDATES;
         let updates = tokio::select! {
             updates = updates.wait_for(|updates| *updates >= until) => *updates?,
-            // Nobody ends while there is work, but by an error.
+            // A worker ends early only on an error.
             Some(ended) = self.workers.join_next() => {
                 ended??;
                 return Err("a worker has ended".into());
@@ -69,7 +69,7 @@ impl Fleet {
         Ok(format!("{updates:>4} updates, fenced by {:?}", self.store().fence().exclusive()))
     }
 
-    /// Takes one worker after the other to the next step, and lets the fleet work in between.
+    /// Moves the workers to `step` in turn, with updates in between.
     pub(crate) async fn advance(&mut self, step: Step) -> Result<(), Failure> {
         for at in 0..self.controls.len() {
             let (wants, is_at) = &mut self.controls[at];
@@ -80,7 +80,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Ends the work, and compares what is there with what was done.
+    /// Stops the workers and checks the stored number against the count of updates.
     pub(crate) async fn finish(mut self) -> Result<String, Failure> {
         self.controls.clear();
         while let Some(ended) = self.workers.join_next().await {
@@ -95,6 +95,6 @@ impl Fleet {
         if number != updates || late == 0 || fence.exclusive().epoch() != 1 {
             return Err(format!("{updates} updates gave {number}, {late} late writes, {fence}").into());
         }
-        Ok(format!("{updates} updates, all there; {late} late writes, none accepted"))
+        Ok(format!("{updates} updates, none lost; {late} late writes, none accepted"))
     }
 }

@@ -1,14 +1,23 @@
-//! A fleet moves its lock from one service to another while it works.
+//! The migration of a lock between two services, without downtime.
 //!
 //! ```sh
-//! cargo run --example migration                                          # two memory services, no server
+//! cargo run --example migration   # two memory services, no server
 //! ci/with-servers.sh cargo run --example migration --features etcd,zookeeper
-//! cargo run --example migration --features etcd,zookeeper -- --from zookeeper://host --to etcd://host:2379
+//! cargo run --example migration --features etcd,zookeeper -- \
+//!     --from zookeeper://host --to etcd://host:2379
 //! ```
 //!
-//! Workers add to one number in a fenced store. An operator takes them through the steps that `MultiLock` documents, one
-//! worker at a time: lock old; lock both; lock both and send the token that the store's fence asks for; (the fence is handed over);
-//! lock new. Some writes come late, by workers that have lost their locks. The run fails if an update is lost or a late write accepted.
+//! Workers increment a number in a fenced store. An operator moves each worker through the steps
+//! documented at `MultiLock`:
+//!
+//! 1. Lock on the old service.
+//! 2. Lock on both services.
+//! 3. Lock on both, and send the token that the fence expects. The operator then hands the fence
+//!    over.
+//! 4. Lock on the new service.
+//!
+//! Some workers write after their hold has ended. The run fails if an update is lost or a late
+//! write is accepted.
 
 mod fleet;
 mod options;
@@ -24,7 +33,6 @@ use worker::{NAME, Step};
 
 const WORKERS: usize = 4;
 
-/// What a run may take before it is given up.
 const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::main]
@@ -32,7 +40,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let Some(options) = Options::read()? else { return Ok(()) };
     match tokio::time::timeout(RUN_TIMEOUT, migrate(&options)).await {
         Ok(migrated) => migrated,
-        Err(_) => Err(format!("nothing for {RUN_TIMEOUT:?}").into()),
+        Err(_) => Err(format!("timed out after {RUN_TIMEOUT:?}").into()),
     }
 }
 
@@ -45,7 +53,7 @@ async fn migrate(options: &Options) -> Result<(), Box<dyn Error + Send + Sync>> 
     fleet.advance(Step::BothByFence).await?;
     println!("  all lock both, the fence decides:   {}", fleet.work().await?);
 
-    // Under both locks, once, and in one atomic step of the store's.
+    // Hand the fence over once, atomically, while holding both locks.
     let (old, new) = (options.connect_old().await?, options.connect_new().await?);
     let both = MultiLock::new().member("old", old.mutex(NAME)).member("new", new.mutex(NAME));
     let guard = both.lock().await?;

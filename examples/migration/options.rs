@@ -1,16 +1,16 @@
-//! What the command line says.
+//! The command line.
 
 use leasehold::{Coordinator, Error};
 use leasehold_examples::url_from_environment;
 
-/// Where from and where to.
+/// The URLs of the old and the new service.
 pub(crate) struct Options {
     pub(crate) from: String,
     pub(crate) to: String,
 }
 
 impl Options {
-    /// `None`: there is nothing to do but what was printed.
+    /// Parses the command line. Returns `None` after printing the help.
     pub(crate) fn read() -> Result<Option<Self>, lexopt::Error> {
         use lexopt::prelude::*;
         let services = (url_from_environment("zookeeper"), url_from_environment("etcd"));
@@ -36,12 +36,12 @@ impl Options {
         Ok(Some(Self { from, to }))
     }
 
-    /// A connection to the service that is left.
+    /// Connects to the old service.
     pub(crate) async fn connect_old(&self) -> Result<Coordinator, Error> {
         leasehold::builder(&self.from)?.epoch(0).connect().await
     }
 
-    /// A connection to the service that is moved to: its tokens beat all of the other's, by their epoch, from the beginning.
+    /// Connects to the new service. The higher epoch puts its tokens above all old tokens.
     pub(crate) async fn connect_new(&self) -> Result<Coordinator, Error> {
         leasehold::builder(&self.to)?.epoch(1).connect().await
     }

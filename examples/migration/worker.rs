@@ -1,4 +1,4 @@
-//! One worker: what it locks, and what it sends the store.
+//! A worker, with its locks and tokens in each step.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -14,21 +14,21 @@ pub(crate) const NAME: &str = "the number";
 /// The steps of the migration, as `MultiLock` documents them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Step {
-    /// Locks old.
+    /// Locks on the old service.
     Old,
-    /// Locks both, and sends old's token.
+    /// Locks on both services and sends the old token.
     BothByOld,
-    /// Locks both, and sends the token that the store's fence asks for.
+    /// Locks on both services and sends the token that the fence expects.
     BothByFence,
-    /// Locks new.
+    /// Locks on the new service.
     New,
 }
 
-/// What the workers share: a database, say.
+/// The simulated database of all workers.
 #[derive(Default)]
 pub(crate) struct Database {
     pub(crate) store: FencedRegister<u64>,
-    /// Tells of each tenure that has reached the store.
+    /// A signal for the first store access of each hold.
     pub(crate) tenures: watch::Sender<()>,
     pub(crate) updates: watch::Sender<u64>,
     pub(crate) late_writes: AtomicUsize,
@@ -38,13 +38,13 @@ pub(crate) struct Worker {
     pub(crate) database: Arc<Database>,
     pub(crate) old: Coordinator,
     pub(crate) new: Coordinator,
-    /// What the operator wants; the end of the channel is the end of the work.
+    /// The step requested by the operator. Closing the channel stops the worker.
     pub(crate) wanted: watch::Receiver<Step>,
-    /// What it does.
+    /// The worker's current step.
     pub(crate) at: watch::Sender<Step>,
 }
 
-/// The tokens of one tenure.
+/// The tokens of a hold.
 struct HoldTokens {
     step: Step,
     old: Option<FencingToken>,
@@ -56,7 +56,7 @@ impl Worker {
         let mut rounds = 0_u64;
         while self.wanted.has_changed().is_ok() {
             let step = *self.wanted.borrow_and_update();
-            // Between two tenures: nothing is done any more as the step before does it.
+            // Report the step between holds, when no work of the previous step is running.
             self.at.send_replace(step);
             let guard = self.locks(step).lock().await?;
             let [old, new] = ["old", "new"].map(|label| guard.token(label, NAME));
@@ -71,7 +71,7 @@ impl Worker {
                 guard.release().await?;
                 continue;
             }
-            // This one sleeps over its write: by the time it wakes, the lock has had another holder.
+            // Simulate a pause: delay the write until the lock has had another holder.
             let seen = self.database.store.fence().exclusive();
             let mut tenures = self.database.tenures.subscribe();
             guard.release().await?;
@@ -83,7 +83,7 @@ impl Worker {
             }
             match tenure.access(&self.database.store, |store, token| store.write(token, read + 1)) {
                 Err(_stale) => self.database.late_writes.fetch_add(1, Ordering::SeqCst),
-                Ok(()) => return Err(format!("{step:?}: the store took a late write").into()),
+                Ok(()) => return Err(format!("{step:?}: the store accepted a late write").into()),
             };
         }
         Ok(())
@@ -109,17 +109,17 @@ impl HoldTokens {
     ) -> Result<T, Box<dyn Error + Send + Sync>> {
         let token = || self.token(store).ok_or("the lock is not a member");
         match access(store, token()?) {
-            // The fence may have been handed over between the look and the access.
+            // The fence may have been handed over after the token was chosen.
             Err(_) if self.step == Step::BothByFence => Ok(access(store, token()?)?),
             outcome => Ok(outcome?),
         }
     }
 
-    /// What the store is sent.
+    /// Returns the token to send to the store.
     fn token(&self, store: &FencedRegister<u64>) -> Option<FencingToken> {
         match self.step {
             Step::Old | Step::BothByOld => self.old,
-            // New's only if its epoch has been seen: it would beat the old tokens of later holders.
+            // Before the handover, a new token would block the old tokens of later holders.
             Step::BothByFence if store.fence().exclusive().epoch() < self.new?.epoch() => self.old,
             Step::BothByFence | Step::New => self.new,
         }

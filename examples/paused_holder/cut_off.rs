@@ -1,4 +1,4 @@
-//! The other way to lose a lock: a holder that runs, and that the service does not hear of. It is told in time.
+//! A running holder that is cut off from the service, and detects the loss in time.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use leasehold::Coordinator;
 use leasehold::memory::MemoryService;
 
-/// Cuts a holder off and answers the tale.
+/// Cuts a holder off and returns the report.
 pub(crate) async fn run_scenario(ttl: Duration) -> Result<String, Box<dyn Error>> {
     let service = MemoryService::new();
     let connection = service.backend();
@@ -19,10 +19,10 @@ pub(crate) async fn run_scenario(ttl: Duration) -> Result<String, Box<dyn Error>
     let next = mutex.lock();
     tokio::pin!(next);
     let reason = tokio::select! {
-        // The loss comes first, if only by some milliseconds: asked first, it is seen first, however late this runs.
+        // The loss is only milliseconds earlier. Poll it first, in case both futures are ready.
         biased;
         reason = guard.lost() => reason,
-        _ = &mut next => return Err("the lock was given away before its holder was told".into()),
+        _ = &mut next => return Err("the lock was granted again before its holder was notified".into()),
     };
     let lost = cut.elapsed().as_secs_f64();
     let next = next.await?;
@@ -31,7 +31,7 @@ pub(crate) async fn run_scenario(ttl: Duration) -> Result<String, Box<dyn Error>
     Ok(format!(
         "  A holder that runs, but is cut off from the service at +0.000 s:\n  \
          {lost:+.3} s  its lost() fired: {reason}\n  \
-         {granted:+.3} s  {:.0} ms later the service has given the lock away",
+         {granted:+.3} s  {:.0} ms later the service granted the lock to the waiter",
         (granted - lost) * 1e3
     ))
 }

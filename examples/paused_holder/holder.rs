@@ -1,4 +1,4 @@
-//! A holder as the judge has it: a process, or a thread where processes cannot share the service.
+//! The supervisor's handle to a holder: a process, or a thread for the memory service.
 
 use std::error::Error;
 
@@ -11,7 +11,7 @@ use crate::worker::{self, Job};
 
 pub(crate) trait Holder {
     fn send_line(&mut self, line: &str) -> Result<(), Box<dyn Error>>;
-    /// Returns when it stands still, and tells by what means.
+    /// Pauses the holder, waits until it has stopped, and returns a description of the method.
     fn stop(&mut self) -> Result<&'static str, Box<dyn Error>>;
     fn resume(&mut self) -> Result<(), Box<dyn Error>>;
 }
@@ -31,7 +31,7 @@ impl Holder for ChildProcess {
     }
 }
 
-/// The `main` of a holder that is a process.
+/// Runs a holder process.
 pub(crate) async fn work(job: Job) -> Result<(), Box<dyn Error>> {
     worker::work(job, None, ChildProcess::parent_channel()?).await;
     Ok(())

@@ -1,17 +1,17 @@
-//! A holder is stopped for longer than its TTL, wakes up and writes: with a fence at the store, and without.
+//! The late write of a paused holder, with and without a fence.
 //!
 //! ```sh
-//! cargo run --example paused_holder                                      # memory, no server
+//! cargo run --example paused_holder   # memory, no server
 //! ci/with-servers.sh cargo run --example paused_holder --features etcd,zookeeper
 //! cargo run --example paused_holder --features etcd -- --url etcd://host:2379
 //! ```
 //!
-//! Holder A takes the lock, reads a number from two stores, and is stopped before it writes back one more. The service
-//! hears nothing of it for a TTL and gives the lock to holder B, which adds 1 ten times. Then A goes on where it was. One of the stores
-//! keeps a fence (`leasehold::fencing`), the other does not.
+//! 1. Holder A acquires the lock, reads a number from two stores, and is paused.
+//! 2. A's session expires. Holder B acquires the lock and increments the number ten times.
+//! 3. A resumes and writes. Only the store with a fence (`leasehold::fencing`) rejects the write.
 //!
-//! Over memory both holders are threads, and A's runtime, on which its session is driven too, is really blocked. Over a service they
-//! are processes, and A gets a real SIGSTOP. The run fails if what it prints did not happen.
+//! In memory, the holders are threads, and A's runtime is blocked together with its session driver.
+//! On a real service, they are processes, and A receives SIGSTOP. The example checks its results.
 
 mod cut_off;
 mod holder;
@@ -25,7 +25,6 @@ use std::time::Duration;
 
 use options::{Options, Role};
 
-/// What a run may take before it is given up.
 const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::main]
@@ -41,7 +40,7 @@ async fn supervise(options: Options) -> Result<(), Box<dyn Error>> {
     for url in &options.urls {
         let told = async {
             if url.starts_with("memory:") {
-                // Two services of their own, so that the second story need not wait for the first.
+                // The scenarios use separate services, so they can run concurrently.
                 let (stopped, cut_off) = tokio::join!(
                     scenario::run_scenario(url, options.ttl),
                     cut_off::run_scenario(options.ttl)
@@ -51,7 +50,7 @@ async fn supervise(options: Options) -> Result<(), Box<dyn Error>> {
             scenario::run_scenario(url, options.ttl).await
         };
         let told = tokio::time::timeout(RUN_TIMEOUT, told).await;
-        println!("{}", told.map_err(|_| format!("{url}: nothing for {RUN_TIMEOUT:?}"))??);
+        println!("{}", told.map_err(|_| format!("{url}: timed out after {RUN_TIMEOUT:?}"))??);
     }
     Ok(())
 }

@@ -10,30 +10,30 @@ use crate::worker::Job;
 const HELP: &str = "\
 paused_holder [--url URL]... [--ttl SECONDS]
 
-Stops the holder of a lock for longer than its TTL and shows what its late write does
-to a store with a fence and to one without.
+Pauses the holder of a lock beyond its TTL and shows the effect of its late write
+on a fenced and an unfenced store.
 
-  --url URL       the service (memory://, and what LEASEHOLD_ETCD_URL,
-                  LEASEHOLD_ZOOKEEPER_URL and LEASEHOLD_REDIS_URL name, which
+  --url URL       the service (default: memory://, LEASEHOLD_ETCD_URL,
+                  LEASEHOLD_ZOOKEEPER_URL and LEASEHOLD_REDIS_URL, which
                   ci/with-servers.sh sets)
-  --ttl SECONDS   the TTL of both holders (3)";
+  --ttl SECONDS   the TTL of both holders (default 3)";
 
-/// What this process is for.
+/// The role of this process.
 pub(crate) enum Role {
-    /// To stop a holder and judge what comes of it.
+    /// Pauses a holder and checks the outcome.
     Supervisor(Options),
-    /// To be one of the holders.
+    /// Acts as a holder.
     Worker(Job),
 }
 
-/// What to show.
+/// The supervisor's options.
 pub(crate) struct Options {
     pub(crate) urls: Vec<String>,
     pub(crate) ttl: Duration,
 }
 
 impl Options {
-    /// Reads the command line; `None` if it asked for help, which is printed.
+    /// Parses the command line. Returns `None` after printing the help.
     pub(crate) fn read() -> Result<Option<Role>, lexopt::Error> {
         let (mut urls, mut ttl, mut worker) = (Vec::new(), 3, None);
         let mut arguments = lexopt::Parser::from_env();
@@ -41,7 +41,7 @@ impl Options {
             match argument {
                 Long("url") => urls.push(arguments.value()?.string()?),
                 Long("ttl") => ttl = arguments.value()?.parse()?,
-                // How it starts itself once more, as a holder.
+                // Internal: the supervisor starts holders with this option.
                 Long("worker") => {
                     let (lock, rounds) = (arguments.value()?.string()?, arguments.value()?.parse()?);
                     worker = Some((lock, rounds, arguments.value()?.parse()?));
@@ -54,11 +54,11 @@ impl Options {
             }
         }
         if ttl == 0 {
-            return Err("--ttl takes a number from 1 on".into());
+            return Err("--ttl must be at least 1".into());
         }
         let ttl = Duration::from_secs(ttl);
         if let Some((lock, rounds, pauses)) = worker {
-            let url = urls.pop().ok_or("--worker takes a --url")?;
+            let url = urls.pop().ok_or("--worker requires --url")?;
             return Ok(Some(Role::Worker(Job { url, ttl, lock, rounds, pauses })));
         }
         if urls.is_empty() {

@@ -1,4 +1,4 @@
-//! The story of the stopped holder, told as it happens, and found out if it does not.
+//! The scenario of the paused holder, with its checks and its report.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -16,12 +16,11 @@ use crate::worker::Job;
 const A: usize = 0;
 const B: usize = 1;
 
-/// How many times B adds 1.
+/// The number of B's increments.
 const ROUNDS: u32 = 10;
 
-/// What happened, and when.
+/// The observed events and their times.
 struct Outcome {
-    /// By what means A was stopped.
     pause_method: &'static str,
     stopped: Instant,
     granted: Instant,
@@ -30,12 +29,12 @@ struct Outcome {
     tokens: [FencingToken; 3],
     /// A's second token, if it has locked again.
     again: Option<FencingToken>,
-    /// What A's `is_held()` said when it went on.
+    /// The result of A's `is_held()` after resuming.
     believed: bool,
     lost: (Instant, String),
 }
 
-/// Runs it over a service; answers the tale, or what of it is not true.
+/// Runs the scenario and returns the report, or the failed check.
 pub(crate) async fn run_scenario(url: &str, ttl: Duration) -> Result<String, Box<dyn Error>> {
     let mut supervisor = start_holders(url, ttl)?;
     let outcome = run(&mut supervisor).await?;
@@ -45,8 +44,8 @@ pub(crate) async fn run_scenario(url: &str, ttl: Duration) -> Result<String, Box
 
     let [a, b, last_b] = outcome.tokens;
     check(a < b && b <= last_b, "the tokens do not rise")?;
-    // That A said nothing, and so was not told, between its stop and B's end, the judge has seen to.
-    check(!outcome.believed, "A believed that it still held the lock")?;
+    // The supervisor has already checked that A was silent until B finished.
+    check(!outcome.believed, "A still considered the lock held")?;
     let [stale] = rejected.as_slice() else {
         return Err(format!("the fenced store rejected {} accesses, not 1", rejected.len()).into());
     };
@@ -54,37 +53,37 @@ pub(crate) async fn run_scenario(url: &str, ttl: Duration) -> Result<String, Box
     let again = outcome.again.ok_or("A did not lock again")?;
     check(last_b < again, "the tokens do not rise")?;
     check(fenced == wanted, &format!("the fenced store has {fenced} and not {wanted}"))?;
-    check(unfenced != wanted, "the unfenced store is right: the run shows nothing")?;
+    check(unfenced != wanted, "the unfenced store should have lost updates")?;
 
     let since_stop = |at: Instant| (at - outcome.stopped).as_secs_f64();
     let (granted, resumed) = (since_stop(outcome.granted), since_stop(outcome.resumed));
     let lost = since_stop(outcome.lost.0);
-    let mut tale = String::new();
-    writeln!(tale, "{url}, TTL {ttl:?}")?;
+    let mut report = String::new();
+    writeln!(report, "{url}, TTL {ttl:?}")?;
     writeln!(
-        tale,
-        "  +0.000 s  A holds token {a}, has read both stores, and stands still: {}",
+        report,
+        "  +0.000 s  A holds token {a}, has read both stores, and is paused: {}",
         outcome.pause_method
     )?;
-    writeln!(tale, "  {granted:+.3} s  the service has given the lock to B, token {b}")?;
-    writeln!(tale, "  {resumed:+.3} s  B has added 1 to both stores {ROUNDS} times; A goes on, and writes")?;
+    writeln!(report, "  {granted:+.3} s  the service has given the lock to B, token {b}")?;
+    writeln!(report, "  {resumed:+.3} s  B has added 1 to both stores {ROUNDS} times; A resumes and writes")?;
     writeln!(
-        tale,
-        "  {lost:+.3} s  A's lost() fired, {:.1} ms after A woke and {:.3} s after the lock was B's: {}",
+        report,
+        "  {lost:+.3} s  A's lost() fired, {:.1} ms after A woke and {:.3} s after the grant to B: {}",
         (lost - resumed) * 1e3,
         lost - granted,
         outcome.lost.1
     )?;
-    writeln!(tale, "            A's is_held() said {} as soon as it woke", outcome.believed)?;
-    writeln!(tale, "            the fenced store rejected A's write ({stale})")?;
-    writeln!(tale, "            and took it when A had locked again, token {again}")?;
-    writeln!(tale, "  fenced store:   {fenced:>2} of {wanted}")?;
+    writeln!(report, "            A's is_held() returned {} right after the pause", outcome.believed)?;
+    writeln!(report, "            the fenced store rejected A's write ({stale})")?;
+    writeln!(report, "            and accepted a write after A had locked again, token {again}")?;
+    writeln!(report, "  fenced store:   {fenced:>2} of {wanted}")?;
     write!(
-        tale,
-        "  unfenced store: {unfenced:>2} of {wanted}, {} lost without a word",
+        report,
+        "  unfenced store: {unfenced:>2} of {wanted}, {} silently lost",
         wanted.abs_diff(unfenced)
     )?;
-    Ok(tale)
+    Ok(report)
 }
 
 fn check(holds: bool, otherwise: &str) -> Result<(), String> {
@@ -92,7 +91,7 @@ fn check(holds: bool, otherwise: &str) -> Result<(), String> {
 }
 
 fn start_holders(url: &str, ttl: Duration) -> Result<Supervisor, Box<dyn Error>> {
-    // What cannot work is said here rather than by a process that has ended.
+    // Report an invalid URL here, where the error is clearer than in a child process.
     let _ = leasehold::builder(url)?;
     let (supervisor, said) = unbounded_channel();
     let lock = format!("paused_holder/{}", std::process::id());
@@ -150,6 +149,6 @@ async fn run(supervisor: &mut Supervisor) -> Result<Outcome, Box<dyn Error>> {
         tokens: [a.parse()?, b.parse()?, last_b.parse()?],
         again,
         believed: believed.ok_or("A did not wake")?,
-        lost: lost.ok_or("A was never told")?,
+        lost: lost.ok_or("A was not notified of the loss")?,
     })
 }

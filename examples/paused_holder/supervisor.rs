@@ -1,8 +1,10 @@
-//! Keeps the two stores, stops and resumes the holders, and hears what they say.
+//! The supervisor, which owns both stores and controls the holders.
 //!
-//! A holder says `connected`, `granted TOKEN`, `thinking`, `awake IS-HELD`, `lost REASON`, `done` or `failed WHY`, and asks the
-//! stores `fenced read TOKEN`, `fenced write TOKEN NUMBER`, `unfenced read`, `unfenced write NUMBER`, which is answered by a
-//! number or by `stale`. It is told `start` and `go on`.
+//! - A holder reports `connected`, `granted TOKEN`, `thinking`, `awake IS-HELD`, `lost REASON`,
+//!   `done` or `failed WHY`.
+//! - A holder requests `fenced read TOKEN`, `fenced write TOKEN NUMBER`, `unfenced read` or
+//!   `unfenced write NUMBER`. The reply is a number or `stale`.
+//! - The supervisor sends `start` and `go on`.
 
 use std::error::Error;
 use std::time::Instant;
@@ -20,7 +22,7 @@ pub(crate) struct Supervisor {
     done: [bool; 2],
     fenced: FencedRegister<u64>,
     unfenced: u64,
-    /// What the fenced store has rejected.
+    /// The accesses rejected by the fenced store.
     pub(crate) rejected: Vec<StaleToken>,
 }
 
@@ -30,15 +32,15 @@ impl Supervisor {
         Self { holders, messages: said, done: [false; 2], fenced, unfenced: 0, rejected: Vec::new() }
     }
 
-    /// The fenced and the unfenced number in the end.
+    /// Returns the final numbers of the fenced and the unfenced store.
     pub(crate) fn numbers(self) -> (u64, u64) {
         (self.fenced.into_inner(), self.unfenced)
     }
 
-    /// Waits until both holders are connected; they say nothing more before they are told to start.
+    /// Waits until both holders are connected. They are then silent until `start`.
     pub(crate) async fn connected(&mut self) -> Result<(), Box<dyn Error>> {
         for _ in 0..self.holders.len() {
-            let said = self.messages.recv().await.ok_or("nobody is there any more")?;
+            let said = self.messages.recv().await.ok_or("all holders have exited")?;
             if said.line != "connected" {
                 return Err(format!("holder {}: {}", said.sender, said.line).into());
             }
@@ -46,7 +48,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// What `holder` says next, if it begins so: the rest of it, and when.
+    /// Expects a report with the prefix `start`. Returns its time and the remaining text.
     pub(crate) async fn expect(
         &mut self,
         holder: usize,
@@ -59,10 +61,10 @@ impl Supervisor {
         }
     }
 
-    /// What `holder` says next, while the stores answer. It fails if the other one, which should stand still, speaks.
+    /// Serves store requests until `holder` sends a report. Fails if the other holder sends a line.
     pub(crate) async fn next(&mut self, holder: usize) -> Result<Message, Box<dyn Error>> {
         loop {
-            let said = self.messages.recv().await.ok_or("nobody is there any more")?;
+            let said = self.messages.recv().await.ok_or("all holders have exited")?;
             if self.done[said.sender] {
                 continue;
             }
@@ -82,7 +84,7 @@ impl Supervisor {
         }
     }
 
-    /// The stores' answer, if it is them who are asked.
+    /// Returns the reply if `line` is a store request.
     fn access(&mut self, line: &str) -> Result<Option<String>, Box<dyn Error>> {
         let words: Vec<_> = line.split(' ').collect();
         let number = match words.as_slice() {

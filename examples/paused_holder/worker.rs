@@ -1,4 +1,4 @@
-//! What a holder does, be it a thread or a process.
+//! The work of a holder thread or process.
 
 use std::error::Error;
 use std::time::Duration;
@@ -7,20 +7,21 @@ use leasehold::{CoordinatorBuilder, LossReason, Mutex, MutexGuard, ReleaseError}
 use leasehold_examples::lines::LineChannel;
 use tokio::runtime::Handle;
 
-/// What a holder is to do.
+/// The parameters of a holder.
 #[derive(Clone)]
 pub(crate) struct Job {
     pub(crate) url: String,
     pub(crate) ttl: Duration,
     pub(crate) lock: String,
-    /// How many times it adds 1 to both stores.
+    /// The number of increments of both stores.
     pub(crate) rounds: u32,
-    /// Whether it stops to think between reading and writing.
+    /// `true` if the holder waits between reading and writing.
     pub(crate) pauses: bool,
 }
 
 impl Job {
-    /// What a process is started with to do it: what [`Options`](crate::options::Options) reads.
+    /// Returns the arguments for a holder process, as [`Options`](crate::options::Options) parses
+    /// them.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let (ttl, rounds) = (self.ttl.as_secs().to_string(), self.rounds.to_string());
         let words =
@@ -33,7 +34,7 @@ impl Job {
     }
 }
 
-/// Does the job, over a session that is driven on `runtime` if one is given, and says how it ended.
+/// Runs the job and reports the outcome. `runtime`, if given, drives the session.
 pub(crate) async fn work(job: Job, runtime: Option<Handle>, mut line: LineChannel) {
     match rounds(job, runtime, &mut line).await {
         Ok(()) => line.send("done"),
@@ -56,7 +57,7 @@ async fn rounds(job: Job, runtime: Option<Handle>, line: &mut LineChannel) -> Re
     Ok(())
 }
 
-/// Adds 1 to both stores under the lock; and once more to the fenced one, under the lock once more, if that has rejected it.
+/// Increments both stores under the lock. Retries a rejected write under a new hold.
 async fn add_one(mutex: &Mutex, pauses: bool, line: &mut LineChannel) -> Result<(), Box<dyn Error>> {
     let guard = lock(mutex, line).await?;
     let (told, say) = (guard.lost(), line.send.clone());
@@ -72,13 +73,13 @@ async fn add_one(mutex: &Mutex, pauses: bool, line: &mut LineChannel) -> Result<
         line.send_and_expect("thinking", "go on").await?;
         line.send(format!("awake {}", guard.is_held()));
     }
-    // Whoever looks at the guard here can be stopped just after it looked. So this one does not even look.
+    // Checking the guard would not help: a pause can begin right after the check.
     line.request(format!("unfenced write {}", unfenced + 1)).await?;
     let rejected = !write_fenced(&guard, fenced + 1, line).await?;
     let released = guard.release().await;
     told.await?;
     match released {
-        // What a stopped holder must expect.
+        // Expected after a pause.
         Err(ReleaseError::Lost(_)) if pauses => {}
         released => released?,
     }
@@ -86,7 +87,7 @@ async fn add_one(mutex: &Mutex, pauses: bool, line: &mut LineChannel) -> Result<
         let guard = lock(mutex, line).await?;
         let fenced = read_fenced(&guard, line).await?;
         if !write_fenced(&guard, fenced + 1, line).await? {
-            return Err("rejected once more".into());
+            return Err("the retried write was rejected too".into());
         }
         guard.release().await?;
     }
@@ -103,7 +104,7 @@ async fn read_fenced(guard: &MutexGuard, line: &mut LineChannel) -> Result<u64, 
     number(&line.request(format!("fenced read {}", guard.fencing_token())).await?)
 }
 
-/// Whether the store took it.
+/// Returns `true` if the store accepted the write.
 async fn write_fenced(
     guard: &MutexGuard,
     value: u64,

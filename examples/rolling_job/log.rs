@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 use leasehold::FencingToken;
 use leasehold::fencing::{FencedRegister, StaleToken};
 
-/// From one tick to the next.
+/// The time between ticks.
 pub(crate) const PERIOD: Duration = Duration::from_millis(100);
 
 pub(crate) struct TickLog {
-    /// Tick 0 is due then.
+    /// The due time of tick 0.
     pub(crate) start: Instant,
-    /// What leaders said that they had done, in the order in which they said it, right or wrong.
+    /// The ticks reported by leaders, in order of arrival and not validated.
     ticks: FencedRegister<Vec<(u64, FencingToken)>>,
-    /// How many ticks were due when a leader asked for the next one and that was not; to be taken by who waits for it.
+    /// The number of due ticks when a leader last had no backlog. Reset this before waiting for it.
     pub(crate) up_to_date: Option<u64>,
 }
 
@@ -22,7 +22,7 @@ impl TickLog {
         Self { start: Instant::now(), ticks: FencedRegister::default(), up_to_date: None }
     }
 
-    /// Which tick comes after the last one that is there, and in how long.
+    /// Returns the next tick and the time until it is due.
     pub(crate) fn next(&mut self, token: FencingToken) -> Result<(u64, Duration), StaleToken> {
         let last = self.ticks.update(token, |ticks| ticks.last().copied())?;
         let next = last.map_or(0, |(tick, _)| tick + 1);
@@ -38,7 +38,7 @@ impl TickLog {
         self.ticks.update(token, |ticks| ticks.push((tick, token)))
     }
 
-    /// How many ticks are there, or what is wrong with them: `due` had been due before it was read.
+    /// Checks that the log has at least `due` ticks, each once and in order. Returns their number.
     pub(crate) fn verify(self, due: u64) -> Result<u64, String> {
         let ticks = self.ticks.into_inner();
         for (expected, &(tick, _)) in (0..).zip(&ticks) {

@@ -5,11 +5,11 @@ use lexopt::prelude::*;
 
 use crate::worker::Job;
 
-/// What this process is for.
+/// The role of this process.
 pub(crate) enum Role {
-    /// To start the workers over each of these services, and judge what they do.
+    /// Starts and checks workers on each of these services.
     Supervisor(Vec<String>),
-    /// To be one of them.
+    /// Acts as a worker.
     Worker(Job),
 }
 
@@ -21,13 +21,13 @@ impl Role {
         while let Some(argument) = arguments.next()? {
             match argument {
                 Long("url") => urls.push(arguments.value()?.string()?),
-                // How it starts itself once more: see `Job::arguments`.
+                // Internal: see `Job::arguments`.
                 Long("worker") => election = Some(arguments.value()?.string()?),
                 _ => return Err(argument.unexpected()),
             }
         }
         if let Some(election) = election {
-            let url = urls.pop().ok_or("--worker takes a --url")?;
+            let url = urls.pop().ok_or("--worker requires --url")?;
             return Ok(Self::Worker(Job { url, election }));
         }
         if urls.is_empty() {

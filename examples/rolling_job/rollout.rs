@@ -1,4 +1,4 @@
-//! The workers as the judge has them: started, heard, answered, and ended in one way or the other.
+//! The supervisor, which starts, serves and stops the workers.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -16,10 +16,10 @@ use tokio::time::timeout;
 use crate::log::TickLog;
 use crate::worker::{self, Job};
 
-/// Between two looks at the queue.
+/// The time between reads of the queue.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A worker's process, or its thread where processes cannot share the service.
+/// A worker's process, or its thread for the memory service.
 enum WorkerHandle {
     Process(ChildProcess),
     Thread { node: NodeThread, tell: UnboundedSender<String>, stop: Option<oneshot::Sender<()>> },
@@ -28,14 +28,13 @@ enum WorkerHandle {
 pub(crate) struct Worker {
     pub(crate) name: String,
     handle: Option<WorkerHandle>,
-    /// The tick that it works on.
     pub(crate) current_tick: Option<u64>,
-    /// The last tick that it has done, and when the log heard of it.
+    /// The last completed tick, and the time when it was logged.
     pub(crate) done: Option<(u64, Instant)>,
 }
 
 impl Worker {
-    /// Whether it has ended, or was killed.
+    /// Returns `true` if the worker has exited or was killed.
     pub(crate) fn has_exited(&self) -> bool {
         self.handle.is_none()
     }
@@ -47,21 +46,21 @@ pub(crate) struct Rollout {
     message_sender: UnboundedSender<Message>,
     messages: UnboundedReceiver<Message>,
     pub(crate) workers: Vec<Worker>,
-    /// Who leads, and since when.
+    /// The leader's number and the start of its leadership.
     pub(crate) leader: Option<(usize, Instant)>,
     pub(crate) log: TickLog,
-    /// How many times each tick was begun.
+    /// The number of starts of each tick.
     pub(crate) begun: BTreeMap<u64, u32>,
 }
 
 impl Rollout {
     pub(crate) fn new(job: Job, coordinator: &Coordinator) -> Self {
-        let (judge, said) = unbounded_channel();
+        let (supervisor, said) = unbounded_channel();
         let (admin, log) = (coordinator.admin(), TickLog::new());
         Self {
             job,
             admin,
-            message_sender: judge,
+            message_sender: supervisor,
             messages: said,
             workers: Vec::new(),
             leader: None,
@@ -70,11 +69,11 @@ impl Rollout {
         }
     }
 
-    /// Starts a worker and answers its number when it stands for election.
+    /// Starts a worker, waits until it is a candidate, and returns its number.
     pub(crate) async fn start(&mut self, name: &str) -> Result<usize, Box<dyn Error>> {
-        let (number, job, judge) = (self.workers.len(), self.job.clone(), self.message_sender.clone());
+        let (number, job, supervisor) = (self.workers.len(), self.job.clone(), self.message_sender.clone());
         let (name, body) = if job.url.starts_with("memory:") {
-            let (tell, line) = LineChannel::in_process(number, judge);
+            let (tell, line) = LineChannel::in_process(number, supervisor);
             let (stop, stopped) = oneshot::channel();
             let builder = job.builder()?;
             let node = NodeThread::start(format!("worker-{number}"), async move |runtime| {
@@ -82,7 +81,7 @@ impl Rollout {
             })?;
             (format!("worker {name} (a thread)"), WorkerHandle::Thread { node, tell, stop: Some(stop) })
         } else {
-            let process = ChildProcess::start(number, &job.arguments(), judge)?;
+            let process = ChildProcess::start(number, &job.arguments(), supervisor)?;
             (format!("worker {name} (process {})", process.id()), WorkerHandle::Process(process))
         };
         self.workers.push(Worker { name, handle: Some(body), current_tick: None, done: None });
@@ -95,10 +94,10 @@ impl Rollout {
         Ok(number)
     }
 
-    /// Hears the workers, and answers them for the log, until something is so.
+    /// Handles the workers' messages until the condition is true.
     pub(crate) async fn run_until(&mut self, so: impl Fn(&Self) -> bool) -> Result<(), Box<dyn Error>> {
         while !so(self) {
-            let said = self.messages.recv().await.ok_or("nobody is there any more")?;
+            let said = self.messages.recv().await.ok_or("all workers have exited")?;
             self.handle_message(said)?;
         }
         Ok(())
@@ -106,7 +105,7 @@ impl Rollout {
 
     fn handle_message(&mut self, Message { sender: by, at, line }: Message) -> Result<(), Box<dyn Error>> {
         let worker = &mut self.workers[by];
-        // What a worker had said when it was killed, and what has not arrived by then, never does.
+        // Drop messages that were in flight when the worker was killed.
         let Some(body) = &mut worker.handle else { return Ok(()) };
         let words: Vec<_> = line.split(' ').collect();
         match words.as_slice() {
@@ -145,7 +144,7 @@ impl Rollout {
         match &mut self.workers[worker].handle {
             Some(WorkerHandle::Process(process)) => process.terminate(),
             Some(WorkerHandle::Thread { stop, .. }) => {
-                let gone = || io::Error::other("it does not listen any more");
+                let gone = || io::Error::other("the worker has already stopped");
                 stop.take().ok_or_else(gone)?.send(()).map_err(|()| gone())
             }
             None => Ok(()),
@@ -173,7 +172,7 @@ impl WorkerHandle {
         }
     }
 
-    /// Collects one that has said that it is at its end.
+    /// Reaps a worker that has reported `ended`.
     fn join(&mut self) -> io::Result<()> {
         let WorkerHandle::Process(process) = self else { return Ok(()) };
         let status = process.wait()?;

@@ -1,4 +1,4 @@
-//! The story of a rolling restart and of a kill, told as it happens, and found out if it does not.
+//! The scenario of a rolling restart and a kill, with its checks and its output.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -14,11 +14,11 @@ const WORKERS: usize = 3;
 /// Ticks between two events.
 const TICKS: u64 = 4;
 
-/// What a handover may take that does not wait for the TTL.
+/// The time limit for a graceful handover.
 const MAX_HANDOVER: Duration = Duration::from_secs(1);
 
-/// What the services may take to expire a session once its TTL is over: etcd looks every 500 ms, ZooKeeper rounds up to its tick; and this machine is
-/// busy.
+/// The allowed delay of a session's expiry after its TTL. etcd checks every 500 ms, ZooKeeper
+/// rounds up to its tick, and the machine may be busy.
 const MAX_EXPIRY_DELAY: Duration = Duration::from_millis(2500);
 
 pub(crate) async fn run_scenario(url: &str) -> Result<(), Box<dyn Error>> {
@@ -34,14 +34,14 @@ pub(crate) async fn run_scenario(url: &str) -> Result<(), Box<dyn Error>> {
     let mut scenario = Scenario { rollout };
     scenario.first_leads()?;
 
-    // They lead in the order in which they stand: each of the three is the leader when its turn to be restarted comes.
+    // Workers lead in FIFO order, so each worker is the leader when it is restarted.
     let mut longest = Duration::ZERO;
     for number in 0..WORKERS {
         longest = longest.max(scenario.restart(number).await?);
         scenario.rollout.start(&format!("{}'", number + 1)).await?;
     }
     let (killed, handover) = scenario.kill(WORKERS, ttl).await?;
-    check(longest < handover, "a killed worker was succeeded faster than one that said goodbye")?;
+    check(longest < handover, "the failover after a kill was faster than a graceful handover")?;
     scenario.rollout.start("1''").await?;
     let due = scenario.catch_up().await?;
     scenario.end().await?;
@@ -51,10 +51,10 @@ pub(crate) async fn run_scenario(url: &str) -> Result<(), Box<dyn Error>> {
     let count = log.verify(due)?;
     for tick in 0..count {
         let (times, wanted) = (begun.get(&tick).copied(), if tick == killed { 2 } else { 1 });
-        check(times == Some(wanted), &format!("tick {tick} was begun {times:?} times"))?;
+        check(times == Some(wanted), &format!("tick {tick} started {times:?} times"))?;
     }
-    check(begun.len() as u64 == count, "a tick was begun that is not in the log")?;
-    println!("  {count} ticks in the log: none twice, none skipped; tick {killed} was begun twice");
+    check(begun.len() as u64 == count, "a started tick is missing from the log")?;
+    println!("  {count} ticks in the log: none twice, none skipped; tick {killed} started twice");
     Ok(())
 }
 
@@ -64,12 +64,12 @@ struct Scenario {
 
 impl Scenario {
     fn first_leads(&self) -> Result<(), Box<dyn Error>> {
-        let (leader, since) = self.rollout.leader.ok_or("nobody leads")?;
+        let (leader, since) = self.rollout.leader.ok_or("no leader")?;
         self.print(since, format!("{} leads", self.name(leader)));
         Ok(())
     }
 
-    /// Asks the leader, which is to be this worker, to end; answers how long nobody led.
+    /// Terminates `worker`, which must be the leader. Returns the time without a leader.
     async fn restart(&mut self, worker: usize) -> Result<Duration, Box<dyn Error>> {
         let tick = self.in_the_middle_of_a_tick(worker).await?;
         let asked = Instant::now();
@@ -77,16 +77,16 @@ impl Scenario {
         self.print(asked, format!("SIGTERM to {}, in the middle of tick {tick}", self.name(worker)));
         let (leader, since) = self.successor(worker).await?;
         self.rollout.run_until(|rollout| rollout.workers[worker].has_exited()).await?;
-        let (last, done) = self.rollout.workers[worker].done.ok_or("it has done nothing")?;
-        check(last >= tick, "it has given up a tick in the middle")?;
-        self.print(done, format!("  it has done tick {last}"));
+        let (last, done) = self.rollout.workers[worker].done.ok_or("the worker completed no tick")?;
+        check(last >= tick, "the worker abandoned a tick")?;
+        self.print(done, format!("  the worker completed tick {last}"));
         let (handover, all) = (since.saturating_duration_since(done), since - asked);
         self.print(since, format!("{} leads, {handover:.1?} later", self.name(leader)));
-        check(all < MAX_HANDOVER, &format!("that took {all:?}"))?;
+        check(all < MAX_HANDOVER, &format!("the handover took {all:?}"))?;
         Ok(handover)
     }
 
-    /// Kills the leader, which is to be this worker; answers in which tick, and how long nobody led.
+    /// Kills `worker`, which must be the leader. Returns the tick and the time without a leader.
     async fn kill(&mut self, worker: usize, ttl: Duration) -> Result<(u64, Duration), Box<dyn Error>> {
         let tick = self.in_the_middle_of_a_tick(worker).await?;
         let at = Instant::now();
@@ -95,22 +95,22 @@ impl Scenario {
         let (leader, since) = self.successor(worker).await?;
         let handover = since - at;
         self.print(since, format!("{} leads, {handover:.1?} later", self.name(leader)));
-        check(handover < ttl + MAX_EXPIRY_DELAY, "that took longer than the TTL and the service's own time")?;
+        check(handover < ttl + MAX_EXPIRY_DELAY, "the failover exceeded the TTL plus the expiry delay")?;
         Ok((tick, handover))
     }
 
-    /// Waits until no tick is late; answers how many were due by then.
+    /// Waits until no tick is late, and returns the number of due ticks.
     async fn catch_up(&mut self) -> Result<u64, Box<dyn Error>> {
         self.rollout.log.up_to_date = None;
         self.rollout.run_until(|rollout| rollout.log.up_to_date.is_some()).await?;
-        let due = self.rollout.log.up_to_date.ok_or("it is late")?;
-        self.print(Instant::now(), "it has caught up with the ticks that were late".into());
+        let due = self.rollout.log.up_to_date.ok_or("the leader has not caught up")?;
+        self.print(Instant::now(), "the leader has caught up with the late ticks".into());
         Ok(due)
     }
 
-    /// Ends all, the leader last.
+    /// Terminates all workers, the leader last.
     async fn end(&mut self) -> Result<(), Box<dyn Error>> {
-        let (leader, _) = self.rollout.leader.ok_or("nobody leads")?;
+        let (leader, _) = self.rollout.leader.ok_or("no leader")?;
         let asked = Instant::now();
         let standing = (0..self.rollout.workers.len()).filter(|&worker| worker != leader);
         for worker in standing.chain([leader]) {
@@ -121,7 +121,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// Waits until the leader, which is to be `worker`, is in the middle of a tick, some ticks from now.
+    /// Waits until `worker`, which must be the leader, is running a tick at least `TICKS` from now.
     async fn in_the_middle_of_a_tick(&mut self, worker: usize) -> Result<u64, Box<dyn Error>> {
         let leads = self.rollout.leader.is_some_and(|(leader, _)| leader == worker);
         check(leads, &format!("{} should lead, and {} does", self.name(worker), self.leader_name()))?;
@@ -130,13 +130,13 @@ impl Scenario {
         self.rollout
             .run_until(|rollout| rollout.workers[worker].current_tick.is_some_and(far_enough))
             .await?;
-        Ok(self.rollout.workers[worker].current_tick.ok_or("it works on nothing")?)
+        Ok(self.rollout.workers[worker].current_tick.ok_or("the worker has no current tick")?)
     }
 
     async fn successor(&mut self, worker: usize) -> Result<(usize, Instant), Box<dyn Error>> {
         let is_another = |(leader, _): (usize, Instant)| leader != worker;
         self.rollout.run_until(|rollout| rollout.leader.is_some_and(is_another)).await?;
-        Ok(self.rollout.leader.ok_or("nobody leads")?)
+        Ok(self.rollout.leader.ok_or("no leader")?)
     }
 
     fn name(&self, worker: usize) -> &str {
@@ -144,7 +144,7 @@ impl Scenario {
     }
 
     fn leader_name(&self) -> &str {
-        self.rollout.leader.map_or("nobody", |(leader, _)| self.name(leader))
+        self.rollout.leader.map_or("no worker", |(leader, _)| self.name(leader))
     }
 
     fn print(&self, at: Instant, what: String) {

@@ -1,8 +1,9 @@
-//! What a worker does, be it a process or a thread.
+//! The work of a worker process or thread.
 //!
-//! It says `leads TOKEN`, `begins TICK`, and in the end `ended` or `failed WHY`. It asks the log `next TOKEN`, which is answered by `TOKEN TICK
-//! MILLISECONDS`: which tick is next and in how long it is due; and tells it `done TOKEN TICK`, which is answered by `TOKEN logged`. To a stale token the
-//! log answers `TOKEN stale`.
+//! - A worker reports `leads TOKEN`, `begins TICK`, and finally `ended` or `failed WHY`.
+//! - The request `next TOKEN` returns `TOKEN TICK MILLISECONDS`: the next tick and its delay.
+//! - The request `done TOKEN TICK` returns `TOKEN logged`.
+//! - A request with a stale token returns `TOKEN stale`.
 
 use std::error::Error;
 use std::future::Future;
@@ -14,13 +15,13 @@ use leasehold_examples::lines::LineChannel;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-/// The TTL that all ask for.
+/// The requested TTL of all sessions.
 pub(crate) const TTL: Duration = Duration::from_secs(3);
 
-/// How long the work of a tick takes.
+/// The duration of a tick's work.
 const WORK: Duration = Duration::from_millis(30);
 
-/// What a worker is to do.
+/// The parameters of a worker.
 #[derive(Clone)]
 pub(crate) struct Job {
     pub(crate) url: String,
@@ -28,7 +29,7 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// What a process is started with to do it.
+    /// Returns the arguments for a worker process.
     pub(crate) fn arguments(&self) -> Vec<String> {
         ["--url", &self.url, "--worker", &self.election].map(str::to_owned).into()
     }
@@ -38,7 +39,7 @@ impl Job {
     }
 }
 
-/// The `main` of a worker that is a process.
+/// Runs a worker process.
 pub(crate) async fn main(job: Job) -> Result<(), Box<dyn Error>> {
     let terminated = child_process::terminated()?;
     let builder = job.builder()?;
@@ -46,7 +47,7 @@ pub(crate) async fn main(job: Job) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Does the job until `stop` resolves, and says how it ended.
+/// Runs the job until `stop` resolves, and reports the outcome.
 pub(crate) async fn work(job: Job, builder: CoordinatorBuilder, stop: impl Future, line: LineChannel) {
     let say = line.send.clone();
     match campaign(job, builder, stop, line).await {
@@ -64,21 +65,21 @@ async fn campaign(
     let coordinator = builder.connect().await?;
     let election = coordinator.election(&job.election).proclaiming(std::process::id().to_string());
     let line = Mutex::new(line);
-    // Stands again if the leadership is lost; asks the ticks to end, and waits for that, when it shall stop.
+    // Campaigns again after a loss. On `stop`, waits for the current tick to finish.
     if let Some(ticks) = election.lead(stop, |held| ticks(held, &line)).await? {
         ticks?;
     }
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }
 
-/// One leadership.
+/// Runs ticks during a leadership.
 async fn ticks(held: Held, line: &Mutex<LineChannel>) -> Result<(), Box<dyn Error>> {
     let (line, token, stop) = (&mut *line.lock().await, held.fencing_token(), held.cancellation_token());
     line.send(format!("leads {token}"));
     while !stop.is_cancelled() {
         let next = query_log(line, token, format!("next {token}")).await?;
         let Some((tick, due)) = next.split_once(' ') else {
-            // Stale: another one leads, and this one will hear of it.
+            // The token is stale. Wait until leasehold reports the loss too.
             held.lost().await;
             break;
         };
@@ -86,7 +87,7 @@ async fn ticks(held: Held, line: &Mutex<LineChannel>) -> Result<(), Box<dyn Erro
             () = sleep(Duration::from_millis(due.parse()?)) => {}
             () = stop.cancelled() => break,
         }
-        // The work of a tick is not given up in the middle, unless the leadership is lost.
+        // Only a loss of the leadership interrupts a tick.
         line.send(format!("begins {tick}"));
         sleep(WORK).await;
         query_log(line, token, format!("done {token} {tick}")).await?;
@@ -94,7 +95,7 @@ async fn ticks(held: Held, line: &Mutex<LineChannel>) -> Result<(), Box<dyn Erro
     Ok(())
 }
 
-/// The log's answer to this leadership. What an earlier one had asked may be answered late.
+/// Sends a request and returns the reply. Skips late replies to earlier leaderships.
 async fn query_log(
     line: &mut LineChannel,
     token: FencingToken,
