@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# The tests that are too long for the gate. Nothing runs them by itself: run the steps that your change concerns.
+# The tests that are too long for the gate. They do not run automatically.
 #
 #     ci/nightly.sh --list           the steps, with the crates that concern them
-#     ci/nightly.sh --for CRATE...   the steps that a change of these crates concerns: core, etcd, cli, ...
+#     ci/nightly.sh --for CRATE...   the steps for a change in these crates: core, etcd, cli, ...
 #     ci/nightly.sh STEP...          these steps
 #     ci/nightly.sh                  all steps, which takes hours
 #
-# It edits only the target directory, with two exceptions. `versions` writes the table of server versions into the guide and the README. proptest writes
-# a failed case into `proptest-regressions`: commit that file with the fix, and the gate repeats the case.
+# The script edits only the target directory, with two exceptions. `versions` writes the table of
+# server versions into the guide. proptest writes a failed case into `proptest-regressions`: commit
+# that file with the fix, and the gate repeats the case.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -33,7 +34,7 @@ case ${1:-} in
     *) chosen=("$@") ;;
 esac
 
-# nightly STEP 'CRATE...' COMMAND...: a step, and the crates of which a change concerns it.
+# nightly STEP 'CRATE...' COMMAND...: defines a step and the crates that it tests.
 nightly() {
     local crate
     if [ -n "$list" ]; then
@@ -52,7 +53,8 @@ nightly() {
     done
 }
 
-# programs NAME...: runs test programs one after the other. The tests mostly wait, so more of them than cores run at once.
+# programs NAME...: runs test programs in turn. The tests mostly wait, so they get more threads than
+# there are cores.
 programs() {
     cargo test "${workspace[@]}" --no-fail-fast "${@/#/--test=}" -- --test-threads=8
 }
@@ -60,19 +62,19 @@ programs() {
 # The tools of the tests: servers, proxy, history checker, chaos harness, benchmark.
 tools() {
     cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench --test fixtures --test history --test run
-    # The ignored one takes minutes.
+    # The ignored test takes minutes.
     cargo test "${workspace[@]}" --test controls -- --include-ignored
 }
 
-# Compares the tables of the guide and the README with the record that the steps above it have left.
+# Compares the guide's tables with the record of the earlier steps.
 tables() {
     cargo build "${workspace[@]}" --bin leasehold-conformance-table --bin leasehold-interop-table
     local built=${CARGO_TARGET_DIR:-target}/debug
-    "$built/leasehold-interop-table" "$LEASEHOLD_RECORD" README.md
+    "$built/leasehold-interop-table" "$LEASEHOLD_RECORD" crates/leasehold/src/guide/evidence.md
     "$built/leasehold-conformance-table" "$LEASEHOLD_RECORD" memory etcd zookeeper redis postgres
     "$built/leasehold-conformance-table" --document memory etcd zookeeper redis |
         diff - crates/leasehold/src/guide/conformance_table.md
-    echo 'the tables of the guide and the README agree with the record'
+    echo 'the tables of the guide agree with the record'
 }
 
 # Gives the decoders random bytes. Then libFuzzer searches for bytes that reach new code.
@@ -143,8 +145,9 @@ for service in etcd zookeeper redis; do
     nightly "chaos-$service" "core $service testkit history chaos" ci/chaos.sh --service "$service" --each --minutes 0.6
     nightly "endurance-$service" "core $service chaos" endurance "$service"
 done
-# Debian's etcd 3.4 revokes leases that are renewed, after a change of leaders. With Debian's ZooKeeper 3.8.0, the logs of two servers had transactions of a
-# leader that was cut off, and none of them served those (compare ZOOKEEPER-4712); then the checker knows entries that never were.
+# These steps need newer servers. Debian's etcd 3.4 revokes renewed leases after a leader change.
+# With Debian's ZooKeeper 3.8.0, two servers logged transactions of a partitioned leader but never
+# served them (compare ZOOKEEPER-4712). The checker then sees entries that never existed.
 nightly member-etcd 'core etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis' ci/versions.sh

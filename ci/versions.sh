@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Runs the conformance suites and two minutes of chaos over newer servers than Debian's, and writes the table of their versions into the README and the
-# guide:
+# Runs the conformance suites and two minutes of chaos against newer servers than Debian's, and
+# writes the table of their versions into the guide:
 #
 #     ci/versions.sh                      all versions below, and the table
 #     ci/versions.sh SERVICE VERSION      one version, without the table
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# Of etcd and ZooKeeper the newest release of each series that its maintainers support, of the others what conda-forge has.
+# etcd and ZooKeeper: the newest release of each supported series. Redis and Valkey: the versions in
+# conda-forge.
 readonly versions='etcd 3.5.36
 etcd 3.6.17
 etcd 3.7.4
@@ -15,8 +16,8 @@ zookeeper 3.9.6
 redis 8.8.0
 valkey 9.1.0'
 
-# The files with the table, which follows this line and ends with an empty line.
-readonly documents=(README.md crates/leasehold/src/guide/servers.md)
+# The file with the table. The table follows the marker and ends with an empty line.
+readonly document=crates/leasehold/src/guide/servers.md
 readonly marker='<!-- ci/versions.sh writes this table. -->'
 
 # try SERVICE VERSION: the tests over this server.
@@ -38,7 +39,7 @@ row() {
 }
 
 write_table() {
-    local table document
+    local table
     table=$(
         echo "| Service | Versions tested on $(date +%F) |"
         echo '|---|---|'
@@ -47,15 +48,13 @@ write_table() {
         row Redis redis
         row Valkey valkey
     )
-    for document in "${documents[@]}"; do
-        grep -qFx -- "$marker" "$document" || { echo "$document has no line $marker" >&2; return 1; }
-        awk -v marker="$marker" -v table="$table" '
-            $0 == marker { print; print table; skip = 1; next }
-            skip && NF { next }
-            { skip = 0; print }
-        ' "$document" >"$document.new"
-        mv "$document.new" "$document"
-    done
+    grep -qFx -- "$marker" "$document" || { echo "$document has no line $marker" >&2; return 1; }
+    awk -v marker="$marker" -v table="$table" '
+        $0 == marker { print; print table; skip = 1; next }
+        skip && NF { next }
+        { skip = 0; print }
+    ' "$document" >"$document.new"
+    mv "$document.new" "$document"
     echo "$table"
 }
 
