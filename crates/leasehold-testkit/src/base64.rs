@@ -1,4 +1,4 @@
-//! Base64, in which etcd's JSON gateway takes and gives keys and values.
+//! Base64, the encoding of keys and values in etcd's JSON gateway.
 
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
@@ -14,7 +14,7 @@ pub(crate) fn encode(bytes: &[u8]) -> String {
     text
 }
 
-/// `None` for what [`encode`] does not make.
+/// Decodes `text`. Returns `None` if [`encode`] cannot have produced it.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     for chunk in text.trim_end_matches('=').as_bytes().chunks(4) {

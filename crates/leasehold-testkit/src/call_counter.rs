@@ -1,4 +1,4 @@
-//! Counts what the engine asks of a backend.
+//! Counters of the engine's calls to a backend.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use leasehold_core::{
 
 use crate::hooks::BackendHooks;
 
-/// How often each operation was asked for.
+/// The number of calls of each operation.
 #[derive(Debug, Default)]
 pub(crate) struct CallCounter {
     enqueues: AtomicUsize,
@@ -24,7 +24,7 @@ pub(crate) struct CallCounter {
     register_waits: AtomicUsize,
 }
 
-/// Somebody who waits for a change.
+/// A pending wait for a change.
 struct WaiterGuard<'a>(&'a CallCounter);
 
 impl Drop for WaiterGuard<'_> {
@@ -34,42 +34,39 @@ impl Drop for WaiterGuard<'_> {
 }
 
 impl CallCounter {
-    /// Calls of `enqueue`.
     pub(crate) fn enqueues(&self) -> usize {
         self.enqueues.load(Ordering::SeqCst)
     }
 
-    /// Calls of `contenders`.
+    /// Returns the number of calls of `contenders` and `predecessor`.
     pub(crate) fn reads(&self) -> usize {
         self.reads.load(Ordering::SeqCst)
     }
 
-    /// How often `changed` resolved: how many waiters were woken.
+    /// Returns how often a wait for a change has ended.
     pub(crate) fn wake_ups(&self) -> usize {
         self.wake_ups.load(Ordering::SeqCst)
     }
 
-    /// How many wait for a change now, holders included.
+    /// Returns the number of pending waits for a change, including waits of holders.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.load(Ordering::SeqCst)
     }
 
-    /// Calls of `withdraw`.
     pub(crate) fn withdrawals(&self) -> usize {
         self.withdrawals.load(Ordering::SeqCst)
     }
 
-    /// How many contenders had been seen by whoever waited last for a change of a whole queue.
+    /// Returns the queue length last read before the latest wait on a whole queue.
     pub(crate) fn watched_queue_len(&self) -> usize {
         self.watched_queue_len.load(Ordering::SeqCst)
     }
 
-    /// Calls of `register_changed`.
+    /// Returns the number of calls of `register_changed`.
     pub(crate) fn register_waits(&self) -> usize {
         self.register_waits.load(Ordering::SeqCst)
     }
 
-    /// Waits for a change, and counts that.
     async fn count_wait(
         &self,
         change: impl Future<Output = Result<(), BackendError>>,
@@ -82,7 +79,7 @@ impl CallCounter {
         changed
     }
 
-    /// Passes a look on, and counts it and what it shows.
+    /// Counts a read, and wraps the visitor to record the queue length.
     fn count_read<'a>(&'a self, look: VisitContenders<'a>) -> impl FnMut(&Contenders) + Send + 'a {
         self.reads.fetch_add(1, Ordering::SeqCst);
         |contenders| {

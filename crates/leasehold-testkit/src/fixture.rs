@@ -1,4 +1,4 @@
-//! What the cases stand on: fresh names, coordinators, an observer of the queue, a record of tenures.
+//! Shared fixtures of the cases: namespaces, coordinators, a queue observer, an exclusion checker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,62 +18,65 @@ use crate::contract::TestService;
 use crate::hooks::HookedBackend;
 pub(crate) use crate::test_timeout::TEST_TIMEOUT;
 
-/// Starts a task.
+/// Spawns a task.
 ///
-/// Boxed, as in [`soon`]: what a runtime does with a task and a clock with a time-out would be compiled for each of the hundreds of futures.
+/// The future is boxed, as in [`soon`]. Otherwise tokio's task and timeout code would be compiled
+/// for each of hundreds of future types.
 pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(task.boxed())
 }
 
-/// Waits for what must happen.
+/// Waits for an expected event. Panics with `what` after the test timeout.
 pub(crate) async fn soon<T>(what: &str, happens: impl Future<Output = T>) -> T {
     timeout(TEST_TIMEOUT, happens.boxed_local())
         .await
-        .unwrap_or_else(|_| panic!("within {TEST_TIMEOUT:?}: {what}"))
+        .unwrap_or_else(|_| panic!("expected within {TEST_TIMEOUT:?}: {what}"))
 }
 
-/// A timeout that is to run out. The other contenders of a case take their places before it does.
+/// A timeout that is meant to expire, but only after the case's other contenders have enqueued.
 pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Asserts that the time ran out without a grant. A service that owes an answer at that moment is reported as unavailable.
+/// Asserts that an acquisition timed out. Accepts `Unavailable`, which is reported if a reply is
+/// outstanding at the deadline.
 pub(crate) fn assert_timed_out<T>(outcome: Result<Option<T>, Error>) {
     match outcome {
         Ok(None) => {}
         Err(error) if error.kind() == ErrorKind::Unavailable => {}
         Ok(Some(_)) => panic!("granted while another contender holds"),
-        Err(error) => panic!("{error:?} instead of the end of the time"),
+        Err(error) => panic!("expected a timeout, got {error:?}"),
     }
 }
 
-/// Until every waiter has looked a second time and has armed its watches, the one of its own entry included, which comes after a second.
+/// The time until every waiter has read the queue again and set up all its watches. A waiter starts
+/// watching its own entry only after a second.
 pub(crate) const WATCH_SETUP_TIME: Duration = Duration::from_millis(1500);
 
-/// How long something is watched that must not happen.
+/// The time that a case waits to confirm that an event does not happen.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_millis(500);
 
-/// Watches what must not happen yet.
+/// Asserts that the future stays pending for the quiet period.
 pub(crate) async fn assert_pending<T>(what: &str, happens: impl Future<Output = T>) {
-    assert!(timeout(QUIET_PERIOD, happens).await.is_err(), "too early: {what}");
+    assert!(timeout(QUIET_PERIOD, happens).await.is_err(), "the wait ended although {what}");
 }
 
-/// A namespace of its own on a test service.
+/// A unique namespace on a test service.
 pub(crate) struct Fixture {
     pub(crate) service: Arc<dyn TestService>,
     namespace: Namespace,
-    /// Of the locks that it is about.
+    /// The kind of the locks under test.
     kind: Kind,
     faults: ExpectedFaults,
 }
 
-/// What happens to the sessions of a case.
+/// The faults that a case injects into its sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ExpectedFaults {
     None,
-    /// Their connections are cut, for less than their TTL.
+    /// Connections are cut for less than the TTL.
     Cuts,
-    /// An administrator ends one, or the process that has it dies. The others live.
+    /// An administrator ends a session, or its process dies. The remaining sessions stay alive.
     SessionKills,
-    /// They are cut off until they expire.
+    /// Connections are cut until the sessions expire.
     Expiry,
 }
 
@@ -82,34 +85,37 @@ impl Fixture {
         Self::of_kind(service, Kind::Lock)
     }
 
-    /// A fixture about what takes the place of the mutexes.
+    /// Creates a fixture for locks of the given kind.
     pub(crate) fn of_kind(service: &Arc<dyn TestService>, kind: Kind) -> Self {
         let nonce = leasehold_core::AttemptIds::new().expect("randomness").next();
-        let namespace = Namespace::parse(&format!("conformance/{nonce}")).expect("a sound namespace");
+        let namespace = Namespace::parse(&format!("conformance/{nonce}")).expect("a valid namespace");
         Self { service: service.clone(), namespace, kind, faults: ExpectedFaults::None }
     }
 
-    /// For a case in which some sessions end by an administrator or with their process, and others must live.
+    /// Prepares for a case that ends some sessions or kills their processes, while the remaining
+    /// sessions must stay alive.
     ///
-    /// The TTL is long enough for a machine that stands still for some seconds, and short enough to wait for.
+    /// The TTL is long enough to survive a stall of several seconds, and short enough to wait for.
     pub(crate) fn with_session_kills(mut self) -> Self {
         self.faults = ExpectedFaults::SessionKills;
         self
     }
 
-    /// For a case in which sessions expire.
+    /// Prepares for a case in which sessions expire.
     pub(crate) fn with_expiry(mut self) -> Self {
         self.faults = ExpectedFaults::Expiry;
         self
     }
 
-    /// For a case in which connections are cut or the service restarts, and no session expires: the time-outs of requests end within the case.
+    /// Prepares for a case with cuts or restarts in which no session expires. The request timeout
+    /// is short enough to expire during the case.
     pub(crate) fn with_cuts(mut self) -> Self {
         self.faults = ExpectedFaults::Cuts;
         self
     }
 
-    /// The same fixture for the sessions that no cut concerns: slow answers must not end them or their requests.
+    /// Returns a copy for sessions that bypass the cuts. Slow replies must not end these sessions
+    /// or their requests.
     fn without_faults(&self) -> Self {
         Self {
             service: self.service.clone(),
@@ -127,7 +133,7 @@ impl Fixture {
         }
     }
 
-    /// A time after which a session that is not renewed has expired at the service.
+    /// Returns a time after which the service has expired a session without renewals.
     pub(crate) fn longer_than_the_ttl(&self) -> Duration {
         self.ttl() * 5 / 4
     }
@@ -139,7 +145,8 @@ impl Fixture {
         }
     }
 
-    /// An attempt to connect whose request is lost in a cut ends only after this time, so it is short where there are cuts.
+    /// Returns the connect timeout. It is short in cases with cuts, because a connection attempt
+    /// with a lost request ends only by this timeout.
     fn connect_timeout(&self) -> Duration {
         match self.faults {
             ExpectedFaults::None | ExpectedFaults::SessionKills => TEST_TIMEOUT / 2,
@@ -159,29 +166,29 @@ impl Fixture {
             .request_timeout(self.request_timeout())
     }
 
-    /// A coordinator with a session of its own.
+    /// Connects a coordinator with its own session.
     pub(crate) async fn node(&self) -> Coordinator {
         soon("a session is opened", self.builder().connect()).await.expect("the service is reached")
     }
 
-    /// The same over a connection that cuts do not concern.
+    /// Connects a coordinator that is not affected by cuts.
     pub(crate) async fn direct_node(&self) -> Coordinator {
         let builder = self.without_faults().builder_over(self.service.direct_backend());
         soon("a session is opened", builder.connect()).await.expect("the service is reached")
     }
 
-    /// A coordinator, and the counts of what it asks of its backend.
+    /// Connects a coordinator and counts its calls to the backend.
     pub(crate) async fn counting_node(&self) -> (Coordinator, Arc<CallCounter>) {
         let counts = Arc::<CallCounter>::default();
         let builder = self.builder_over(HookedBackend::new(self.service.backend(), counts.clone()));
         (soon("a session is opened", builder.connect()).await.expect("the service is reached"), counts)
     }
 
-    /// A coordinator that can die like a process: its driver's runtime is its own.
+    /// Connects a coordinator with its own driver runtime, so that it can be killed like a process.
     pub(crate) async fn killable_node(&self) -> KillableNode {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
-        // Its death is waited for where sessions end.
+        // Cases with session kills wait for this session to expire, so use the shortest TTL.
         let ttl = if self.faults == ExpectedFaults::SessionKills { self.service.ttl() } else { self.ttl() };
         let builder = self.builder().ttl(ttl).runtime(runtime.handle().clone());
         let coordinator =
@@ -189,13 +196,12 @@ impl Fixture {
         KillableNode { coordinator, runtime: Some(runtime) }
     }
 
-    /// The path of a lock.
     pub(crate) fn path(&self, name: &str) -> KeyPath {
         self.path_of(self.kind, name)
     }
 
     pub(crate) fn path_of(&self, kind: Kind, name: &str) -> KeyPath {
-        KeyPath::new(&self.namespace, kind, name).expect("a sound name")
+        KeyPath::new(&self.namespace, kind, name).expect("a valid name")
     }
 
     pub(crate) async fn observer(&self) -> Observer {
@@ -203,8 +209,8 @@ impl Fixture {
         Observer { session, namespace: self.namespace.clone(), kind: self.kind }
     }
 
-    /// A session that no coordinator is over and cuts do not concern, to look at registers as they are and to write them as
-    /// a stranger would.
+    /// Opens a session that has no coordinator and is not affected by cuts. Cases use it to read
+    /// and write raw register values, as a foreign client would.
     pub(crate) async fn raw_session(&self) -> Arc<dyn Session> {
         self.without_faults().session_over(self.service.direct_backend()).await
     }
@@ -220,10 +226,10 @@ impl Fixture {
         backend.open_session(options).await.expect("the service is reached")
     }
 
-    /// The entries and tombstones of this fixture at the service.
+    /// Lists this fixture's entries and tombstones on the service.
     ///
-    /// Directories are left out, because they go by themselves. In a fixture with expected faults tombstones are left out too, because they stay as long as the
-    /// session.
+    /// Directories are omitted, because they are deleted automatically. If faults are expected,
+    /// tombstones are omitted too, because they last as long as the session.
     pub(crate) async fn list_keys(&self) -> Vec<String> {
         let mut keys = self.entries_and_tombstones().await;
         keys.retain(|key| self.faults == ExpectedFaults::None || !is_tombstone(key));
@@ -238,16 +244,17 @@ impl Fixture {
         keys
     }
 
-    /// Waits until the service keeps nothing of this fixture.
+    /// Waits until the service has no keys of this fixture.
     pub(crate) async fn wait_until_empty(&self) {
         self.wait_until_empty_within(TEST_TIMEOUT).await;
     }
 
-    /// Shuts the coordinator down, and waits until the service keeps nothing of this fixture: what keeps a withdrawn
-    /// enqueue out that may still be on its way goes with the session.
+    /// Shuts the coordinator down and waits until this fixture has no entries or tombstones. A
+    /// tombstone blocks a withdrawn enqueue that may still be in flight, and lasts until its
+    /// session ends.
     pub(crate) async fn shut_down_and_wait_until_empty(&self, node: &Coordinator) {
         node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
-        soon("the tombstones go with the session", async {
+        soon("the tombstones are deleted with the session", async {
             while !self.entries_and_tombstones().await.is_empty() {
                 sleep(Duration::from_millis(10)).await;
             }
@@ -255,12 +262,13 @@ impl Fixture {
         .await;
     }
 
-    /// Waits until the service keeps nothing of this fixture, which an independent client can only find out by asking.
+    /// Polls until the service has no keys of this fixture.
     pub(crate) async fn wait_until_empty_within(&self, acquire_timeout: Duration) {
         self.wait_for_keys_within(acquire_timeout, &[]).await;
     }
 
-    /// Returns when the listing is `expected` again: what is withdrawn goes within a round trip, not before the answer.
+    /// Waits until the keys equal `expected`. A withdrawn entry may remain for a round trip after
+    /// the call has returned.
     pub(crate) async fn wait_for_keys(&self, expected: &[String]) {
         self.wait_for_keys_within(TEST_TIMEOUT, expected).await;
     }
@@ -274,7 +282,7 @@ impl Fixture {
             }
             assert!(
                 Instant::now() < deadline,
-                "there after {acquire_timeout:?}: {left:?} instead of {expected:?}"
+                "keys after {acquire_timeout:?}: {left:?} instead of {expected:?}"
             );
             sleep(Duration::from_millis(10)).await;
         }
@@ -287,7 +295,7 @@ impl Fixture {
     }
 }
 
-/// `!` occurs in no name of an entry.
+/// Returns `true` for a tombstone. Entry names never contain `!`.
 fn is_tombstone(key: &str) -> bool {
     key.contains('!')
 }
@@ -299,7 +307,7 @@ pub(crate) struct KillableNode {
 }
 
 impl KillableNode {
-    /// Nothing of it runs any more.
+    /// Stops all tasks of the coordinator's driver.
     pub(crate) fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -313,7 +321,7 @@ impl Drop for KillableNode {
     }
 }
 
-/// Looks at queues through a session of its own.
+/// A reader of queues with its own session.
 pub(crate) struct Observer {
     session: Arc<dyn Session>,
     namespace: Namespace,
@@ -321,23 +329,23 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// The queue of the lock `name`, for what only another service's client would do.
+    /// Returns the queue of the lock `name`, so that a case can act as a foreign client.
     pub(crate) fn queue(&self, name: &str) -> Arc<dyn Queue> {
         self.queue_of(self.kind, name)
     }
 
-    /// Waits until the queue of the lock `name` is seen to have exactly `count` contenders. What is seen may be older than what other
-    /// sessions have done, so a count that the queue had before tells nothing.
+    /// Waits until the observer sees exactly `count` contenders for the lock `name`.
+    ///
+    /// The observer's view may be stale, so waiting for an earlier length proves nothing.
     pub(crate) async fn wait_for_len(&self, name: &str, count: usize) {
         self.wait_for_len_of(self.kind, name, count).await;
     }
 
-    /// A queue, to be handled by the primitives.
     pub(crate) fn queue_of(&self, kind: Kind, name: &str) -> Arc<dyn Queue> {
-        self.session.queue(&KeyPath::new(&self.namespace, kind, name).expect("a sound name"))
+        self.session.queue(&KeyPath::new(&self.namespace, kind, name).expect("a valid name"))
     }
 
-    /// The same for a queue of any kind.
+    /// Like `wait_for_len`, for a queue of any kind.
     pub(crate) async fn wait_for_len_of(&self, kind: Kind, name: &str, count: usize) {
         let queue = self.queue_of(kind, name);
         soon(&format!("{name:?} has {count} contenders"), async {
@@ -347,7 +355,7 @@ impl Observer {
                 if looked.is_ok() && seen.0 == count {
                     return;
                 }
-                // An error means that the way to the service is disturbed; `changed` waits for its end.
+                // An error means that the connection is broken. `changed` waits for the recovery.
                 let _ = timeout(
                     Duration::from_millis(500),
                     queue.changed(WatchTarget::Queue { revision: seen.1 }),
@@ -359,7 +367,7 @@ impl Observer {
     }
 }
 
-/// Records who held when, and fails as soon as two do at once or a token does not rise.
+/// A record of holds that panics if two holds overlap or a fencing token does not increase.
 #[derive(Clone, Default)]
 pub(crate) struct ExclusionChecker {
     holders: Arc<AtomicUsize>,
@@ -367,7 +375,7 @@ pub(crate) struct ExclusionChecker {
 }
 
 impl ExclusionChecker {
-    /// Works under `guard` for a moment.
+    /// Records a hold that lasts for a single yield.
     pub(crate) async fn hold_briefly(&self, guard: &Held) {
         self.enter(guard);
         tokio::task::yield_now().await;
@@ -376,7 +384,7 @@ impl ExclusionChecker {
 
     pub(crate) fn enter(&self, guard: &Held) {
         assert!(guard.is_held(), "a grant is held");
-        assert_eq!(self.holders.fetch_add(1, Ordering::SeqCst), 0, "two hold at once");
+        assert_eq!(self.holders.fetch_add(1, Ordering::SeqCst), 0, "two holders at once");
         let mut tokens = self.tokens.lock();
         if let Some(last) = tokens.last() {
             assert!(guard.fencing_token() > *last, "{:?} after {last:?}", guard.fencing_token());

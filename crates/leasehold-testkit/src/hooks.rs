@@ -1,4 +1,4 @@
-//! Backends that a test changes or watches.
+//! Hooks that let a test modify or observe a backend.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use leasehold_core::{
     RegisterWriteOutcome, ServerReport, Session, SessionOptions, VersionedValue,
 };
 
-/// What a test changes or observes in a backend. The default methods change nothing.
+/// Hooks into the calls to a backend. The default methods change nothing.
 #[async_trait]
 pub trait BackendHooks: Clone + Send + Sync + 'static {
-    /// Returns what the backend promises.
+    /// Returns the capabilities to declare, given the backend's own.
     fn capabilities(&self, promised: Capabilities) -> Capabilities {
         promised
     }
@@ -23,7 +23,7 @@ pub trait BackendHooks: Clone + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Returns the queue that a session has at a path.
+    /// Returns the session's queue at `path`.
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
         session.queue(path)
     }
@@ -31,25 +31,25 @@ pub trait BackendHooks: Clone + Send + Sync + 'static {
     /// Called before each wait for a change of a register.
     fn on_register_wait(&self) {}
 
-    /// Called when the owner closes a session, before it is closed.
+    /// Called just before the owner closes a session.
     fn on_session_close(&self, _session: &Arc<dyn Session>) {}
 }
 
-/// These capabilities instead of the backend's own.
+/// Replaces the backend's capabilities.
 impl BackendHooks for Capabilities {
     fn capabilities(&self, _promised: Capabilities) -> Capabilities {
         *self
     }
 }
 
-/// A backend with [`BackendHooks`]. Everything else is passed on.
+/// A wrapper that calls [`BackendHooks`] and forwards everything else to a backend.
 pub struct HookedBackend<A> {
     backend: Arc<dyn LockBackend>,
     hooks: A,
 }
 
 impl<A: BackendHooks> HookedBackend<A> {
-    /// Alters a backend.
+    /// Wraps `backend` with `hooks`.
     pub fn new(backend: impl LockBackend, hooks: A) -> Self {
         Self { backend: Arc::new(backend), hooks }
     }

@@ -1,7 +1,7 @@
-//! Which other programs' clients the locks were shared with, and how often: a table of the tests that ran.
+//! A record of the tests that share locks with other client libraries.
 //!
-//! A test begins with a [`record_interop`], and says what was acquired as it goes; how it ended is in the record once that is dropped.
-//! `leasehold-interop-table` prints the table.
+//! A test first calls [`record_interop`] and then adds its acquisitions to the recorder. Dropping
+//! the recorder writes the outcome. `leasehold-interop-table` prints the record as a table.
 //!
 //! ```
 //! use leasehold_testkit::interop::{InteropRun, InteropTable};
@@ -20,7 +20,7 @@
 //!
 //! # Implementation
 //!
-//! The lines are kept like those of the conformance runs (see [`conformance`](crate::conformance)), in a folder beside them.
+//! The lines are stored like the [`conformance`](crate::conformance) record, in a subdirectory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -28,18 +28,18 @@ use std::{fmt, io};
 
 use crate::conformance::{is_nightly, lines};
 
-/// One test in which a lock was shared.
+/// The result of a test that shared a lock with another client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InteropRun {
-    /// What the other client is called, with its language where that is not plain.
+    /// The name of the client, with its language if that is not obvious.
     pub client: String,
-    /// Its version, as it says or as it was installed.
+    /// The version of the client, as reported or as installed.
     pub version: String,
-    /// What was shared.
+    /// The shared recipe.
     pub recipe: String,
-    /// How often either side acquired it.
+    /// The number of acquisitions by both sides.
     pub acquisitions: u64,
-    /// Whether the test passed.
+    /// `true` if the test passed.
     pub passed: bool,
 }
 
@@ -52,7 +52,7 @@ impl fmt::Display for InteropRun {
 }
 
 impl InteropRun {
-    /// Reads a line back; `None` if it is none of ours.
+    /// Parses a line of the record. Returns `None` if the line is malformed.
     pub fn parse(line: &str) -> Option<Self> {
         let [client, version, recipe, acquisitions, outcome] =
             <[&str; 5]>::try_from(line.split('\t').collect::<Vec<_>>()).ok()?;
@@ -67,30 +67,30 @@ impl InteropRun {
     }
 }
 
-/// The folder in the directory of the record that the runs are in.
+/// The subdirectory of the record that contains the interoperability runs.
 pub const FOLDER: &str = "interop";
 
-/// All runs of a record.
+/// Reads all interoperability runs of a record.
 ///
 /// # Errors
-/// If a file cannot be read, or holds a line that is none of ours.
+/// Fails if a file cannot be read or contains a malformed line.
 pub fn read(dir: &Path) -> io::Result<Vec<InteropRun>> {
     lines::read(&dir.join(FOLDER), InteropRun::parse)
 }
 
-/// At the head of a test: the client that it meets, the client's version, and what is shared.
+/// Starts recording a test that shares `recipe` with `client`. Call this at the start of the test.
 #[must_use = "the test is recorded when this is dropped"]
 pub fn record_interop(client: &str, version: &str, recipe: &str) -> InteropRecorder {
     let [client, version, recipe] = [client, version, recipe].map(str::to_owned);
     InteropRecorder(InteropRun { client, version, recipe, acquisitions: 0, passed: true })
 }
 
-/// See [`record_interop`].
+/// A guard that records the outcome of a test when dropped. See [`record_interop`].
 #[derive(Debug)]
 pub struct InteropRecorder(InteropRun);
 
 impl InteropRecorder {
-    /// So many acquisitions more, of either side.
+    /// Adds `count` acquisitions by either side.
     pub fn add_acquisitions(&mut self, count: u64) {
         self.0.acquisitions += count;
     }
@@ -103,19 +103,20 @@ impl Drop for InteropRecorder {
     }
 }
 
-/// How often the two sides take turns in a test of that: 500 times in the [nightly run](is_nightly), else 100 times.
+/// Returns the number of rounds for a handover test: 500 in the [nightly run](is_nightly),
+/// otherwise 100.
 pub fn handover_rounds() -> u64 {
     if is_nightly() { 500 } else { 100 }
 }
 
 const TABLE_HEADER: &str = "| Client | Version | Recipe | Tests | Acquisitions |";
 
-/// How often each recipe was shared with each client. A row counts the tests that passed.
+/// The number of passed tests and their acquisitions for each client and recipe.
 #[derive(Debug, Clone, Default)]
 pub struct InteropTable(BTreeMap<[String; 3], (usize, u64)>);
 
 impl InteropTable {
-    /// The table of these runs, and how many of them failed.
+    /// Returns the table of `runs` and the number of failed runs.
     pub fn from_runs(runs: impl IntoIterator<Item = InteropRun>) -> (Self, usize) {
         let (mut table, mut failed) = (Self::default(), 0);
         for run in runs {
@@ -130,8 +131,10 @@ impl InteropTable {
         (table, failed)
     }
 
-    /// How a document's table of this kind differs from this one: what it claims and no test has shown, and what it lacks. Versions and
-    /// numbers may differ, as they do from machine to machine.
+    /// Compares this table with the table in `markdown`. Returns a message for each row that is
+    /// untested or is missing from the document.
+    ///
+    /// Versions and counts are ignored, because they differ between machines.
     pub fn differences(&self, markdown: &str) -> Vec<String> {
         let claims: BTreeSet<[&str; 2]> = markdown
             .lines()
@@ -146,12 +149,12 @@ impl InteropTable {
         let shown: BTreeSet<[&str; 2]> =
             self.0.keys().map(|[client, _version, recipe]| [client.as_str(), recipe]).collect();
         let tell = |[client, recipe]: &[&str; 2], what: &str| format!("{client}, {recipe}: {what}");
-        let unproven = claims.difference(&shown).map(|row| tell(row, "no test has shown it"));
-        let lacking = shown.difference(&claims).map(|row| tell(row, "the document lacks it"));
+        let unproven = claims.difference(&shown).map(|row| tell(row, "documented but not tested"));
+        let lacking = shown.difference(&claims).map(|row| tell(row, "tested but not documented"));
         unproven.chain(lacking).collect()
     }
 
-    /// Whether no test passed.
+    /// Returns `true` if no test passed.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -186,7 +189,7 @@ mod tests {
         assert_eq!(
             InteropRun::parse(&torn.to_string()).unwrap().recipe,
             "a b c",
-            "one line, whatever it holds"
+            "separators inside a field are replaced"
         );
         for foreign in ["", "a\tb\tc\t1", "a\tb\tc\tx\tok", "a\tb\tc\t1\tperhaps"] {
             assert_eq!(InteropRun::parse(foreign), None, "{foreign:?}");
@@ -204,10 +207,13 @@ mod tests {
         let same = "| kazoo | 9 | read/write lock | 1 | 1 |\n";
         assert!(table.differences(&document(same)).is_empty());
         assert!(table.differences(&format!("text\n{table}")).is_empty(), "its own text");
-        assert_eq!(table.differences(&document("")), ["kazoo, read/write lock: the document lacks it"]);
-        assert_eq!(table.differences("no table at all"), ["kazoo, read/write lock: the document lacks it"]);
+        assert_eq!(table.differences(&document("")), ["kazoo, read/write lock: tested but not documented"]);
+        assert_eq!(
+            table.differences("no table at all"),
+            ["kazoo, read/write lock: tested but not documented"]
+        );
         let more = format!("{same}| Curator | 5 | mutex | 1 | 1 |\n");
-        assert_eq!(table.differences(&document(&more)), ["Curator, mutex: no test has shown it"]);
+        assert_eq!(table.differences(&document(&more)), ["Curator, mutex: documented but not tested"]);
     }
 
     #[test]

@@ -1,21 +1,22 @@
-//! What certifies a backend of leasehold: real servers, faults between client and server, processes that die.
+//! Tools for testing a leasehold backend with real servers, network faults and crashing processes.
 //!
-//! * [`guide`] says how to write a backend, from the first line to a green suite;
-//! * [`conformance`] runs all suites from one test file;
-//! * [`contract`] is the conformance suite of a backend, [`mutex`] that of the mutex over any backend, [`recipes`]
-//!   those of all the other recipes;
-//! * [`services`] are real servers as the suites need them;
-//! * [`servers`] starts etcd, Redis and ZooKeeper, alone or as three, on free ports, and kills, restarts and pauses them;
-//! * [`network`] runs the servers of a cluster in network namespaces of their own, between which packets can be dropped;
-//! * [`proxy`] stands between a client and a server and cuts, holds back, swallows and delays;
-//! * [`process`] runs worker processes that are killed and paused;
-//! * [`interop`] records which other programs' clients the locks were shared with;
-//! * [`hooks`] changes what a backend promises or does, for one test;
-//! * [`soon`] waits for an event that must come;
-//! * [`polls`] drops a future after each of many numbers of polls.
+//! * [`guide`] explains how to write a backend that passes the suites.
+//! * [`conformance`] runs all suites from a single test file.
+//! * [`contract`] tests the backend contract. [`mutex`] tests the mutex on any backend, and
+//!   [`recipes`] tests the remaining recipes.
+//! * [`services`] wraps real servers for use by the suites.
+//! * [`servers`] starts etcd, Redis and ZooKeeper on free ports, as single servers or clusters of
+//!   three. Tests can kill, restart and pause the servers.
+//! * [`network`] runs each server in its own network namespace and drops packets between servers.
+//! * [`proxy`] cuts, holds back, drops or delays the traffic between a client and a server.
+//! * [`process`] runs worker processes that a test can kill or pause.
+//! * [`interop`] records the tests that share locks with other client libraries.
+//! * [`hooks`] changes the capabilities or the behaviour of a backend for a test.
+//! * [`soon`] waits for an expected event, with a timeout.
+//! * [`polls`] tests cancel safety by dropping a future after a given number of polls.
 //!
-//! The fixtures need Linux and, for the servers, the Debian packages `etcd-server`, `redis-server`, `zookeeper` and
-//! `default-jre-headless`.
+//! The fixtures need Linux. The servers need the Debian packages `etcd-server`, `redis-server`,
+//! `zookeeper` and `default-jre-headless`.
 
 #[cfg(target_os = "linux")]
 mod base64;

@@ -1,4 +1,4 @@
-//! Drops a future after a number of polls, for growing numbers. Tests of cancel safety use it.
+//! Helpers for testing cancel safety by dropping a future after a growing number of polls.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -12,7 +12,7 @@
 //!         tokio::task::yield_now().await;
 //!         mutex.lock().await
 //!     },
-//!     async |_polls| assert!(mutex.try_lock().is_ok(), "a dropped acquire left something behind"),
+//!     async |_polls| assert!(mutex.try_lock().is_ok(), "the mutex is still locked"),
 //! )
 //! .await;
 //! drop(guard);
@@ -27,23 +27,25 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-/// Polls a future at most `polls` times: the first time at once, then on each wake-up or, if none comes, after
-/// `poll_interval`. Answers its output if it finished, and otherwise drops it.
+/// Polls a future at most `polls` times. Returns its output, or drops the unfinished future and
+/// returns `None`.
 ///
-/// Wake-ups that come together count as one. With `polls` = 0 the future is dropped as it is.
+/// The first poll is immediate. Each further poll follows a wake-up, or `poll_interval` without a
+/// wake-up. Simultaneous wake-ups count once. If `polls` is 0, the future is never polled.
 ///
-/// The polls on `poll_interval` are spurious ones, which every future must bear; they let a future be dropped between two of
-/// its wake-ups, and end the wait for a future that nobody wakes. On paused time they come when everything else is idle.
+/// The polls after `poll_interval` are spurious, which every future must tolerate. They allow
+/// dropping a future between two wake-ups, and end the wait for a future that is never woken. With
+/// paused time, they happen when the runtime is idle.
 ///
 /// # Cancel safety
-/// Dropping it drops the future.
+/// Cancelling drops `future`.
 pub async fn poll_times<F: Future>(future: F, polls: usize, poll_interval: Duration) -> Option<F::Output> {
     let woken = Arc::new(NotifyWaker(Notify::new()));
     let waker = Waker::from(Arc::clone(&woken));
     let mut future = pin!(future);
     for poll in 0..polls {
         if poll > 0 {
-            // Whether it was a wake-up or the pace, the next thing is a poll.
+            // Poll after either a wake-up or the interval.
             let _ = tokio::time::timeout(poll_interval, woken.0.notified()).await;
         }
         if let Poll::Ready(output) = poll_once(future.as_mut(), &waker).await {
@@ -53,13 +55,13 @@ pub async fn poll_times<F: Future>(future: F, polls: usize, poll_interval: Durat
     None
 }
 
-/// How many polls a future gets before it is dropped: each number up to 64, then growing steps.
+/// Returns the poll counts at which to drop a future: each number up to 64, then growing steps.
 ///
-/// While a future waits for an answer, [`poll_times`] polls it once per `poll_interval`. A slow answer causes many such polls. They are all alike, so most
-/// are skipped.
+/// While a future waits for a reply, [`poll_times`] polls it once per `poll_interval`. A slow reply
+/// causes many equivalent polls, so most high counts are skipped.
 ///
 /// # Panics
-/// At 100,000 polls, which take a minute or more: the future does not end.
+/// The iterator panics at 100,000 polls (a minute or more), assuming that the future never ends.
 pub fn poll_counts() -> impl Iterator<Item = usize> {
     std::iter::successors(Some(0), |polls| {
         assert!(*polls < 100_000, "a future has not ended after {polls} polls");
@@ -67,13 +69,14 @@ pub fn poll_counts() -> impl Iterator<Item = usize> {
     })
 }
 
-/// Drops futures at each of the [`poll_counts`] until one finishes; answers that one's output.
+/// Creates and drops a future for each of the [`poll_counts`]. Returns the output of the first
+/// future that finishes.
 ///
-/// After each drop, `after_each` gets the number of polls and looks at what the future left behind. A future that waits
-/// for something must get it within a finite number of polls: see `poll_interval` in [`poll_times`].
+/// After each drop, `after_each` receives the number of polls and can check for leftovers. The
+/// future must finish within a finite number of polls: see `poll_interval` in [`poll_times`].
 ///
 /// # Cancel safety
-/// Dropping it drops the future of the moment.
+/// Cancelling drops the current future.
 pub async fn drop_at_every_poll<T>(
     poll_interval: Duration,
     mut make_future: impl AsyncFnMut() -> T,
@@ -88,7 +91,7 @@ pub async fn drop_at_every_poll<T>(
     unreachable!("the counts end in a panic")
 }
 
-/// Remembers one wake-up.
+/// A waker that stores at most one wake-up.
 struct NotifyWaker(Notify);
 
 impl Wake for NotifyWaker {
@@ -97,7 +100,7 @@ impl Wake for NotifyWaker {
     }
 }
 
-/// Polls once, with a waker of ours but within the caller's task, as the runtime's futures need it.
+/// Polls once with `waker`. The poll runs inside the caller's task, as tokio's futures require.
 async fn poll_once<F: Future>(mut future: Pin<&mut F>, waker: &Waker) -> Poll<F::Output> {
     poll_fn(|_| Poll::Ready(future.as_mut().poll(&mut Context::from_waker(waker)))).await
 }
@@ -108,7 +111,7 @@ mod tests {
 
     const NEVER: Duration = Duration::from_secs(3600);
 
-    /// Is ready at its n-th poll, and wakes itself before that.
+    /// Completes at poll number `polls`, and wakes itself at each earlier poll.
     async fn ready_at(polls: usize) -> usize {
         for _ in 1..polls {
             let mut first = true;

@@ -1,6 +1,6 @@
-//! Worker processes: a client that is killed in the middle, or stopped for longer than its TTL.
+//! Worker processes, for tests that kill a client or pause it for longer than its TTL.
 //!
-//! A test starts its worker binary and talks to it by lines. In the worker:
+//! A test starts a worker binary and exchanges lines of text with it. In the worker:
 //!
 //! ```no_run
 //! # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -13,10 +13,14 @@
 //!
 //! # Implementation
 //!
-//! A worker has two ends. When its standard input ends, [`commands`] ends the process: the test closed it, or died.
-//! A worker that is stopped (SIGSTOP) or stuck cannot see that; so a shell beside it holds the other end of a second pipe and
-//! kills it when that pipe ends, which the kernel sees to if the test process dies of anything. [`Worker`]'s drop kills the
-//! worker first and dismisses the shell after, so that the shell never kills by an id that has become another's.
+//! A worker never outlives its test:
+//!
+//! 1. When the test closes the worker's standard input or dies, [`commands`] exits the worker.
+//! 2. A stopped (SIGSTOP) or stuck worker cannot notice this. So a watchdog shell reads from a
+//!    second pipe and kills the worker when the pipe closes. The kernel closes the pipe if the test
+//!    process dies for any reason.
+//! 3. Dropping a [`Worker`] kills the worker and then the shell, so the shell never signals a
+//!    reused process id.
 
 use std::ffi::OsStr;
 use std::io::{self, BufRead};
@@ -35,15 +39,17 @@ use crate::test_timeout::TEST_TIMEOUT;
 /// Argument: the worker's process id.
 const WATCHDOG_SCRIPT: &str = r#"read -r _; kill -9 "$1""#;
 
-/// Whether a process of this number runs, or is stopped; one that has ended and was not collected yet does not.
+/// Returns `true` if the process is running or stopped, `false` if it is a zombie or is missing.
 pub fn is_running(pid: u32) -> bool {
     signals::is_running(pid)
 }
 
-/// A child process that a test talks with and does violence to. It is killed when this is dropped and when the test
-/// process dies; it must [exit](commands) when its standard input ends.
+/// A child process that a test can send commands to, pause and kill.
 ///
-/// Its methods panic when the machine fails them: they are steps of a test.
+/// The child is killed when this value is dropped or the test process dies. The child must
+/// [exit](commands) when its standard input closes.
+///
+/// The methods are test steps, so they panic on I/O errors.
 #[derive(Debug)]
 pub struct Worker {
     child: Child,
@@ -54,14 +60,14 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Starts a program with arguments. Its standard error goes where the test's goes.
+    /// Starts a program with arguments. The worker inherits the test's standard error.
     pub fn start<A: AsRef<OsStr>>(program: impl AsRef<Path>, args: impl IntoIterator<Item = A>) -> Self {
         let mut command = Command::new(program.as_ref());
         command.args(args);
         Self::spawn(command)
     }
 
-    /// Starts a command; its standard input and output are the worker's own.
+    /// Starts a command, with its standard input and output piped to the returned value.
     pub fn spawn(mut command: Command) -> Self {
         let program = command.as_std().get_program().to_string_lossy().into_owned();
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
@@ -81,7 +87,7 @@ impl Worker {
         Self { child, commands: Some(commands), lines: BufReader::new(output).lines(), watchdog, program }
     }
 
-    /// The process id; `None` once its end was [waited for](Self::wait).
+    /// Returns the process id, or `None` after [`wait`](Self::wait) has returned.
     pub fn pid(&self) -> Option<u32> {
         self.child.id()
     }
@@ -92,7 +98,7 @@ impl Worker {
     /// If the worker has ended or its input was [closed](Self::close_input).
     ///
     /// # Cancel safety
-    /// Dropped, it may have sent a part of the line.
+    /// Cancelling may leave the line partly sent.
     pub async fn send(&mut self, line: &str) {
         let line = format!("{line}\n");
         let sent = match &mut self.commands {
@@ -100,32 +106,32 @@ impl Worker {
             None => Err(io::ErrorKind::BrokenPipe.into()),
         };
         if let Err(error) = sent {
-            panic!("{} does not take {line:?}: {error}", self.program);
+            panic!("cannot send {line:?} to {}: {error}", self.program);
         }
     }
 
-    /// The next line that it says; `None` after the last.
+    /// Returns the next line of output, or `None` at the end of the output.
     ///
     /// # Panics
-    /// If there is none within two minutes.
+    /// If no line arrives within two minutes.
     ///
     /// # Cancel safety
-    /// Dropping it loses no line.
+    /// Cancelling loses no line.
     pub async fn line(&mut self) -> Option<String> {
         match tokio::time::timeout(TEST_TIMEOUT, self.lines.next_line()).await {
             Ok(Ok(line)) => line,
             Ok(Err(error)) => panic!("cannot read from {}: {error}", self.program),
-            Err(_) => panic!("{} said nothing for {TEST_TIMEOUT:?}", self.program),
+            Err(_) => panic!("{} printed nothing for {TEST_TIMEOUT:?}", self.program),
         }
     }
 
-    /// Waits for a line that starts so, passing over others, and answers the rest of it.
+    /// Skips lines until a line starts with `prefix`, and returns the rest of this line.
     ///
     /// # Panics
-    /// If the worker ends or falls silent for two minutes before.
+    /// If the worker exits first, or prints nothing for two minutes.
     ///
     /// # Cancel safety
-    /// Dropped, the lines that it has passed over are lost.
+    /// Lines skipped before the cancellation are lost.
     pub async fn expect(&mut self, prefix: &str) -> String {
         let mut others = Vec::new();
         while let Some(line) = self.line().await {
@@ -134,30 +140,31 @@ impl Worker {
             }
             others.push(line);
         }
-        panic!("{} ended without saying {prefix:?}, but {others:?}", self.program)
+        panic!("{} exited without printing {prefix:?}; its output: {others:?}", self.program)
     }
 
-    /// Sends a line and waits for the answer that starts with another.
+    /// Sends a line, waits for a reply that starts with `prefix`, and returns the rest of the
+    /// reply.
     ///
     /// # Panics
-    /// As [`send`](Self::send) and [`expect`](Self::expect).
+    /// See [`send`](Self::send) and [`expect`](Self::expect).
     ///
     /// # Cancel safety
-    /// As those.
+    /// See `send` and `expect`.
     pub async fn request(&mut self, line: &str, prefix: &str) -> String {
         self.send(line).await;
         self.expect(prefix).await
     }
 
-    /// Closes its standard input: the orderly way to end it.
+    /// Closes the worker's standard input, which makes the worker exit normally.
     pub fn close_input(&mut self) {
         self.commands = None;
     }
 
-    /// Kills it with SIGKILL and waits for its end.
+    /// Kills the worker with SIGKILL and waits for its exit.
     ///
     /// # Cancel safety
-    /// Once polled, it is killed; its end can still be [waited for](Self::wait).
+    /// The first poll sends the signal. [`wait`](Self::wait) still works after cancelling.
     pub async fn kill(&mut self) -> ExitStatus {
         if let Err(error) = self.child.start_kill() {
             panic!("cannot kill {}: {error}", self.program);
@@ -165,27 +172,27 @@ impl Worker {
         self.wait().await
     }
 
-    /// Asks it to end, with SIGTERM.
+    /// Sends SIGTERM to the worker.
     pub fn terminate(&self) {
         self.signal("terminate", |pid| signals::send(pid, Signal::TERM));
     }
 
-    /// Stops it with SIGSTOP; returns when it has stopped.
+    /// Sends SIGSTOP and waits until the worker has stopped.
     pub fn pause(&self) {
         self.signal("stop", signals::stop);
     }
 
-    /// Lets it run again.
+    /// Resumes a paused worker.
     pub fn resume(&self) {
         self.signal("resume", |pid| signals::send(pid, Signal::CONT));
     }
 
-    /// Waits for its end. What it said before can still be read.
+    /// Waits until the worker exits. Its remaining output can still be read.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// This method is cancel safe.
     pub async fn wait(&mut self) -> ExitStatus {
-        // Waiting collects the process, after which its id may become another's.
+        // Waiting reaps the process, so its id may be reused afterwards.
         let status = self.child.wait().await;
         self.stop_watchdog();
         status.unwrap_or_else(|error| panic!("cannot wait for {}: {error}", self.program))
@@ -199,7 +206,7 @@ impl Worker {
     }
 
     fn stop_watchdog(&mut self) {
-        // Neither fails but on a shell that was collected before.
+        // These calls can fail only if the shell was already reaped.
         let _ = self.watchdog.kill();
         let _ = self.watchdog.wait();
     }
@@ -207,21 +214,22 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // The runtime collects it later; until then it keeps its id.
+        // The runtime reaps the worker later. Until then, its id cannot be reused.
         let _ = self.child.start_kill();
         self.stop_watchdog();
     }
 }
 
-/// For the worker: the lines that the test sends. When there are no more, because the test closed the input or died,
-/// it ends the process with status 0, whatever the process is doing.
+/// Returns the lines that the test sends to this worker process.
 ///
-/// Call it once: it reads the standard input on a thread of its own.
+/// When the test closes the input or dies, the process exits immediately with status 0.
+///
+/// Call this function only once: it starts a thread that reads the standard input.
 pub fn commands() -> mpsc::UnboundedReceiver<String> {
     let (sender, receiver) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
         for line in io::stdin().lock().lines().map_while(Result::ok) {
-            // A worker that takes no more commands still ends with its input.
+            // Keep reading after the receiver is dropped, to exit at the end of the input.
             let _ = sender.send(line);
         }
         std::process::exit(0);

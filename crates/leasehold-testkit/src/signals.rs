@@ -5,21 +5,21 @@ use std::{fs, io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// What the kernel may take to stop the last thread of a busy process.
+/// The time allowed for the kernel to stop all threads of a busy process.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn pid(number: u32) -> io::Result<Pid> {
     i32::try_from(number)
         .ok()
         .and_then(Pid::from_raw)
-        .ok_or_else(|| io::Error::other(format!("{number} is no process id")))
+        .ok_or_else(|| io::Error::other(format!("{number} is not a process id")))
 }
 
 pub(crate) fn send(number: u32, signal: Signal) -> io::Result<()> {
     Ok(kill_process(pid(number)?, signal)?)
 }
 
-/// Stops a process and returns when it has stopped: the signal alone takes effect some time later.
+/// Sends SIGSTOP and waits until the process has stopped, because the signal is asynchronous.
 pub(crate) fn stop(number: u32) -> io::Result<()> {
     send(number, Signal::STOP)?;
     let deadline = Instant::now() + STOP_TIMEOUT;
@@ -32,12 +32,13 @@ pub(crate) fn stop(number: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a process runs (or is stopped), rather than being gone or about to be collected.
+/// Returns `true` if the process is running or stopped, `false` if it is a zombie or is missing.
 pub(crate) fn is_running(number: u32) -> bool {
     !matches!(state(number), None | Some('Z' | 'X'))
 }
 
-/// The state letter of `/proc/<pid>/stat`: the field after the name, which is in parentheses and may contain any.
+/// Returns the state letter from `/proc/<pid>/stat`. The letter follows the name, which is in
+/// parentheses and may itself contain parentheses.
 fn state(number: u32) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{number}/stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next()

@@ -1,26 +1,26 @@
-//! How long a test waits.
+//! The timeout for expected events in tests.
 
 use std::panic::Location;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
-/// The time after which an event that must come is taken for lost. It is long, so that a busy machine fails no test.
+/// The longest wait for an expected event. Generous, so that tests pass on a busy machine.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Waits for an event that must come.
+/// Waits for an expected event and returns its output.
 ///
 /// # Panics
-/// With the line of the call, if the event has not come within two minutes.
+/// If the event does not happen within two minutes. The message names the line of the call.
 ///
 /// # Cancel safety
-/// Dropping it drops the future.
+/// Cancelling drops `event`.
 #[track_caller]
 pub fn soon<T>(event: impl Future<Output = T>) -> impl Future<Output = T> {
     let caller = Location::caller();
     async move {
         timeout(TEST_TIMEOUT, event)
             .await
-            .unwrap_or_else(|_| panic!("{caller}: nothing within {TEST_TIMEOUT:?}"))
+            .unwrap_or_else(|_| panic!("{caller}: timed out after {TEST_TIMEOUT:?}"))
     }
 }

@@ -1,12 +1,18 @@
-//! Prints what ran where as a Markdown table, from the record of the conformance runs:
+//! Prints the recorded conformance runs as a Markdown table of behaviours and backends.
 //!
 //! ```text
 //! leasehold-conformance-table [DIRECTORY [BACKEND...]]
 //! leasehold-conformance-table --document [BACKEND...]
 //! ```
 //!
-//! The backends are those that must be there, even if nothing ran over them. It fails, after the table, if a case failed, if a behaviour ran nowhere over a backend without
-//! a reason, or if a reason contradicts what ran. With `--document` it prints what a run without such a failure proves, as the guide has it.
+//! Each named backend gets a column, even if no case ran on it. After printing the table, the
+//! program fails if:
+//!
+//! * a case failed,
+//! * a behaviour was not tested on a backend and has no skip reason, or
+//! * a behaviour was tested although it has a skip reason for this backend.
+//!
+//! `--document` prints the guide's table, which shows what a successful run proves.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,7 +29,7 @@ fn main() -> ExitCode {
     let runs = match read(&dir) {
         Ok(runs) if !runs.is_empty() => runs,
         Ok(_) => {
-            eprintln!("{} holds no record", dir.display());
+            eprintln!("{} contains no recorded runs", dir.display());
             return ExitCode::FAILURE;
         }
         Err(error) => {

@@ -1,10 +1,11 @@
-//! Prints which other programs' clients the locks were shared with, as a Markdown table, from the record of the tests that ran:
+//! Prints the recorded interoperability tests as a Markdown table of clients and recipes.
 //!
 //! ```text
 //! leasehold-interop-table [DIRECTORY [DOCUMENT]]
 //! ```
 //!
-//! It fails, after the table, if one of them failed or none has run, or if the document's table has other clients or recipes.
+//! After printing the table, the program fails if a test failed, if no test ran, or if the table in
+//! `DOCUMENT` lists different clients or recipes.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -27,7 +28,7 @@ fn main() -> ExitCode {
         eprintln!("{failed} of the tests failed");
     }
     if table.is_empty() {
-        eprintln!("{} holds no test that passed", dir.display());
+        eprintln!("{} contains no passed test", dir.display());
     }
     let mut wrong = failed > 0 || table.is_empty();
     if let Some(document) = std::env::args().nth(2) {

@@ -1,7 +1,9 @@
-//! Runs a command with one etcd, one Redis and one ZooKeeper: `leasehold-with-servers [--tmpfs|--disk] COMMAND [ARGUMENT…]`.
+//! Starts an etcd, a Redis and a ZooKeeper server and runs a command:
+//! `leasehold-with-servers [--tmpfs|--disk] COMMAND [ARGUMENT…]`.
 //!
-//! The command finds them by `LEASEHOLD_ETCD_URL`, `LEASEHOLD_REDIS_URL` and `LEASEHOLD_ZOOKEEPER_URL`. Its exit status is passed on (128 + n
-//! if signal n ended it), and the servers are gone when it ends.
+//! The command gets the addresses in `LEASEHOLD_ETCD_URL`, `LEASEHOLD_REDIS_URL` and
+//! `LEASEHOLD_ZOOKEEPER_URL`. When the command ends, this program stops the servers and exits with
+//! the command's status (128 + n after signal n).
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -17,7 +19,7 @@ use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 
 const USAGE: &str = "usage: leasehold-with-servers [--tmpfs|--disk] COMMAND [ARGUMENT...]";
 
-/// What shells answer for a command that they cannot run, and for wrong usage.
+/// The exit codes of shells for a command that cannot be run, and for wrong usage.
 const CANNOT_RUN: u8 = 127;
 const WRONG_USAGE: u8 = 2;
 
@@ -44,7 +46,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(storage: Storage, program: OsString, arguments: Vec<OsString>) -> ExitCode {
-    // Listened to from here on, so that a signal during the start does not leave the command running unseen.
+    // Install the handlers first, so that a signal during startup cannot orphan the command.
     let signals = signal(SignalKind::interrupt()).and_then(|int| Ok((int, signal(SignalKind::terminate())?)));
     let (mut interrupts, mut terminations) = match signals {
         Ok(signals) => signals,
@@ -91,13 +93,12 @@ async fn start(storage: Storage) -> Result<(EtcdServer, RedisServer, ZooKeeperSe
     )
 }
 
-/// Waits for the command and passes signals on to it.
 async fn wait_and_forward_signals(
     mut child: Child,
     interrupts: &mut Signals,
     terminations: &mut Signals,
 ) -> ExitCode {
-    // The terminal sends Ctrl-C to the command itself; twice would read as impatience.
+    // The terminal already sends Ctrl-C to the command. Forwarding would look like a second Ctrl-C.
     let from_terminal = std::io::stdin().is_terminal();
     loop {
         let signal = tokio::select! {
@@ -111,7 +112,7 @@ async fn wait_and_forward_signals(
         if signal == Signal::INT && from_terminal {
             continue;
         }
-        // No id: it has ended just now, and the next turn sees it.
+        // A child without an id has just exited. The next iteration sees the exit.
         if let Some(pid) = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw) {
             let _ = kill_process(pid, signal);
         }

@@ -1,4 +1,4 @@
-//! What a case is, and what it needs of a backend.
+//! Conformance cases and the capabilities they require.
 
 use std::sync::Arc;
 
@@ -7,43 +7,43 @@ use leasehold_core::Capabilities;
 
 use crate::contract::TestService;
 
-/// One case of a suite.
+/// A single test of a conformance suite.
 pub struct Case {
-    /// What it is called, with the group that it belongs to.
+    /// The name of the case, including its group.
     pub name: &'static str,
-    /// The numbered clauses of the contract that it tests: `Queue 1, Session 7`.
+    /// The tested clauses of the backend contract, for example `Queue 1, Session 6`.
     pub clauses: &'static str,
-    /// The numbers of the behaviours that it proves.
+    /// The numbers of the behaviours that the case proves.
     pub behaviours: &'static [u32],
-    /// What the backend must declare, or must not, for the case to make sense.
+    /// The capability that the backend must declare, or must lack, for the case to run.
     pub requires: Option<Requirement>,
-    /// Runs it, on the thread of its caller; a failure is a panic.
+    /// Runs the case on the caller's thread. Panics if the case fails.
     pub run: fn(Arc<dyn TestService>) -> LocalBoxFuture<'static, ()>,
 }
 
-/// Something that a backend [declares](Capabilities) or does not.
+/// A [capability](Capabilities) that a backend must declare, or must lack.
 #[derive(Debug, Clone, Copy)]
 pub struct Requirement {
-    /// The name of the field.
+    /// The name of the field in `Capabilities`.
     pub capability: &'static str,
-    /// Whether it has to be declared, or may not be.
+    /// `true` if the backend must declare the capability, `false` if it must not.
     pub declared: bool,
-    /// The field.
+    /// Reads the field.
     pub getter: fn(&Capabilities) -> bool,
 }
 
 impl Requirement {
-    /// Why a case is not run over a backend that declares this; `None` if it is.
+    /// Returns the reason to skip the case, or `None` if `capabilities` meet the requirement.
     pub fn skip_reason(&self, capabilities: &Capabilities) -> Option<String> {
         match ((self.getter)(capabilities), self.declared) {
-            (false, true) => Some(format!("it does not declare {}", self.capability)),
-            (true, false) => Some(format!("it declares {}", self.capability)),
+            (false, true) => Some(format!("the backend does not declare {}", self.capability)),
+            (true, false) => Some(format!("the backend declares {}", self.capability)),
             _ => None,
         }
     }
 }
 
-/// A [`Requirement`], or none: `if field` or `unless field`.
+/// Builds an optional [`Requirement`] from `if field`, `unless field` or no input.
 macro_rules! requirement {
     () => {
         None
@@ -65,7 +65,10 @@ macro_rules! requirement {
 
 pub(crate) use requirement;
 
-/// What runs the case that a function is. The unit tests of this crate read the lists of cases and run none: a third of their build was for bodies.
+/// Wraps a case function in a closure that boxes its future.
+///
+/// This crate's unit tests only read the lists of cases, so their build omits the bodies. The
+/// bodies took a third of the build time.
 macro_rules! body {
     ($($case:tt)+) => {
         |given| if cfg!(test) { unreachable!("a unit test runs a case") } else { Box::pin($($case)+(given)) }
@@ -90,8 +93,8 @@ mod tests {
         let (needs, lacks) = (needs.unwrap(), lacks.unwrap());
         assert_eq!(needs.skip_reason(&full), None);
         assert_eq!(lacks.skip_reason(&less), None);
-        assert_eq!(needs.skip_reason(&less).unwrap(), "it does not declare conditional_writes");
-        assert_eq!(lacks.skip_reason(&full).unwrap(), "it declares conditional_writes");
+        assert_eq!(needs.skip_reason(&less).unwrap(), "the backend does not declare conditional_writes");
+        assert_eq!(lacks.skip_reason(&full).unwrap(), "the backend declares conditional_writes");
         let none: Option<Requirement> = requirement!();
         assert!(none.is_none());
     }

@@ -1,10 +1,13 @@
-//! The table of behaviours for those who read the guide: a row each, a column a backend, and below why some are not proven over some.
+//! The guide's table of behaviours by backend, with the skip reasons as footnotes.
 
 use std::fmt::Write;
 
 use super::table::{behaviours, find_reason, reasons};
 
-/// Which behaviours are proven over these backends, as Markdown. What it says of a full run, a [`BehaviourTable`](super::BehaviourTable) without errors proves.
+/// Returns a Markdown table of the behaviours that are proven on each of `backends`.
+///
+/// This function reads no results. A [`BehaviourTable`](super::BehaviourTable) of a full run
+/// without errors confirms the table.
 pub fn document(backends: &[String]) -> String {
     let reasons = reasons();
     let mut notes: Vec<&str> = Vec::new();
@@ -43,9 +46,9 @@ mod tests {
     fn unproven_behaviours_share_one_footnote_per_reason() {
         let text = document(&["memory".into(), "redis".into()]);
         assert!(text.contains("| # | behaviour | memory | redis |\n|---|---|---|---|\n"), "{text}");
-        assert!(text.contains("| 1 | many contenders, one holder | yes | yes |\n"), "{text}");
+        assert!(text.contains("| 1 | only one of many contenders holds the lock | yes | yes |\n"), "{text}");
         let number = |row: &str| text.lines().find(|line| line.starts_with(row)).unwrap().to_owned();
         assert!(number("| 67 |").ends_with(") | yes |"), "{text}");
-        assert_eq!(text.matches("there is no stream").count(), 1, "{text}");
+        assert_eq!(text.matches("has no stream").count(), 1, "{text}");
     }
 }

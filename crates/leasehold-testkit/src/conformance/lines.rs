@@ -1,8 +1,9 @@
-//! Records: lines of fields in files of a directory.
+//! The storage of test records: a directory of files with tab-separated lines.
 //!
 //! # Implementation
 //!
-//! Every process appends to a file of its own, one `write` a line, so that neither processes nor threads tear each other's lines.
+//! Every process appends to its own file, with a single `write` per line. So lines of different
+//! processes or threads never interleave.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -10,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// One line of these fields.
+/// Joins the fields into a line.
 pub(crate) fn join(fields: &[&str]) -> String {
     let whole: Vec<_> = fields.iter().map(|field| field.replace(['\t', '\n'], " ")).collect();
     whole.join("\t")
@@ -19,7 +20,7 @@ pub(crate) fn join(fields: &[&str]) -> String {
 /// Appends the line to this process's file.
 ///
 /// # Panics
-/// If it cannot be written: a record with holes would be none.
+/// Panics if the write fails, because an incomplete record is useless.
 pub(crate) fn append(dir: &Path, line: &str) {
     let file = dir.join(file_name());
     let written = fs::create_dir_all(dir)
@@ -30,7 +31,7 @@ pub(crate) fn append(dir: &Path, line: &str) {
     }
 }
 
-/// That of this process: the names of files are in the order in which their processes began.
+/// Returns the name of this process's file. Names sort by the time of the first write.
 fn file_name() -> &'static str {
     static NAME: OnceLock<String> = OnceLock::new();
     NAME.get_or_init(|| {
@@ -39,10 +40,10 @@ fn file_name() -> &'static str {
     })
 }
 
-/// All lines of a record, those of one file in their order.
+/// Parses all lines of a record, keeping the order within each file.
 ///
 /// # Errors
-/// If a file cannot be read, or holds a line that `parse` does not know.
+/// Fails if a file cannot be read, or if `parse` rejects a line.
 pub(crate) fn read<T>(dir: &Path, parse: impl Fn(&str) -> Option<T>) -> io::Result<Vec<T>> {
     let mut files: Vec<PathBuf> =
         fs::read_dir(dir)?.map(|file| Ok(file?.path())).collect::<io::Result<_>>()?;

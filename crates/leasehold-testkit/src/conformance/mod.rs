@@ -1,4 +1,4 @@
-//! All suites from one test file, with a verdict.
+//! A runner for all conformance suites, called from a single test file.
 //!
 //! ```no_run
 //! // tests/conformance.rs, with `harness = false` in its [[test]] section
@@ -14,39 +14,47 @@
 //! }
 //! ```
 //!
-//! It takes the arguments of a test binary of cargo: a filter, `--exact`, `--skip`, `--list`, `--test-threads`. A case is called
-//! `<suite>::<group>::<case>`, and runs on a test service of its own. The last line is the verdict: how many passed, failed and were not run.
+//! The runner accepts the arguments of a cargo test binary: a filter, `--exact`, `--skip`, `--list`
+//! and `--test-threads`. Each case is named `<suite>::<group>::<case>` and gets its own test
+//! service. The last line of output counts the cases that passed, failed and were not run.
 //!
-//! # What is not run, and why
+//! # Skipped cases
 //!
-//! A case that is not run is listed as ignored, with the reason; it never passes unrun. The reasons:
+//! A skipped case never counts as passed. It is listed as ignored, with one of these reasons:
 //!
-//! * the backend does not [declare](leasehold_core::Capabilities) what the case is about; then a case that says how that is refused runs instead;
-//! * the case makes no sense over a recipe that [stands for the mutex](crate::mutex::adapters);
-//! * over a real service the mutex's cases run over the mutex and *one* of the other recipes each, in turn; over all of them with
-//!   `LEASEHOLD_NIGHTLY=1`, and always over the memory backend.
+//! * The backend does not [declare](leasehold_core::Capabilities) the tested capability. Another
+//!   case then checks that the backend refuses the operation.
+//! * The case does not apply to a recipe that is [used as a mutex](crate::mutex::adapters).
+//! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
+//!   *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on the memory
+//!   backend, each mutex case runs with all recipes.
 //!
-//! `--include-ignored` runs them all the same.
+//! `--include-ignored` runs the skipped cases too.
 //!
 //! # Other clients' layouts
 //!
-//! A backend can [speak](leasehold_core::Capabilities::client_layouts) the layouts of other clients. With `LEASEHOLD_NIGHTLY=1`, the mutex's cases also
-//! run in each of these layouts. Without it, they are not even listed. Each layout has its own column in the table, for example `zookeeper in curator`, which may
-//! lack behaviours.
+//! A backend can [support](leasehold_core::Capabilities::client_layouts) the layouts of other
+//! clients. With `LEASEHOLD_NIGHTLY=1`, the mutex cases also run in each supported layout.
+//! Otherwise these runs are not even listed. Each layout has its own column in the table, for
+//! example `zookeeper in curator`. Such a column need not cover all behaviours.
 //!
-//! # Chance
+//! # Randomised cases
 //!
-//! A randomised case prints its seed; `LEASEHOLD_SEED` has it run with that one again.
+//! A randomised case prints its seed. Set `LEASEHOLD_SEED` to run the case with the same seed.
 //!
 //! # The record
 //!
-//! Every run of a case adds a line to a file in the directory `LEASEHOLD_RECORD`, or `target/conformance`: what it cites, over which backend, how it
-//! went. Tests outside the suites [cite](record_behaviours) too. `leasehold-conformance-table` makes of them a table of the behaviours below and the backends, and fails
-//! if a behaviour ran nowhere without a reason.
+//! Every run of a case appends a line with its clauses, behaviours, backend and outcome to a file
+//! in the directory `LEASEHOLD_RECORD` (default: `target/conformance`). Tests outside the suites
+//! can [add lines](record_behaviours) too.
+//!
+//! `leasehold-conformance-table` turns the record into a table of behaviours and backends. It fails
+//! if a behaviour was not tested on a backend and has no skip reason.
 //!
 //! # Behaviours
 //!
-//! What an application may rely on, by numbers that the cases cite. The suites prove those that have a case beside them, and other tests the rest.
+//! An application can rely on the following behaviours. Cases cite them by number. Behaviours
+//! without a listed case are proven by tests outside the suites.
 //!
 #![doc = include_str!("behaviours.md")]
 
@@ -78,20 +86,21 @@ pub use record::{
 pub use seed::{SEED_VAR, SeededRng};
 pub use table::{BehaviourTable, TableError};
 
-/// A case that takes longer than this is printed with its time. On a quiet machine no case takes half of it.
+/// A slower case is printed with its duration. On an idle machine, no case takes half this long.
 const SLOW_CASE_THRESHOLD: Duration = Duration::from_secs(60);
 
-/// How many cases run at once on each core, unless the arguments say how many in all: cases mostly wait.
+/// The number of concurrent cases per core, unless `--test-threads` is set. Cases mostly wait.
 const CASES_PER_CORE: usize = 10;
 
-/// The same for the memory backend. Its cases use no server, so more can run at once.
+/// The number of concurrent cases per core for the memory backend, which needs no servers.
 const CASES_PER_CORE_IN_MEMORY: usize = 100;
 
-/// The longest that a case may take.
 const CASE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Runs the cases that the arguments ask for, over the backend of the test services that `make_service` makes, and answers for the process. The
-/// backend that is given is only asked what it is and what it declares; it need not reach anything.
+/// Runs the cases selected by the command line and returns the exit code for the process.
+///
+/// Each case runs on a new test service from `make_service`. `backend` only supplies its name and
+/// capabilities, so it need not reach a server.
 pub fn main<F>(backend: &dyn LockBackend, make_service: fn() -> F) -> ExitCode
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
@@ -117,7 +126,7 @@ where
     }
     println!("conformance of {service}: {num_passed} passed, {num_failed} failed, {num_ignored} not run");
     if num_filtered_out + num_passed + num_failed + num_ignored != count {
-        println!("{count} cases were planned: some have no verdict");
+        println!("{count} cases were planned, but some have no result");
         return ExitCode::FAILURE;
     }
     conclusion.exit_code()
@@ -136,7 +145,7 @@ where
     }
 }
 
-/// A failure is a panic, which the caller catches.
+/// Runs a case and records its outcome. The caller catches the panic of a failed case.
 fn run<F: Future<Output = Arc<dyn TestService>>>(
     planned: PlannedCase,
     make_service: fn() -> F,

@@ -1,4 +1,4 @@
-//! Which cases there are, and which of them are run.
+//! The list of all cases, and the selection of the cases to run.
 
 use std::sync::Arc;
 
@@ -11,28 +11,27 @@ use crate::mutex::adapters::{ADAPTERS, AsCohort, MutexAdapter};
 use crate::services::ForeignLayoutService;
 use crate::{mutex, recipes};
 
-/// The environment variable that has everything run.
+/// The environment variable that enables all cases.
 const NIGHTLY: &str = "LEASEHOLD_NIGHTLY";
 
-/// Whether everything is to be run, with large numbers: if the environment says `LEASEHOLD_NIGHTLY=1`.
+/// Returns `true` if `LEASEHOLD_NIGHTLY=1` is set, which enables all cases and large workloads.
 pub fn is_nightly() -> bool {
     std::env::var_os(NIGHTLY).is_some_and(|value| value == "1")
 }
 
-/// A case over one backend.
+/// A case planned for a specific backend.
 pub(super) struct PlannedCase {
-    /// What it cites, where it runs; the outcome is that of not running it, where there is a reason.
+    /// The line for the record. The outcome is `NotRun` for a skipped case, else a placeholder.
     pub(super) run: CaseRun,
     pub(super) body: Body,
 }
 
 type Body = Box<dyn FnOnce(Arc<dyn TestService>) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// What stands in the record between a service and a client layout.
+/// The separator between a service name and a client layout in the record.
 pub(super) const LAYOUT_SEPARATOR: &str = " in ";
 
 impl PlannedCase {
-    /// Why it is not run; `None` if it is.
     pub(super) fn skip_reason(&self) -> Option<&str> {
         match &self.run.outcome {
             CaseOutcome::NotRun(reason) => Some(reason),
@@ -41,10 +40,11 @@ impl PlannedCase {
     }
 }
 
-/// Returns the planned cases, each with the reason if it is not run.
+/// Returns all planned cases, including skipped cases with their reasons.
 ///
-/// With `everything`, the mutex's cases run over all adapters and in all layouts. Without it, each of them runs over the mutex and one other adapter, and the
-/// layouts are left out. The memory service is fast, so it always has everything.
+/// With `everything`, the mutex cases run with all adapters and in all layouts. Otherwise each runs
+/// with the mutex and a sample of the adapters, and in no client layout. The memory service is
+/// fast, so it always runs everything.
 pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) -> Vec<PlannedCase> {
     let everything = everything || service == "memory";
     let contract = contract::CASES.iter().map(|case| (format!("contract::{}", case.name), case));
@@ -66,14 +66,14 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
         }
     };
     let mut planned: Vec<PlannedCase> = contract.map(plain).collect();
-    // The cohort is selected as the first of the others is.
+    // The cohort runs the same sample of cases as the adapter at index 1.
     let cohort: (usize, &dyn MutexAdapter) = (1, &AsCohort);
     for (adapter_index, exclusive) in ADAPTERS.into_iter().enumerate().chain([cohort]) {
         for (index, case) in mutex::CASES.iter().enumerate() {
             let skip_reason = case.skip_reason(exclusive).map(str::to_owned);
             let skip_reason = skip_reason.or_else(|| {
                 (!everything && !is_selected(service, index, adapter_index)).then(|| {
-                    format!("of the adapters this case runs over another here, and over all with {NIGHTLY}=1")
+                    format!("not in the sample for this adapter; set {NIGHTLY}=1 to run all adapters")
                 })
             });
             planned.push(plan_mutex_case(service, case, exclusive, skip_reason));
@@ -86,22 +86,23 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
     planned
 }
 
-/// The cases that say nothing of another client's layout, or something else than is so there, and the reason.
+/// The cases that do not apply to another client's layout, with the reasons.
 const SKIPPED_IN_LAYOUTS: [(&str, &str); 3] = [
-    ("faults::foreign_data_is_ignored", "what the other client would not take for sound is refused there"),
-    ("names::bad_names_are_refused", "a name is what the other client calls it"),
-    ("names::hostile_names_are_kept_apart", "a name is what the other client calls it"),
+    ("faults::foreign_data_is_ignored", "this layout refuses data that the other client considers invalid"),
+    ("names::bad_names_are_refused", "names follow the other client's rules"),
+    ("names::hostile_names_are_kept_apart", "names follow the other client's rules"),
 ];
 
-/// The cases in which a creation is sent while no reply arrives. In a directory of ZooKeeper's other clients it is sent only after a look.
+/// The cases that create an entry while replies are dropped. In the layouts of other ZooKeeper
+/// clients, the create request is sent only after a read has returned.
 const LOST_ENQUEUE_REPLY_CASES: [&str; 3] = [
-    "faults::an_enqueue_whose_reply_is_lost",
-    "faults::a_cancelled_enqueue_whose_reply_is_lost",
+    "faults::an_enqueue_with_a_lost_reply",
+    "faults::a_cancelled_enqueue_with_a_lost_reply",
     "faults::orphaned_entry_of_a_lost_session_is_not_adopted",
 ];
 
-/// The cases of the mutex in the layouts of other clients, as far as the backend speaks them. A semaphore there is more than a queue,
-/// and is not among them.
+/// Plans the mutex cases for each client layout that the backend supports. Semaphores are left out,
+/// because they consist of more than a queue in these layouts.
 fn plan_layout_cases(service: &str, capabilities: Capabilities) -> Vec<PlannedCase> {
     let profiles = ClientLayout::ALL.into_iter().flat_map(|profile| {
         let spoken = move |exclusive: &&dyn MutexAdapter| {
@@ -117,7 +118,8 @@ fn plan_layout_cases(service: &str, capabilities: Capabilities) -> Vec<PlannedCa
             let reason =
                 SKIPPED_IN_LAYOUTS.iter().find(|(name, _)| *name == case.name).map(|(_, reason)| *reason);
             let looks = profile != ClientLayout::EtcdV3 && LOST_ENQUEUE_REPLY_CASES.contains(&case.name);
-            let reason = reason.or(looks.then_some("nothing is created there before a look was answered"));
+            let reason =
+                reason.or(looks.then_some("this layout creates an entry only after a read has returned"));
             let skip_reason = case.skip_reason(exclusive).or(reason).map(str::to_owned);
             let PlannedCase { run, body } = plan_mutex_case(service, case, exclusive, skip_reason);
             let run = CaseRun {
@@ -157,8 +159,10 @@ fn plan_mutex_case(
     }
 }
 
-/// The selection: every case runs over the mutex and over one of the others. Which one goes round with the cases, and begins elsewhere for a service
-/// whose name has another length, so that several services have each case over several of them.
+/// Returns `true` if the sample includes this pair of case and adapter.
+///
+/// Every case runs with the mutex and one further adapter, which rotates with the case index. The
+/// length of the service name shifts the rotation, so different services cover different pairs.
 fn is_selected(service: &str, case: usize, adapter: usize) -> bool {
     adapter == 0 || (case + service.len()) % (ADAPTERS.len() - 1) == adapter - 1
 }
@@ -206,7 +210,7 @@ mod tests {
                 );
             }
         }
-        // The three services together leave out nothing.
+        // Together, the three services cover every pair of case and adapter.
         let over_all: HashSet<String> = ["etcd", "redis", "zookeeper"]
             .iter()
             .flat_map(|service| unskipped_cases(service, false).into_iter().map(|planned| planned.run.case))
@@ -229,7 +233,7 @@ mod tests {
             in_layouts.filter(|planned| planned.skip_reason().is_none()).count()
         };
         let cases = mutex::CASES.len() - SKIPPED_IN_LAYOUTS.len() - LOST_ENQUEUE_REPLY_CASES.len();
-        // One of them says nothing of an election.
+        // One case does not apply to the election.
         assert_eq!((run(true), run(false)), (3 * cases - 1, 0));
         for name in SKIPPED_IN_LAYOUTS.map(|(name, _)| name).into_iter().chain(LOST_ENQUEUE_REPLY_CASES) {
             assert!(mutex::CASES.iter().any(|case| case.name == name), "{name}");
@@ -247,7 +251,7 @@ mod tests {
         };
         assert_eq!(
             reason("conditional_write_succeeds_only_if_the_entry_exists").unwrap(),
-            "it does not declare conditional_writes"
+            "the backend does not declare conditional_writes"
         );
         assert_eq!(reason("conditional_write_is_refused_if_unsupported"), None);
         assert!(reason("as_election::lifecycle::the_status_follows_the_session").is_some());

@@ -1,38 +1,38 @@
-//! What ran where, and how it went: one line a case run, kept in files.
+//! The record of conformance results, with a line for each run of a case.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use super::lines;
 
-/// The environment variable with the directory of the record.
+/// The environment variable that sets the directory of the record.
 pub const RECORD_DIR_VAR: &str = "LEASEHOLD_RECORD";
 
-/// What came of a case.
+/// The outcome of a case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CaseOutcome {
-    /// It ran and passed.
+    /// The case passed.
     Passed,
-    /// It ran and failed.
+    /// The case failed.
     Failed,
-    /// It was not run, and why.
+    /// The case was skipped for the given reason.
     NotRun(String),
 }
 
-/// One run of a case, or that it was not run.
+/// The record of a case that ran or was skipped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CaseRun {
     /// The name of the case, or of the test.
     pub case: String,
-    /// The clauses of the contract that it cites.
+    /// The tested clauses of the backend contract.
     pub clauses: String,
-    /// The behaviours that it cites.
+    /// The numbers of the tested behaviours.
     pub behaviours: Vec<u32>,
-    /// The service.
+    /// The name of the backend.
     pub backend: String,
-    /// What stood for the mutex; empty where that is no question.
+    /// The name of the mutex adapter. Empty for cases outside the mutex suite.
     pub adapter: String,
-    /// What came of it.
+    /// The outcome of the case.
     pub outcome: CaseOutcome,
 }
 
@@ -51,7 +51,7 @@ impl fmt::Display for CaseRun {
 }
 
 impl CaseRun {
-    /// Reads a line back; `None` if it is none of ours.
+    /// Parses a line of the record. Returns `None` if the line is malformed.
     pub fn parse(line: &str) -> Option<Self> {
         let [backend, adapter, case, behaviours, clauses, outcome] =
             <[&str; 6]>::try_from(line.split('\t').collect::<Vec<_>>()).ok()?;
@@ -70,36 +70,39 @@ impl CaseRun {
         })
     }
 
-    /// Appends the line to this process's file.
+    /// Appends this run to the record file of this process.
     ///
     /// # Panics
-    /// If it cannot be written: a record with holes would be none.
+    /// Panics if the write fails, because an incomplete record is useless.
     pub fn write(&self) {
         lines::append(&directory(), &self.to_string());
     }
 }
 
-/// Where the record is: [`RECORD_DIR_VAR`], or `conformance` in cargo's target directory.
+/// Returns the directory of the record: the value of [`RECORD_DIR_VAR`], or else `conformance` in
+/// cargo's target directory.
 pub fn directory() -> PathBuf {
     if let Some(dir) = std::env::var_os(RECORD_DIR_VAR) {
         return dir.into();
     }
     let exe = std::env::current_exe().unwrap_or_default();
-    // Cargo tags it for backup programs.
+    // Cargo marks its target directory with this file for backup programs.
     let target = exe.ancestors().find(|dir| dir.join("CACHEDIR.TAG").is_file());
     target.unwrap_or(Path::new("target")).join("conformance")
 }
 
-/// All lines of a record, those of one file in their order.
+/// Reads all runs of a record, keeping the order within each file.
 ///
 /// # Errors
-/// If a file cannot be read, or holds a line that is none of ours.
+/// Fails if a file cannot be read or contains a malformed line.
 pub fn read(dir: &Path) -> io::Result<Vec<CaseRun>> {
     lines::read(dir, CaseRun::parse)
 }
 
-/// The behaviours that a test outside the suites proves over a backend: `let _cited = record_behaviours("etcd", &[66, 69]);` at its head. The record
-/// has the test once it has ended, with how it did.
+/// Records the behaviours that a test outside the suites proves on a backend.
+///
+/// Begin the test with `let _cited = record_behaviours("etcd", &[66, 69]);`. The outcome is written
+/// when the test ends and drops the recorder.
 #[must_use = "the test is recorded when this is dropped"]
 pub fn record_behaviours(backend: &str, behaviours: &[u32]) -> BehaviourRecorder {
     let case = std::thread::current().name().unwrap_or("a test").to_owned();
@@ -108,7 +111,7 @@ pub fn record_behaviours(backend: &str, behaviours: &[u32]) -> BehaviourRecorder
     BehaviourRecorder(CaseRun { case, clauses, behaviours, backend, adapter, outcome: CaseOutcome::Passed })
 }
 
-/// See [`record_behaviours`].
+/// A guard that records the outcome of a test when dropped. See [`record_behaviours`].
 #[derive(Debug)]
 pub struct BehaviourRecorder(CaseRun);
 
@@ -139,7 +142,7 @@ mod tests {
             assert_eq!(CaseRun::parse(&run(outcome.clone()).to_string()), Some(run(outcome)));
         }
         let torn = CaseRun { case: "a\tb\nc".into(), ..run(CaseOutcome::Passed) }.to_string();
-        assert_eq!(CaseRun::parse(&torn).unwrap().case, "a b c", "one line, whatever it holds");
+        assert_eq!(CaseRun::parse(&torn).unwrap().case, "a b c", "separators inside a field are replaced");
         for foreign in ["", "a\tb", "a\t\tc\tx\te\tpassed", "a\t\tc\t1\te\tperhaps"] {
             assert_eq!(CaseRun::parse(foreign), None, "{foreign:?}");
         }

@@ -1,19 +1,20 @@
-//! Chance that can be had again.
+//! Reproducible random numbers.
 
 use std::num::ParseIntError;
 
 /// The environment variable with the seed of the randomised cases.
 pub const SEED_VAR: &str = "LEASEHOLD_SEED";
 
-/// A source of chance: splitmix64, the same numbers for the same seed everywhere.
+/// A splitmix64 random number generator. A seed gives the same numbers on every platform.
 #[derive(Debug, Clone)]
 pub struct SeededRng(u64);
 
 impl SeededRng {
-    /// Those of [`SEED_VAR`], or of a fresh seed; it says which, so that a failure can be had again.
+    /// Creates a generator with the seed in [`SEED_VAR`], or else a random seed. Prints the seed,
+    /// so that a failure can be reproduced.
     ///
     /// # Panics
-    /// If the variable holds no number.
+    /// Panics if the variable is set but is not a number.
     pub fn from_env(case: &str) -> Self {
         let seed = match std::env::var(SEED_VAR) {
             Ok(text) => {
@@ -25,12 +26,12 @@ impl SeededRng {
         Self::from_seed(seed)
     }
 
-    /// Those of a seed.
+    /// Creates a generator with the given seed.
     pub fn from_seed(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number below `bound`, which is greater than 0.
+    /// Returns the next number below `bound`, which must be greater than 0.
     pub fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -39,7 +40,7 @@ impl SeededRng {
         ((mixed ^ (mixed >> 31)) % bound as u64) as usize
     }
 
-    /// One of these, of which there is at least one.
+    /// Returns a random element of `choices`, which must not be empty.
     pub fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }

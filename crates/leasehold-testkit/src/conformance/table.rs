@@ -1,4 +1,4 @@
-//! What ran where, as a table.
+//! The table of recorded runs by behaviour and backend.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
@@ -6,16 +6,16 @@ use std::fmt::{self, Write};
 use super::plan::LAYOUT_SEPARATOR;
 use super::record::{CaseOutcome, CaseRun};
 
-/// The behaviours, a row each: number, what, the cases of the suites.
+/// The behaviours. Columns: number, description, cases.
 const BEHAVIOURS: &str = include_str!("behaviours.md");
 
-/// Why a behaviour is not proven over a backend: number or range, backend or `*`, the reason.
+/// The skip reasons. Columns: behaviour number or range, backend or `*`, reason.
 const REASONS: &str = include_str!("reasons.tsv");
 
-/// What stands in a cell: how often what proves a behaviour passed, by adapter.
+/// The number of passed runs for a behaviour and backend, by adapter.
 type Cell = BTreeMap<String, usize>;
 
-/// How often each behaviour was proven over each backend.
+/// The number of passed runs for each behaviour and backend.
 #[derive(Debug, Clone)]
 pub struct BehaviourTable {
     backends: BTreeSet<String>,
@@ -25,41 +25,43 @@ pub struct BehaviourTable {
     reasons: Vec<Reason>,
 }
 
-/// Why a behaviour is not proven: its number, over which backend (`*`: all), why.
+/// A skip reason: the behaviour number, the backend (`*` for all), and the text.
 pub(super) type Reason = (u32, String, String);
 
-/// What a table must not show.
+/// A problem found in the recorded runs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TableError {
-    /// Nothing ran, and nobody says why.
-    #[error("behaviour {behaviour} ran nowhere over {backend}, and no reason is given")]
+    /// A behaviour has neither a passed run nor a skip reason.
+    #[error("behaviour {behaviour} has no passed run on {backend} and no skip reason")]
     Empty {
-        /// The number.
+        /// The number of the behaviour.
         behaviour: u32,
-        /// The service.
+        /// The name of the backend.
         backend: String,
     },
-    /// A reason for what ran.
-    #[error("behaviour {behaviour} ran over {backend}, and a reason says why it does not")]
+    /// A behaviour has both a passed run and a skip reason for this backend.
+    #[error("behaviour {behaviour} was tested on {backend}, but also has a skip reason")]
     Contradicted {
-        /// The number.
+        /// The number of the behaviour.
         behaviour: u32,
-        /// The service.
+        /// The name of the backend.
         backend: String,
     },
-    /// A failure is in the record.
-    #[error("{case} failed over {backend}")]
+    /// The last run of a case failed.
+    #[error("{case} failed on {backend}")]
     Failed {
-        /// The case.
+        /// The name of the case.
         case: String,
-        /// The service.
+        /// The name of the backend.
         backend: String,
     },
 }
 
 impl BehaviourTable {
-    /// Counts a record, over these backends and whichever ran. Of several runs of one case the last decides whether it failed.
+    /// Builds the table for `backends` and all backends in `runs`, and returns the problems found.
+    ///
+    /// If a case ran several times, the last run decides whether the case failed.
     pub fn from_runs(
         runs: &[CaseRun],
         backends: impl IntoIterator<Item = String>,
@@ -95,7 +97,7 @@ impl BehaviourTable {
                 let ran = table.cells.contains_key(&(behaviour, backend.clone()));
                 let backend = backend.clone();
                 match (ran, table.reason(behaviour, &backend)) {
-                    // A layout is that of some recipes.
+                    // A client layout supports only some recipes.
                     (false, _) if backend.contains(LAYOUT_SEPARATOR) => {}
                     (false, None) => errors.push(TableError::Empty { behaviour, backend }),
                     (true, Some((_, of, _))) if of != "*" => {
@@ -113,17 +115,17 @@ impl BehaviourTable {
     }
 }
 
-/// The reason that is nearest: of this backend, or of all.
+/// Returns the skip reason for this backend, or else the reason for all backends.
 pub(super) fn find_reason<'a>(reasons: &'a [Reason], behaviour: u32, backend: &str) -> Option<&'a Reason> {
-    let of = |whom: &str| reasons.iter().find(|(number, of, _)| *number == behaviour && of == whom);
+    let of = |name: &str| reasons.iter().find(|(number, of, _)| *number == behaviour && of == name);
     of(backend).or_else(|| of("*"))
 }
 
-/// The numbers and what they are about.
+/// Returns the number and description of each behaviour.
 pub(super) fn behaviours() -> impl Iterator<Item = (u32, &'static str)> {
     BEHAVIOURS.lines().skip(2).map(|row| {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
-        let [_, number, what, ..] = cells[..] else { panic!("no row: {row}") };
+        let [_, number, what, ..] = cells[..] else { panic!("invalid row: {row}") };
         (number.parse().unwrap_or_else(|_| panic!("no number: {row}")), what)
     })
 }
@@ -132,7 +134,7 @@ pub(super) fn reasons() -> Vec<Reason> {
     let mut reasons = Vec::new();
     for line in REASONS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let [numbers, backend, reason] = <[&str; 3]>::try_from(line.split('\t').collect::<Vec<_>>())
-            .unwrap_or_else(|_| panic!("no reason: {line:?}"));
+            .unwrap_or_else(|_| panic!("invalid skip reason: {line:?}"));
         let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
         let number = |text: &str| text.parse::<u32>().unwrap_or_else(|_| panic!("no number: {line:?}"));
         let range = number(first)..=number(last);
@@ -173,7 +175,7 @@ impl fmt::Display for BehaviourTable {
     }
 }
 
-/// The sum, and what the adapters of the mutex have of it.
+/// Formats the total, followed by the count for each mutex adapter.
 fn format_cell(cell: &Cell) -> String {
     let sum: usize = cell.values().sum();
     let adapters: Vec<_> = cell.iter().filter(|(adapter, _)| !adapter.is_empty()).collect();
@@ -191,7 +193,8 @@ mod tests {
     use super::super::plan::plan;
     use super::*;
 
-    /// The cases of the suites that cite a behaviour, as the table of behaviours names them: an adapter's are the mutex's.
+    /// Lists the cases that cite a behaviour, as in `behaviours.md`. A mutex case appears only
+    /// once, not for each adapter.
     fn cases_citing(behaviour: u32) -> String {
         let capabilities = leasehold_core::Capabilities::full(std::time::Duration::ZERO, 1);
         let planned = plan("memory", capabilities, true);
@@ -219,7 +222,8 @@ mod tests {
     fn every_clause_has_a_case() {
         let cited: Vec<&str> =
             crate::contract::CASES.iter().flat_map(|case| case.clauses.split(", ")).collect();
-        // The first clause of LockBackend binds the engine. The fourth is about secrets, which are different for each service.
+        // Clause 1 of LockBackend binds the engine. Clause 4 covers secrets, which differ between
+        // services.
         let all: Vec<String> = [("LockBackend", 2..=3), ("Session", 1..=6), ("Queue", 1..=8)]
             .into_iter()
             .flat_map(|(of, numbers)| numbers.map(move |number| format!("{of} {number}")))
@@ -259,10 +263,10 @@ mod tests {
         assert!(row(5).contains("| 1 |"), "{}", row(5));
         let empty = |behaviour, backend: &str| TableError::Empty { behaviour, backend: backend.into() };
         assert!(errors.contains(&empty(1, "other")) && !errors.contains(&empty(1, "new")));
-        assert!(errors.contains(&empty(3, "new")), "what was not run proves nothing");
+        assert!(errors.contains(&empty(3, "new")), "a skipped case proves nothing");
         let failed = |case: &str| TableError::Failed { case: case.into(), backend: "new".into() };
         assert!(errors.contains(&failed("d")) && !errors.contains(&failed("e")), "the last run decides");
-        // What belongs to other runs over every backend has its reason, and may be there all the same.
+        // A skip reason for all backends also covers a new backend.
         assert!(!errors.contains(&empty(76, "new")), "{errors:?}");
         assert!(row(76).contains("– "), "{}", row(76));
     }

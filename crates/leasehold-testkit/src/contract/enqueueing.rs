@@ -1,4 +1,4 @@
-//! Entering a queue: order, idempotence, only if it is free; what the session then sees.
+//! Cases for `enqueue`: order, idempotence, `only_if_free`, and reading the session's own writes.
 
 use std::sync::Arc;
 
@@ -21,9 +21,10 @@ pub(super) async fn an_entry_goes_to_the_end(service: Arc<dyn TestService>) {
         orders.push(order_of(&placed));
         if let EnqueueOutcome::Placed { contenders: Some(contenders), .. } = &placed {
             let seen: Vec<_> = contenders.iter().map(|entry| entry.attempt).collect();
-            assert_eq!(seen, attempts[..=place], "what comes with the answer is as of the enqueue or later");
+            assert_eq!(seen, attempts[..=place], "the returned contenders are not older than the enqueue");
         }
-        let own = clients[place % 2].contenders().await.get(*attempt).expect("I see my entry");
+        let own =
+            clients[place % 2].contenders().await.get(*attempt).expect("the session sees its own entry");
         assert_eq!(own.mode, Mode::Exclusive);
     }
     assert!(orders.is_sorted_by(|a, b| a < b), "the orders grow: {orders:?}");
@@ -46,7 +47,7 @@ pub(super) async fn a_repeated_enqueue_returns_the_same_order(service: Arc<dyn T
     }
     let racing = fixture.attempt();
     let orders = join_all((0..8).map(|_| client.enqueue_exclusive(racing))).await;
-    assert!(orders.iter().all(|order| *order == orders[0]), "one place: {orders:?}");
+    assert!(orders.iter().all(|order| *order == orders[0]), "the orders are equal: {orders:?}");
     assert_eq!(client.attempts().await, [first, second, racing]);
 }
 
@@ -71,7 +72,7 @@ pub(super) async fn orders_grow_across_removals_and_session_ends(service: Arc<dy
                 client = fixture.client().await;
             }
         }
-        client.wait_for_attempts("it is empty again", &[]).await;
+        client.wait_for_attempts("the queue is empty again", &[]).await;
     }
 }
 
@@ -97,7 +98,7 @@ pub(super) async fn enqueue_if_free_admits_only_compatible_modes(service: Arc<dy
     let client = fixture.client().await;
     let permits = |count| Mode::Permits { count, limit: 3, granted: false };
     let of_four = Mode::Permits { count: 1, limit: 4, granted: false };
-    // Each row: who is there, and then who gets in and who does not.
+    // Each row: the modes in the queue, the new mode, and whether the new mode is admitted.
     let rows = [
         (vec![Mode::Shared, Mode::Shared], Mode::Shared, true),
         (vec![Mode::Shared], Mode::Exclusive, false),
@@ -105,7 +106,7 @@ pub(super) async fn enqueue_if_free_admits_only_compatible_modes(service: Arc<dy
         (vec![permits(1)], permits(2), true),
         (vec![permits(1), permits(1)], permits(2), false),
         (vec![permits(3)], permits(1), false),
-        // Who does not agree on the limit takes all, and so does who wants no permits.
+        // An entry with a different limit, or without permits, counts as taking all permits.
         (vec![of_four], permits(1), false),
         (vec![permits(1)], of_four, false),
         (vec![Mode::Shared], permits(1), false),
@@ -128,18 +129,18 @@ pub(super) async fn busy_permit_request_returns_the_current_contenders(service: 
     let [there, trying] = [fixture.client().await, fixture.client().await];
     let permits = |limit| Mode::Permits { count: limit, limit, granted: false };
     for limit in 1..=20 {
-        // What this session knows of the queue by itself is older than what it is going to meet.
+        // Read now, so that this session's replica is stale at the enqueue.
         trying.contenders().await;
         let met = fixture.attempt();
         there.enqueue(met, permits(limit)).await;
         let new = NewEntry { only_if_free: true, ..entry(fixture.attempt(), permits(limit + 1)) };
         match trying.try_enqueue(new).await.expect("an enqueue succeeds") {
             EnqueueOutcome::Busy { contenders } => {
-                let contenders = contenders.expect("the contenders that were met");
+                let contenders = contenders.expect("`Busy` includes the contenders");
                 let seen: Vec<_> = contenders.iter().map(|entry| (entry.attempt, entry.mode)).collect();
                 assert_eq!(seen, [(met, permits(limit))]);
             }
-            EnqueueOutcome::Placed { .. } => panic!("placed beside one who has all"),
+            EnqueueOutcome::Placed { .. } => panic!("placed although all permits are taken"),
         }
         assert_eq!(there.withdraw(met).await, WithdrawOutcome::Removed);
     }
@@ -156,9 +157,9 @@ pub(super) async fn concurrent_enqueues_if_free_place_at_most_one_entry(service:
             join_all(tries.map(|(attempt, client)| client.enqueue_if_free(*attempt, Mode::Exclusive))).await;
         let placed: Vec<_> =
             attempts.iter().zip(orders).filter_map(|(a, order)| Some((*a, order?))).collect();
-        assert!(placed.len() <= 1, "exclusive, and placed together: {placed:?}");
+        assert!(placed.len() <= 1, "several exclusive entries were placed: {placed:?}");
         let left: Vec<AttemptId> = placed.iter().map(|(attempt, _)| *attempt).collect();
-        clients[0].wait_for_attempts("nothing is there but who got in", &left).await;
+        clients[0].wait_for_attempts("only the placed entry remains", &left).await;
         for (attempt, order) in placed {
             assert!(order > last);
             last = order;
@@ -182,7 +183,7 @@ pub(super) async fn a_session_reads_its_own_writes(service: Arc<dyn TestService>
         let [mine, theirs] = [fixture.attempt(), fixture.attempt()];
         client.enqueue_exclusive(mine).await;
         let seen = client.contenders().await;
-        assert!(seen.get(mine).is_some(), "round {round}: my enqueue has returned");
+        assert!(seen.get(mine).is_some(), "round {round}: the session sees its own enqueue");
         grew(&seen, "an entry");
 
         client.update_entry(mine, Mode::Shared, "changed").await;
@@ -190,24 +191,24 @@ pub(super) async fn a_session_reads_its_own_writes(service: Arc<dyn TestService>
         assert_eq!(
             seen.get(mine).map(|e| e.mode),
             Some(Mode::Shared),
-            "round {round}: my publish has returned"
+            "round {round}: the session sees its own update"
         );
         grew(&seen, "a mode");
 
         other.enqueue_exclusive(theirs).await;
-        client.wait_for_entry(theirs, "theirs arrives", |mode| mode.is_some()).await;
+        client.wait_for_entry(theirs, "the other session's entry appears", |mode| mode.is_some()).await;
         let (gone, ()) =
             futures::join!(soon("the wait ends", client.queue.changed(deletion_of(theirs))), async {
                 other.withdraw(theirs).await;
             });
-        gone.expect("the wait ends well");
-        // A wait may end early, so this looks again as every waiter does.
+        gone.expect("the wait succeeds");
+        // A wait may end early, so read again, as every waiter does.
         client.wait_until_deleted(theirs).await;
         grew(&client.contenders().await, "a withdrawal by another session");
 
         client.withdraw(mine).await;
         let seen = client.contenders().await;
-        assert!(seen.get(mine).is_none(), "round {round}: my withdrawal has returned");
+        assert!(seen.get(mine).is_none(), "round {round}: the session sees its own withdrawal");
         grew(&seen, "a withdrawal");
     }
 }
@@ -260,7 +261,7 @@ pub(super) async fn a_value_that_is_too_large_is_refused(service: Arc<dyn TestSe
         Some(expected)
     );
     assert_eq!(client.attempts().await, [there]);
-    assert_eq!(client.session.read(&register).await.expect("it is read"), None);
+    assert_eq!(client.session.read(&register).await.expect("the read succeeds"), None);
     assert!(client.session.liveness().is_alive());
     client.withdraw_as(refused, EnqueueStatus::Unknown).await;
 }

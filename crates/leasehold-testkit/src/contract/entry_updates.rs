@@ -1,4 +1,4 @@
-//! `update_entry`: in place, by compare-and-set, by anybody.
+//! Cases for `update_entry`: updates in place, compare-and-set, and updates by another session.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(super) async fn update_entry_keeps_position_and_order(service: Arc<dyn TestS
         client.enqueue_exclusive(attempt).await;
     }
     let (before, position) =
-        (client.entry(b).await, client.contenders().await.get(b).expect("it is there").position);
+        (client.entry(b).await, client.contenders().await.get(b).expect("the entry exists").position);
     let mut version = before.version;
     let changes = [
         (Mode::Shared, "shared"),
@@ -35,17 +35,13 @@ pub(super) async fn update_entry_keeps_position_and_order(service: Arc<dyn TestS
             assert_eq!(entry.value, value);
             assert_eq!(client.attempts().await, [a, b, c]);
         }
-        let now = client.contenders().await.get(b).expect("it is there");
+        let now = client.contenders().await.get(b).expect("the entry exists");
         assert_eq!(now.position, position);
     }
-    assert_eq!(
-        client.enqueue_exclusive(b).await,
-        before.order,
-        "a repeated enqueue finds its entry all the same"
-    );
+    assert_eq!(client.enqueue_exclusive(b).await, before.order, "a repeated enqueue finds the updated entry");
     assert_eq!(client.attempts().await, [a, b, c]);
     client.withdraw(b).await;
-    assert_eq!(client.attempts().await, [a, c], "and so does a withdrawal");
+    assert_eq!(client.attempts().await, [a, c], "a withdrawal finds the updated entry");
 }
 
 pub(super) async fn update_entry_compares_versions(service: Arc<dyn TestService>) {
@@ -81,7 +77,7 @@ pub(super) async fn update_entry_by_another_session_keeps_the_owner(service: Arc
     let entry = owner.entry(attempt).await;
     assert_eq!((entry.order, entry.version, &entry.value[..]), (order, version, &b"please leave"[..]));
     revoker.session.close().await;
-    assert_eq!(owner.entry(attempt).await, entry, "it is tied to its owner's session still");
+    assert_eq!(owner.entry(attempt).await, entry, "the entry still belongs to its owner's session");
     fixture.service.expire_session(&owner.session.id()).await;
     fixture.wait_until_no_keys_of(attempt).await;
 }
@@ -114,7 +110,7 @@ pub(super) async fn concurrent_entry_updates_do_not_overwrite_each_other(service
         for _ in 0..EACH {
             loop {
                 let seen = client.entry(attempt).await;
-                // Also where nothing else waits, the others read in between.
+                // Let the other clients read in between, even if the backend never yields.
                 tokio::task::yield_now().await;
                 let value = [&seen.value[..], b"+"].concat().into();
                 let change = UpdateEntry { attempt, mode: seen.mode, value, if_version: Some(seen.version) };

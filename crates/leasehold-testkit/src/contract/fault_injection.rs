@@ -1,4 +1,4 @@
-//! Cuts, restarts and lost replies.
+//! Cases with cuts, restarts and lost replies.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(service: Arc<dyn TestSer
     let [first, second] = [fixture.attempt(), fixture.attempt()];
     other.enqueue_exclusive(first).await;
     other.enqueue_exclusive(second).await;
-    client.wait_for_attempts("both are there", &[first, second]).await;
+    client.wait_for_attempts("both entries are visible", &[first, second]).await;
     let revision = client.contenders().await.revision();
     let wait = async |interest| soon("the wait survives the cut", client.queue.changed(interest)).await;
     let second_s = WatchTarget::Entry { attempt: second, mode: Mode::Exclusive, version: None };
@@ -32,9 +32,9 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(service: Arc<dyn TestSer
         }
     );
     for wait in [by_entry, by_mode, by_queue] {
-        wait.expect("waiting on is not in vain");
+        wait.expect("the wait succeeds");
     }
-    soon("and the change is seen", async {
+    soon("the change is visible", async {
         while client.try_contenders().await.map_or(true, |seen| seen.len() != 1) {
             sleep(QUIET_PERIOD / 50).await;
         }
@@ -48,7 +48,7 @@ pub(super) async fn a_change_after_a_cut_is_not_missed(service: Arc<dyn TestServ
     let (client, other) = (fixture.client().await, fixture.direct_client().await);
     let theirs = fixture.attempt();
     other.enqueue_exclusive(theirs).await;
-    client.wait_for_attempts("it is there", &[theirs]).await;
+    client.wait_for_attempts("the entry exists", &[theirs]).await;
     let waits = async {
         // A wait may end early while the connection is broken.
         while client.try_contenders().await.map_or(true, |seen| seen.get(theirs).is_some()) {
@@ -56,7 +56,7 @@ pub(super) async fn a_change_after_a_cut_is_not_missed(service: Arc<dyn TestServ
             sleep(QUIET_PERIOD / 50).await;
         }
     };
-    futures::join!(soon("it is gone", waits), async {
+    futures::join!(soon("the entry is deleted", waits), async {
         for _ in 0..3 {
             fixture.service.cut().await;
             sleep(QUIET_PERIOD / 10).await;
@@ -84,7 +84,7 @@ pub(super) async fn an_entry_deleted_by_hand_is_noticed(service: Arc<dyn TestSer
     assert_eq!(client.withdraw(first).await, WithdrawOutcome::NotFound);
     assert!(client.session.liveness().is_alive());
     let third = fixture.attempt();
-    assert!(client.enqueue_exclusive(third).await > order, "the queue goes on");
+    assert!(client.enqueue_exclusive(third).await > order, "orders grow after the queue is removed");
     futures::join!(client.wait_until_deleted(third), fixture.service.remove_queue(&path));
 }
 
@@ -95,11 +95,11 @@ pub(super) async fn a_restart_loses_nothing(service: Arc<dyn TestService>) {
     let register = fixture.register("r");
     let order = client.enqueue_exclusive(first).await;
     other.enqueue_exclusive(second).await;
-    other.wait_for_attempts("both are there", &[first, second]).await;
+    other.wait_for_attempts("both entries are visible", &[first, second]).await;
     client.session.write(&register, write("kept", None)).await.expect("written");
-    let waits = soon("it is gone", async {
+    let waits = soon("the entry is deleted", async {
         while other.try_contenders().await.map_or(true, |seen| seen.get(first).is_some()) {
-            // A wait may fail while the service is away.
+            // A wait may fail while the service is down.
             let _ = other.queue.changed(deletion_of(first)).await;
             sleep(QUIET_PERIOD / 50).await;
         }
@@ -125,13 +125,13 @@ pub(super) async fn a_lost_reply_leaves_one_entry(service: Arc<dyn TestService>)
     let fixture = ContractFixture::new(service).with_cuts();
     let (client, observer) = (fixture.client().await, fixture.direct_client().await);
     let [mine, theirs, earlier] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
-    // A backend may have to make the queue's place first; the reply that is lost shall be the entry's.
+    // A backend may have to create the queue first. The lost reply must be the reply for the entry.
     observer.enqueue_exclusive(earlier).await;
     observer.withdraw(earlier).await;
-    // The session begins with a fresh deadline; the request gives up before that passes.
+    // The session's deadline is fresh, so the request times out before the deadline passes.
     fixture.service.cut_replies().await;
-    let error = client.try_enqueue(entry(mine, Mode::Exclusive)).await.expect_err("nobody answers");
-    assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "it may have arrived: {error:?}");
+    let error = client.try_enqueue(entry(mine, Mode::Exclusive)).await.expect_err("no reply");
+    assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "the request may have arrived: {error:?}");
     fixture.service.heal().await;
     observer.wait_for_entry(mine, "the request arrived", |mode| mode.is_some()).await;
     let order = retry_transient("the enqueue is repeated", async || {
@@ -139,7 +139,7 @@ pub(super) async fn a_lost_reply_leaves_one_entry(service: Arc<dyn TestService>)
     })
     .await;
     observer.enqueue_exclusive(theirs).await;
-    assert_eq!(observer.attempts().await, [mine, theirs], "one entry, whose place is kept");
+    assert_eq!(observer.attempts().await, [mine, theirs], "the entry exists once and keeps its position");
     assert_eq!(observer.entry(mine).await.order, order);
     assert!(client.session.liveness().is_alive());
 }
@@ -152,14 +152,14 @@ pub(super) async fn a_lost_reply_of_a_withdrawal_can_be_repeated(service: Arc<dy
     observer.enqueue_exclusive(theirs).await;
     fixture.service.cut_replies().await;
     let error = soon("a withdrawal ends", client.queue.withdraw(mine, EnqueueStatus::Confirmed)).await;
-    let error = error.expect_err("nobody answers");
+    let error = error.expect_err("no reply");
     assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
     fixture.service.heal().await;
     retry_transient("the withdrawal is repeated", async || {
         client.queue.withdraw(mine, EnqueueStatus::Confirmed).await
     })
     .await;
-    observer.wait_for_attempts("it is gone", &[theirs]).await;
+    observer.wait_for_attempts("the entry is deleted", &[theirs]).await;
     assert!(client.session.liveness().is_alive());
 }
 
@@ -167,25 +167,26 @@ pub(super) async fn a_write_is_never_repeated(service: Arc<dyn TestService>) {
     let fixture = ContractFixture::new(service).with_cuts();
     let (client, observer) = (fixture.client().await, fixture.open_direct().await);
     let register = fixture.register("r");
-    // A backend may have to make the register's place first; the reply that is lost shall be the write's.
+    // A backend may have to create the register first. The lost reply must be the reply to the
+    // write.
     observer.write(&register, write("before", None)).await.expect("written");
     fixture.service.cut_replies().await;
     let error = soon("a write ends", client.session.write(&register, write("once", None))).await;
-    let error = error.expect_err("nobody answers");
+    let error = error.expect_err("no reply");
     assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
     soon("the request arrived", async {
         loop {
-            let read = observer.read(&register).await.expect("read").expect("it is there");
+            let read = observer.read(&register).await.expect("read").expect("the register exists");
             if read.value == "once" {
                 return;
             }
-            observer.register_changed(&register, read.version).await.expect("the wait ends well");
+            observer.register_changed(&register, read.version).await.expect("the wait succeeds");
         }
     })
     .await;
     observer.write(&register, write("since then", None)).await.expect("written");
     fixture.service.heal().await;
     sleep(fixture.service.ttl()).await;
-    let read = observer.read(&register).await.expect("read").expect("it is there");
-    assert_eq!(read.value, "since then", "nobody wrote it a second time");
+    let read = observer.read(&register).await.expect("read").expect("the entry exists");
+    assert_eq!(read.value, "since then", "the write is not repeated");
 }

@@ -1,4 +1,4 @@
-//! What the cases stand on: a fresh namespace, sessions, short ways to look and to wait.
+//! Fixtures of the contract cases: a new namespace, sessions, and helpers for reads and waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(super) use crate::fixture::{QUIET_PERIOD, TEST_TIMEOUT, soon};
 /// The time by which a busy machine may exceed a limit.
 pub(super) const SLACK: Duration = Duration::from_secs(10);
 
-/// Repeats an operation while the service is not reached.
+/// Retries an operation while it fails with a transient error.
 pub(super) async fn retry_transient<T>(
     what: &str,
     operation: impl AsyncFn() -> Result<T, BackendError>,
@@ -34,7 +34,7 @@ pub(super) async fn retry_transient<T>(
     .await
 }
 
-/// A namespace of its own on a test service.
+/// A unique namespace on a test service.
 pub(super) struct ContractFixture {
     pub(super) service: Arc<dyn TestService>,
     pub(super) namespace: Namespace,
@@ -46,19 +46,20 @@ pub(super) struct ContractFixture {
 impl ContractFixture {
     pub(super) fn new(service: Arc<dyn TestService>) -> Self {
         let ids = AttemptIds::new().expect("randomness");
-        let namespace = Namespace::parse(&format!("contract/{}", ids.next())).expect("a sound namespace");
-        // Several times the shortest one: a machine that stands still for some seconds must not end a session.
+        let namespace = Namespace::parse(&format!("contract/{}", ids.next())).expect("a valid namespace");
+        // Use a multiple of the shortest TTL, so that sessions survive a stall of several seconds.
         let ttl = service.ttl() * 3;
         Self { service, namespace, ids, ttl, request_timeout: TEST_TIMEOUT }
     }
 
-    /// For a case in which a session expires.
+    /// Prepares for a case in which a session expires.
     pub(super) fn with_expiry(mut self) -> Self {
         self.ttl = self.service.ttl() * 2;
         self
     }
 
-    /// For a case in which connections are cut or the service restarts, and no session expires: requests without an answer are given up while the session lives.
+    /// Prepares for a case with cuts or restarts in which no session expires. Requests time out
+    /// while the session is still alive.
     pub(super) fn with_cuts(mut self) -> Self {
         self.ttl = TEST_TIMEOUT / 2;
         self.request_timeout = (self.service.ttl() * 2).min(TEST_TIMEOUT / 4);
@@ -70,11 +71,11 @@ impl ContractFixture {
     }
 
     pub(super) fn path(&self, name: &str) -> KeyPath {
-        KeyPath::new(&self.namespace, Kind::Lock, name).expect("a sound name")
+        KeyPath::new(&self.namespace, Kind::Lock, name).expect("a valid name")
     }
 
     pub(super) fn register(&self, name: &str) -> KeyPath {
-        KeyPath::new(&self.namespace, Kind::Register, name).expect("a sound name")
+        KeyPath::new(&self.namespace, Kind::Register, name).expect("a valid name")
     }
 
     pub(super) fn options(&self, backend: &Arc<dyn LockBackend>) -> SessionOptions {
@@ -92,36 +93,36 @@ impl ContractFixture {
         soon("a session is opened", backend.open_session(options)).await.expect("the service is reached")
     }
 
-    /// A session over the network that the test service can cut.
+    /// Opens a session over the network that the test service can cut.
     pub(super) async fn open(&self) -> Arc<dyn Session> {
         self.open_over(self.service.backend()).await
     }
 
-    /// A session that cuts do not concern, and that does not expire.
+    /// Opens a session that has a long TTL and is not affected by cuts.
     pub(super) async fn open_direct(&self) -> Arc<dyn Session> {
         let backend = self.service.direct_backend();
         let options = SessionOptions { ttl: TEST_TIMEOUT / 2, ..self.options(&backend) };
         soon("a session is opened", backend.open_session(options)).await.expect("the service is reached")
     }
 
-    /// The queue named `q`, in a session of its own.
+    /// Returns a client for the queue `q`, with its own session.
     pub(super) async fn client(&self) -> QueueClient {
         QueueClient::new(self.open().await, &self.path("q"))
     }
 
-    /// The same over a connection that cuts do not concern.
+    /// Like `client`, but not affected by cuts.
     pub(super) async fn direct_client(&self) -> QueueClient {
         QueueClient::new(self.open_direct().await, &self.path("q"))
     }
 
-    /// The keys of this fixture that carry something of `attempt`.
+    /// Returns this fixture's keys that contain the id of `attempt`.
     pub(super) async fn keys_of(&self, attempt: AttemptId) -> Vec<String> {
         let mut keys = self.service.list_keys(self.namespace.as_str()).await;
         keys.retain(|key| key.contains(&attempt.to_string()));
         keys
     }
 
-    /// Waits until the service keeps no trace of `attempt`, which an independent client finds out by asking.
+    /// Polls until the service has no keys of `attempt`.
     pub(super) async fn wait_until_no_keys_of(&self, attempt: AttemptId) {
         let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
@@ -129,13 +130,13 @@ impl ContractFixture {
             if left.is_empty() {
                 return;
             }
-            assert!(Instant::now() < deadline, "still there after {TEST_TIMEOUT:?}: {left:?}");
+            assert!(Instant::now() < deadline, "keys left after {TEST_TIMEOUT:?}: {left:?}");
             sleep(Duration::from_millis(20)).await;
         }
     }
 }
 
-/// A session and one queue of it.
+/// A session and its handle to a queue.
 #[derive(Clone)]
 pub(super) struct QueueClient {
     pub(super) session: Arc<dyn Session>,
@@ -152,7 +153,7 @@ impl QueueClient {
         soon("an enqueue ends", self.queue.enqueue(new)).await
     }
 
-    /// Enters; the order.
+    /// Enqueues an entry and returns its order.
     pub(super) async fn enqueue(&self, attempt: AttemptId, mode: Mode) -> u64 {
         let placed = self.try_enqueue(entry(attempt, mode)).await.expect("an enqueue succeeds");
         order_of(&placed)
@@ -162,7 +163,7 @@ impl QueueClient {
         self.enqueue(attempt, Mode::Exclusive).await
     }
 
-    /// Enters if it is granted at once; the order.
+    /// Enqueues an entry only if it is granted immediately, and returns its order.
     pub(super) async fn enqueue_if_free(&self, attempt: AttemptId, mode: Mode) -> Option<u64> {
         let new = NewEntry { only_if_free: true, ..entry(attempt, mode) };
         match self.try_enqueue(new).await.expect("an enqueue succeeds") {
@@ -173,9 +174,9 @@ impl QueueClient {
 
     pub(super) async fn try_contenders(&self) -> Result<Contenders, BackendError> {
         let mut looks = Vec::new();
-        // Not the boxed `soon`: waiters on other threads look, too.
+        // The boxed `soon` is not `Send`, and spawned waiters call this method too.
         crate::soon(self.queue.contenders(&mut |queue| looks.push(queue.clone()))).await?;
-        assert_eq!(looks.len(), 1, "Ok means that it was looked exactly once");
+        assert_eq!(looks.len(), 1, "a successful read calls the visitor exactly once");
         Ok(looks.remove(0))
     }
 
@@ -183,7 +184,7 @@ impl QueueClient {
         self.try_contenders().await.expect("contenders are shown")
     }
 
-    /// The attempts in order, as this session sees them now.
+    /// Returns the attempts in queue order, as this session currently sees them.
     pub(super) async fn attempts(&self) -> Vec<AttemptId> {
         self.contenders().await.iter().map(|entry| entry.attempt).collect()
     }
@@ -207,7 +208,7 @@ impl QueueClient {
         waited.unwrap_or_else(|error| panic!("{interest:?}: {error:?}"));
     }
 
-    /// Waits for what is `changed` only when `predicate`; a wait may end early.
+    /// Waits until the entry's mode satisfies `predicate`. Loops, because `changed` may end early.
     pub(super) async fn wait_for_entry(
         &self,
         attempt: AttemptId,
@@ -221,7 +222,8 @@ impl QueueClient {
                 if predicate(mode) {
                     return;
                 }
-                // An entry that is not there yet is no entry to wait for: it may come between the look and the wait.
+                // Watch the whole queue for a missing entry, because the entry may appear between
+                // the read and the wait.
                 let interest = match mode {
                     Some(mode) => WatchTarget::Entry { attempt, mode, version: None },
                     None => WatchTarget::Queue { revision: seen.revision() },
@@ -233,7 +235,7 @@ impl QueueClient {
     }
 
     pub(super) async fn wait_until_deleted(&self, attempt: AttemptId) {
-        self.wait_for_entry(attempt, "an entry is gone", |mode| mode.is_none()).await;
+        self.wait_for_entry(attempt, "the entry is deleted", |mode| mode.is_none()).await;
     }
 
     pub(super) async fn withdraw(&self, attempt: AttemptId) -> WithdrawOutcome {
@@ -250,15 +252,15 @@ impl QueueClient {
         &self,
         change: UpdateEntry,
     ) -> Result<UpdateEntryOutcome, BackendError> {
-        soon("a publication ends", self.queue.update_entry(change)).await
+        soon("an update ends", self.queue.update_entry(change)).await
     }
 
-    /// Changes an entry whatever it is; the version.
+    /// Updates an entry unconditionally and returns the new version.
     pub(super) async fn update_entry(&self, attempt: AttemptId, mode: Mode, value: impl Into<Bytes>) -> u64 {
         let change = UpdateEntry { attempt, mode, value: value.into(), if_version: None };
-        match self.try_update_entry(change).await.expect("a publication succeeds") {
+        match self.try_update_entry(change).await.expect("an update succeeds") {
             UpdateEntryOutcome::Done { version } => version,
-            UpdateEntryOutcome::VersionDiffers => panic!("no version was asked for"),
+            UpdateEntryOutcome::VersionDiffers => panic!("`VersionDiffers` without `if_version`"),
         }
     }
 
@@ -279,7 +281,7 @@ pub(super) fn entry(attempt: AttemptId, mode: Mode) -> NewEntry {
 pub(super) fn order_of(placed: &EnqueueOutcome) -> u64 {
     match placed {
         EnqueueOutcome::Placed { order, .. } => *order,
-        EnqueueOutcome::Busy { .. } => panic!("nobody asked whether it is free"),
+        EnqueueOutcome::Busy { .. } => panic!("`Busy` without `only_if_free`"),
     }
 }
 

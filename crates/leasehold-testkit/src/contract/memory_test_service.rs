@@ -9,20 +9,20 @@ use leasehold_memory::{MemoryBackend, MemoryService};
 
 use super::TestService;
 
-/// A memory service of its own.
+/// A test service with its own in-memory service.
 pub struct MemoryTestService {
     service: MemoryService,
     backend: MemoryBackend,
 }
 
 impl MemoryTestService {
-    /// A fresh service, on real time.
+    /// Creates an empty service that runs on real time.
     pub fn new() -> Self {
         let service = MemoryService::new();
         Self { backend: service.backend(), service }
     }
 
-    /// The service, for what a test wants beyond [`TestService`].
+    /// Returns the underlying service, for operations that [`TestService`] lacks.
     pub fn memory(&self) -> &MemoryService {
         &self.service
     }
@@ -40,7 +40,7 @@ impl TestService for MemoryTestService {
         "memory"
     }
 
-    /// Clones share one network, which is what is cut.
+    /// Returns a clone. All clones share the network that `cut` affects.
     fn backend(&self) -> Arc<dyn LockBackend> {
         Arc::new(self.backend.clone())
     }
@@ -61,7 +61,7 @@ impl TestService for MemoryTestService {
         self.service.remove_queue(path);
     }
 
-    /// The service's tables are typed: there is nothing foreign that could be put there.
+    /// Does nothing, because the service's typed tables cannot hold foreign data.
     async fn insert_foreign_data(&self, _path: &KeyPath) {}
 
     async fn list_keys(&self, prefix: &str) -> Vec<String> {
@@ -80,11 +80,11 @@ impl TestService for MemoryTestService {
         self.backend.cut_replies();
     }
 
-    /// The data is the process's; what a restart means here is that every connection breaks.
+    /// Breaks all connections. The data stays in the memory of the process.
     async fn restart(&self) {
         self.service.restart();
     }
 
-    /// There is no history: who waits compares the present state.
+    /// Does nothing. There is no history: waiters compare the current state.
     async fn compact(&self) {}
 }

@@ -1,14 +1,18 @@
-//! The conformance suite of a backend: the contract of `leasehold-core`'s `backend.rs`, clause by clause.
+//! The conformance suite for each clause of the backend contract in `leasehold-core`.
 //!
-//! A case is a plain async function over a [`TestService`]; it returns or panics, uses a namespace of its own and cites the
-//! clauses that it tests. [`conformance`](crate::conformance) runs them.
+//! A case is an async function that takes a [`TestService`] and panics on failure. Each case uses
+//! its own namespace and cites the tested clauses. [`conformance`](crate::conformance) runs the
+//! cases.
 //!
-//! The cases read what another session wrote through waits, never by chance of timing; where they sleep, it is to let
-//! something happen that must not, or to fall out of step with renewals.
+//! Cases wait for the writes of other sessions instead of relying on timing. They sleep only to
+//! give a forbidden event time to happen, or to get out of step with renewals.
 //!
-//! Not tested here, since it takes the service's own kind of look: how many round trips an operation costs, how many
-//! connections and events (Queue 4, Session 3); and an enqueue that is really still on its way when it is withdrawn
-//! (Queue 5), which takes a network that holds requests back.
+//! This suite does not test:
+//!
+//! * The number of round trips, connections and events (Queue 4, Session 3). Counting needs tools
+//!   specific to the service.
+//! * The withdrawal of an enqueue that is really still in flight (Queue 5). This needs a network
+//!   that holds requests back.
 
 mod enqueueing;
 mod entry_updates;

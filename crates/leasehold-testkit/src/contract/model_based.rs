@@ -1,4 +1,4 @@
-//! A random history of one queue, step by step beside a model.
+//! Random operations on a queue, compared with a model after each step.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::conformance::SeededRng;
 const CLIENTS: usize = 3;
 const STEPS: usize = 80;
 
-/// An entry as it has to be.
+/// The expected state of an entry.
 #[derive(Debug, Clone, PartialEq)]
 struct ModelEntry {
     attempt: AttemptId,
@@ -26,11 +26,11 @@ struct ModelEntry {
     version: u64,
 }
 
-/// What the queue has to be.
+/// The expected state of the queue.
 #[derive(Default)]
 struct Model {
     entries: Vec<ModelEntry>,
-    /// Attempts that had an entry and have none, or never had one.
+    /// Attempts that were removed or never placed.
     absent_attempts: Vec<AttemptId>,
     highest_order: u64,
 }
@@ -104,7 +104,7 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
                 }
             }
             (4, Some(at)) => {
-                // By the session that has it; of another's attempts nobody is asked.
+                // Only the owning session ever repeats an enqueue.
                 let entry = &model.entries[at];
                 let again = clients[entry.client].enqueue_exclusive(entry.attempt).await;
                 assert_eq!(again, entry.order, "the same place: {history:?}");
@@ -126,11 +126,11 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
             (8 | 9, Some(at)) => {
                 let entry = &mut model.entries[at];
                 let if_version = rng.choose(&[None, Some(entry.version), Some(entry.version + 1)]);
-                // Whose entry it is not leaves the mode as it is.
+                // Only the owner of an entry changes its mode.
                 let mode = if entry.client == acting { random_mode(&mut rng) } else { entry.mode };
                 let value = Bytes::from(format!("changed in step {step}"));
                 let change = UpdateEntry { attempt: entry.attempt, mode, value: value.clone(), if_version };
-                match client.try_update_entry(change).await.expect("a publication succeeds") {
+                match client.try_update_entry(change).await.expect("an update succeeds") {
                     UpdateEntryOutcome::Done { version } => {
                         assert_ne!(if_version, Some(entry.version + 1), "{history:?}");
                         assert!(version > entry.version, "versions grow: {history:?}");
@@ -151,7 +151,7 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
             }
             _ => {}
         }
-        // Any session reads what is there.
+        // Every session must read the current state.
         let read = clients[rng.below(CLIENTS)].entries().await;
         let read: Vec<_> =
             read.into_iter().map(|e| (e.attempt, e.order, e.mode, e.value, e.version)).collect();
@@ -164,10 +164,10 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
     }
 }
 
-/// Waits until the session's copy of the queue is as the model.
+/// Waits until the session's replica matches the model.
 async fn wait_until_matches_model(client: &QueueClient, model: &Model) {
     let expected = || model.entries.iter().map(|entry| (entry.attempt, entry.mode));
-    soon("the copy follows", async {
+    soon("the replica matches the model", async {
         loop {
             let seen = client.contenders().await;
             if seen.iter().map(|entry| (entry.attempt, entry.mode)).eq(expected()) {

@@ -1,4 +1,4 @@
-//! Names, listings, data of strangers.
+//! Cases for names, listings and foreign data.
 
 use std::sync::Arc;
 
@@ -60,9 +60,9 @@ pub(super) async fn queues_lists_only_paths_with_contenders(service: Arc<dyn Tes
     let listed = async |kind| session.queues(kind).await.expect("listed");
     assert_eq!(listed(Kind::Lock).await, []);
     let below =
-        Namespace::parse(&format!("{}/locks", fixture.namespace.as_str())).expect("a sound namespace");
-    let election = KeyPath::new(&fixture.namespace, Kind::Election, "b").expect("a sound name");
-    let nested = KeyPath::new(&below, Kind::Lock, "c").expect("a sound name");
+        Namespace::parse(&format!("{}/locks", fixture.namespace.as_str())).expect("a valid namespace");
+    let election = KeyPath::new(&fixture.namespace, Kind::Election, "b").expect("a valid name");
+    let nested = KeyPath::new(&below, Kind::Lock, "c").expect("a valid name");
     let emptied = fixture.path("emptied");
     let paths = [fixture.path("b"), fixture.path("a"), election.clone(), nested, emptied.clone()];
     let mut last = None;
@@ -73,11 +73,7 @@ pub(super) async fn queues_lists_only_paths_with_contenders(service: Arc<dyn Tes
     }
     session.write(&fixture.path("a register"), write("v", None)).await.expect("written");
     QueueClient::new(Arc::clone(&session), &emptied).withdraw(last.expect("an attempt")).await;
-    assert_eq!(
-        listed(Kind::Lock).await,
-        [fixture.path("a"), fixture.path("b")],
-        "in the order of their text"
-    );
+    assert_eq!(listed(Kind::Lock).await, [fixture.path("a"), fixture.path("b")], "the paths are sorted");
     assert_eq!(listed(Kind::Election).await, [election]);
     assert_eq!(listed(Kind::Group).await, []);
 }
@@ -93,8 +89,8 @@ pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
     let [first, second] = [fixture.attempt(), fixture.attempt()];
     assert!(client.enqueue_if_free(first, Mode::Exclusive).await.is_some(), "the queue is free");
     other.enqueue_exclusive(second).await;
-    client.wait_for_attempts("both are there", &[first, second]).await;
-    // And once more while both sessions know the queue.
+    client.wait_for_attempts("both entries are visible", &[first, second]).await;
+    // Insert again, now that both sessions have read the queue.
     fixture.service.insert_foreign_data(&path).await;
     futures::join!(other.wait_until_deleted(first), async {
         client.update_entry(first, Mode::Shared, "v").await;
@@ -103,7 +99,7 @@ pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
     assert_eq!(other.attempts().await, [second]);
     assert_eq!(other.entries().await.len(), 1);
     other.withdraw_as(second, EnqueueStatus::Unknown).await;
-    client.wait_for_attempts("it is empty", &[]).await;
+    client.wait_for_attempts("the queue is empty", &[]).await;
     client.session.close().await;
     other.session.close().await;
 }

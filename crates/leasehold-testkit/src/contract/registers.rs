@@ -1,4 +1,4 @@
-//! Registers: versions, conditions, waits.
+//! Cases for registers: versions, conditional writes and waits.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use super::TestService;
 use super::fixture::*;
 
 async fn read(session: &Arc<dyn Session>, register: &KeyPath) -> Option<VersionedValue> {
-    soon("a read ends", session.read(register)).await.expect("it is read")
+    soon("a read ends", session.read(register)).await.expect("the read succeeds")
 }
 
 async fn put(session: &Arc<dyn Session>, register: &KeyPath, new: RegisterWrite) -> RegisterWriteOutcome {
-    soon("a write ends", session.write(register, new)).await.expect("it is answered")
+    soon("a write ends", session.write(register, new)).await.expect("the write succeeds")
 }
 
-/// Writes whatever is there; the version.
+/// Writes unconditionally and returns the new version.
 async fn set(session: &Arc<dyn Session>, register: &KeyPath, value: &'static str) -> u64 {
     match put(session, register, write(value, None)).await {
         RegisterWriteOutcome::Written { version } => version,
@@ -68,7 +68,7 @@ pub(super) async fn one_of_many_writers_wins(service: Arc<dyn TestService>) {
                 let seen = read(session, &register).await;
                 let (value, version) = seen.map_or((Bytes::new(), 0), |seen| (seen.value, seen.version));
                 let new = write([&value[..], b"+"].concat(), Some(version));
-                // Also where nothing else waits, the others read in between.
+                // Let the other sessions read in between, even if the backend never yields.
                 tokio::task::yield_now().await;
                 if let RegisterWriteOutcome::Written { .. } = put(session, &register, new).await {
                     break;
@@ -77,7 +77,7 @@ pub(super) async fn one_of_many_writers_wins(service: Arc<dyn TestService>) {
         }
     }))
     .await;
-    let value = read(&sessions[0], &register).await.expect("it is there").value;
+    let value = read(&sessions[0], &register).await.expect("the register exists").value;
     assert_eq!(value.len(), EACH * sessions.len(), "no update is lost");
 }
 
@@ -103,7 +103,9 @@ pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(service:
     assert_eq!(read(&client.session, &register).await, None, "nothing was written");
     for session in [&client.session, &other.session] {
         let written = put(session, &register, if_held(held, None)).await;
-        let RegisterWriteOutcome::Written { version } = written else { panic!("it is held: {written:?}") };
+        let RegisterWriteOutcome::Written { version } = written else {
+            panic!("refused although the entry exists: {written:?}")
+        };
         let stale = put(session, &register, if_held(held, Some(0))).await;
         assert_eq!(stale, RegisterWriteOutcome::VersionDiffers);
         let written = put(session, &register, if_held(held, Some(version))).await;
@@ -126,16 +128,16 @@ pub(super) async fn conditional_write_is_refused_if_unsupported(service: Arc<dyn
     client.enqueue_exclusive(held).await;
     let if_held = Some((fixture.path("q"), held));
     let new = RegisterWrite { value: "value".into(), if_version: None, if_held };
-    let error = client.session.write(&register, new).await.expect_err("it cannot");
+    let error = client.session.write(&register, new).await.expect_err("conditional writes are unsupported");
     assert_eq!(error.kind(), BackendErrorKind::Unsupported, "{error:?}");
     assert_eq!(read(&client.session, &register).await, None, "nothing was written");
 }
 
-/// Waits until the register is no longer of this version; the new one.
+/// Waits until the register's version differs from `seen`, and returns the new version.
 async fn wait_for_new_version(session: &Arc<dyn Session>, register: &KeyPath, seen: u64) -> u64 {
     soon("the register changes", async {
         loop {
-            session.register_changed(register, seen).await.expect("the wait ends well");
+            session.register_changed(register, seen).await.expect("the wait succeeds");
             let version = read(session, register).await.map_or(0, |read| read.version);
             if version != seen {
                 return version;
@@ -162,7 +164,7 @@ pub(super) async fn register_changed_reports_each_version(service: Arc<dyn TestS
     assert_eq!(
         wait_for_new_version(&session, &register, 0).await,
         seen,
-        "what has already changed is reported at once"
+        "an earlier change is reported immediately"
     );
     let quiet = timeout(QUIET_PERIOD, wait_for_new_version(&session, &register, seen));
     let (unmoved, _) = futures::join!(quiet, set(&other, &neighbour, "another register"));
@@ -183,8 +185,8 @@ pub(super) async fn register_changed_survives_a_cut(service: Arc<dyn TestService
             sleep(QUIET_PERIOD / 5).await;
             fixture.service.heal().await;
         });
-        waited.expect("waiting on is not in vain");
-        let value = retry_transient("it is read", async || session.read(&register).await).await;
+        waited.expect("the wait succeeds");
+        let value = retry_transient("the read succeeds", async || session.read(&register).await).await;
         assert_eq!(value.map(|read| read.value), Some("meanwhile".into()));
     }
 }

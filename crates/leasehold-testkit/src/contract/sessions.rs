@@ -1,4 +1,4 @@
-//! Sessions: what is tied to them, renewal, the local deadline, close.
+//! Cases for sessions: ownership of entries, renewal, the local deadline, and `close`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) async fn session_expiry_deletes_its_entries(service: Arc<dyn TestServ
     client.enqueue_exclusive(mine).await;
     elsewhere.enqueue_exclusive(also_mine).await;
     other.enqueue_exclusive(theirs).await;
-    other.wait_for_attempts("both are there", &[mine, theirs]).await;
+    other.wait_for_attempts("both entries are visible", &[mine, theirs]).await;
     let id = client.session.id();
     futures::join!(other.wait_until_deleted(mine), fixture.service.expire_session(&id));
     assert_eq!(other.attempts().await, [theirs]);
@@ -36,7 +36,7 @@ pub(super) async fn session_expiry_deletes_its_entries(service: Arc<dyn TestServ
         assert_eq!(error.kind(), BackendErrorKind::SessionLost, "{error:?}");
     }
     assert_eq!(other.attempts().await, [theirs]);
-    assert!(other.session.liveness().is_alive(), "another's session is not concerned");
+    assert!(other.session.liveness().is_alive(), "the other session is not affected");
 }
 
 pub(super) async fn waits_fail_when_the_session_ends(service: Arc<dyn TestService>) {
@@ -47,7 +47,7 @@ pub(super) async fn waits_fail_when_the_session_ends(service: Arc<dyn TestServic
     client.enqueue_exclusive(mine).await;
     let revision = client.contenders().await.revision();
     let ends_with_the_session = async |interest| {
-        // A wait may end early, but not for ever.
+        // A wait may end early, but must eventually fail.
         soon("the wait ends with its session", async {
             loop {
                 if let Err(error) = client.queue.changed(interest).await {
@@ -67,7 +67,7 @@ pub(super) async fn waits_fail_when_the_session_ends(service: Arc<dyn TestServic
         }
     );
     assert_eq!((by_entry, by_queue), (BackendErrorKind::SessionLost, BackendErrorKind::SessionLost));
-    other.wait_for_attempts("only theirs is left", &[theirs]).await;
+    other.wait_for_attempts("only the other session's entry remains", &[theirs]).await;
 }
 
 pub(super) async fn a_session_outlives_its_ttl(service: Arc<dyn TestService>) {
@@ -81,7 +81,7 @@ pub(super) async fn a_session_outlives_its_ttl(service: Arc<dyn TestService>) {
         assert!(client.session.liveness().is_alive());
         sleep(QUIET_PERIOD / 5).await;
     }
-    assert!(matches!(client.session.liveness().current(), Liveness::Live { .. }), "nothing is amiss");
+    assert!(matches!(client.session.liveness().current(), Liveness::Live { .. }), "the session is live");
     assert_eq!(other.attempts().await, [attempt]);
     assert_eq!(client.enqueue_exclusive(attempt).await, order);
 }
@@ -118,10 +118,14 @@ pub(super) async fn close_removes_everything(service: Arc<dyn TestService>) {
     other.enqueue_exclusive(theirs).await;
     soon("close ends", client.session.close()).await;
     for attempt in [mine, withdrawn, elsewhere] {
-        assert_eq!(fixture.keys_of(attempt).await, Vec::<String>::new(), "gone when close returns");
+        assert_eq!(
+            fixture.keys_of(attempt).await,
+            Vec::<String>::new(),
+            "the keys are deleted before `close` returns"
+        );
     }
-    assert!(!client.session.liveness().is_alive(), "nobody may believe in a closed session");
-    other.wait_for_attempts("only theirs is left", &[theirs]).await;
+    assert!(!client.session.liveness().is_alive(), "a closed session is not alive");
+    other.wait_for_attempts("only the other session's entry remains", &[theirs]).await;
     soon("a second close ends", client.session.close()).await;
 }
 
@@ -130,14 +134,14 @@ pub(super) async fn a_dropped_session_ends_within_its_ttl(service: Arc<dyn TestS
     let (client, other) = (fixture.client().await, fixture.direct_client().await);
     let attempt = fixture.attempt();
     client.enqueue_exclusive(attempt).await;
-    other.wait_for_attempts("it is there", &[attempt]).await;
+    other.wait_for_attempts("the entry exists", &[attempt]).await;
     let ttl = client.session.ttl();
     let QueueClient { session, queue } = client;
     drop(session);
     // The handle of a queue does not keep the session alive.
     let dropped = Instant::now();
     other.wait_until_deleted(attempt).await;
-    // Services look for what has expired now and then only: half a second in etcd, a tick in ZooKeeper.
+    // Services check for expiry periodically: etcd every 500 ms, ZooKeeper every tick.
     let limit = ttl + ttl / 2 + SLACK;
     assert!(dropped.elapsed() <= limit, "{:?} after it was dropped", dropped.elapsed());
     drop(queue);
@@ -149,21 +153,24 @@ pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(service: Arc
     let client = fixture.client().await;
     let attempt = fixture.attempt();
     client.enqueue_exclusive(attempt).await;
-    observer.wait_for_attempts("it is there", &[attempt]).await;
-    // Not in step with the renewals.
+    observer.wait_for_attempts("the entry exists", &[attempt]).await;
+    // Cut out of step with the renewals.
     sleep(fixture.service.ttl() * 4 / 7).await;
     fixture.service.cut().await;
     let ((), reason) = futures::join!(
         async {
             observer.wait_until_deleted(attempt).await;
-            assert!(!client.session.liveness().is_alive(), "given away while its owner believes to hold it");
+            assert!(
+                !client.session.liveness().is_alive(),
+                "the entry expired while its owner considers the session alive"
+            );
         },
         soon("the loss is reported", client.session.liveness().lost())
     );
     assert_eq!(reason, LossReason::DeadlinePassed);
     fixture.service.heal().await;
     sleep(QUIET_PERIOD).await;
-    assert!(!client.session.liveness().is_alive(), "lost is for good");
+    assert!(!client.session.liveness().is_alive(), "a lost session stays lost");
 }
 
 pub(super) async fn a_short_cut_is_survived(service: Arc<dyn TestService>) {
@@ -174,18 +181,18 @@ pub(super) async fn a_short_cut_is_survived(service: Arc<dyn TestService>) {
     let mut states = client.session.liveness().subscribe();
     fixture.service.cut().await;
     let suspect = states.wait_for(|state| !matches!(state, Liveness::Live { .. }));
-    let state = *soon("trouble is reported", suspect).await.expect("the session is there");
+    let state = *soon("the cut is noticed", suspect).await.expect("the session exists");
     assert!(matches!(state, Liveness::Suspect { .. }), "not lost yet: {state:?}");
     fixture.service.heal().await;
     let settled = states.wait_for(|state| !matches!(state, Liveness::Suspect { .. }));
-    let state = *soon("the trouble ends", settled).await.expect("the session is there");
+    let state = *soon("the session recovers", settled).await.expect("the session exists");
     assert!(matches!(state, Liveness::Live { .. }), "{state:?}");
     let again = retry_transient("a repeated enqueue", async || {
         client.queue.enqueue(entry(attempt, Mode::Exclusive)).await.map(|placed| order_of(&placed))
     });
     assert_eq!(again.await, order);
     client.enqueue_exclusive(next).await;
-    observer.wait_for_attempts("both are there", &[attempt, next]).await;
+    observer.wait_for_attempts("both entries are visible", &[attempt, next]).await;
 }
 
 pub(super) async fn open_session_fails_within_the_connect_timeout(service: Arc<dyn TestService>) {
@@ -207,7 +214,8 @@ pub(super) async fn open_session_fails_within_the_connect_timeout(service: Arc<d
     open().await.0.expect("the service is reached").close().await;
 }
 
-/// What needs no request may well succeed during a cut.
+/// Asserts that an operation ends within `limit`. An operation that needs no request may succeed
+/// during a cut.
 async fn assert_ends_in_time<T>(
     limit: Duration,
     what: &str,
@@ -224,7 +232,7 @@ async fn assert_ends_in_time<T>(
 pub(super) async fn every_operation_ends_in_time(service: Arc<dyn TestService>) {
     let fixture = ContractFixture::new(service).with_cuts();
     let backend = fixture.service.backend();
-    // The loss of the session would end each operation too, and comes long after the limit.
+    // Losing the session would also end the operations, so the TTL is much longer than the limit.
     let request_timeout = fixture.service.ttl() / 2;
     let options = SessionOptions { ttl: SLACK * 2, request_timeout, ..fixture.options(&backend) };
     let limit = options.request_timeout + SLACK;

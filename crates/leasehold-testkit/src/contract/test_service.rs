@@ -1,4 +1,4 @@
-//! What a case needs beyond the contract.
+//! The control over a service that cases need in addition to the backend contract.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,38 +6,40 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::{KeyPath, LockBackend};
 
-/// A service, ways to it, and the power over both that a test has.
+/// A service under test, with methods to connect to it and to inject faults.
 ///
-/// Cases run beside each other on one service, each in a namespace of its own, but a test service's network and server are its
-/// own: a case cuts and restarts them. So a maker of test services answers a fresh one, with a network of its own, each time.
+/// Cases run concurrently, each in its own namespace. They cut the network and restart the server,
+/// so every case needs a new test service with its own network and server.
 ///
 /// # Cancel safety
-/// A case awaits each of these to its end; none has to bear being dropped.
+/// The methods need not be cancel safe, because cases await them to completion.
 #[async_trait]
 pub trait TestService: Send + Sync {
-    /// What the service is: `memory`, `etcd`, …
+    /// Returns the name of the service, such as `memory` or `etcd`.
     fn name(&self) -> &'static str;
 
-    /// A fresh connection, over the network that the test service can cut.
+    /// Returns a new backend that connects over the network that this test service can cut.
     fn backend(&self) -> Arc<dyn LockBackend>;
 
-    /// A fresh connection that [`cut`](TestService::cut) and [`cut_replies`](TestService::cut_replies) do not concern.
+    /// Returns a new backend that is not affected by [`cut`](TestService::cut) or
+    /// [`cut_replies`](TestService::cut_replies).
     fn direct_backend(&self) -> Arc<dyn LockBackend>;
 
-    /// The TTL of sessions where one ends or the network is cut. Where nothing is disturbed, the recipes' cases use a minute.
+    /// Returns the shortest session TTL to use. Cases with faults derive their TTLs and timeouts
+    /// from this value. Recipe cases without faults use a TTL of a minute.
     fn ttl(&self) -> Duration;
 
-    /// Ends a session at the service, as its expiry would. The id is that of `Session::id`.
+    /// Ends a session on the service, as if the session had expired. `id` comes from `Session::id`.
     async fn expire_session(&self, id: &str);
 
-    /// Deletes everything of a queue, as an administrator would, its parent included.
+    /// Deletes all entries of a queue and their parent, as an administrator would.
     async fn remove_queue(&self, path: &KeyPath);
 
-    /// Puts data that is not of our form beside the entries of a queue, with binary values too.
+    /// Inserts data in a foreign format, including binary values, next to the entries of a queue.
     async fn insert_foreign_data(&self, path: &KeyPath);
 
-    /// All keys that begin with `prefix`, tombstones included, as an independent client reads them. Left out is what the backend
-    /// keeps of each session as such.
+    /// Returns all keys that begin with `prefix`, as read by an independent client. Includes
+    /// tombstones, but not the backend's bookkeeping for sessions.
     async fn list_keys(&self, prefix: &str) -> Vec<String>;
 
     /// Cuts the network between the test service's backends and the service.
@@ -46,13 +48,13 @@ pub trait TestService: Send + Sync {
     /// Repairs the network.
     async fn heal(&self);
 
-    /// From now on requests arrive and replies are lost, until the network is healed.
+    /// Drops all replies until the network is healed. Requests still arrive.
     async fn cut_replies(&self);
 
-    /// Kills the service and starts it on the same data.
+    /// Kills the service and restarts it with the same data.
     async fn restart(&self);
 
-    /// Has the service forget the history of its data, so that a watch that lags behind cannot be caught up from it. Nothing,
-    /// where watches do not read a history.
+    /// Discards the service's history, so that a lagging watch cannot replay missed events. Does
+    /// nothing if watches use no history.
     async fn compact(&self);
 }

@@ -1,4 +1,4 @@
-//! `changed`: what it reports, to whom, and that it misses nothing.
+//! Cases for `changed`: every change is reported, and only to the interested waiters.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,13 +18,13 @@ pub(super) async fn changed_reports_deleted_entries(service: Arc<dyn TestService
     client.enqueue_exclusive(mine).await;
     other.enqueue_exclusive(theirs).await;
     for (attempt, leaver) in [(theirs, &other), (mine, &client)] {
-        client.wait_for_entry(attempt, "it is there", |mode| mode.is_some()).await;
+        client.wait_for_entry(attempt, "the entry exists", |mode| mode.is_some()).await;
         let wait = client.wait_until_deleted(attempt);
         futures::join!(wait, async {
             sleep(QUIET_PERIOD / 5).await;
             leaver.withdraw(attempt).await;
         });
-        assert!(client.contenders().await.get(attempt).is_none(), "what changed reports is seen");
+        assert!(client.contenders().await.get(attempt).is_none(), "a reported change is visible");
     }
 }
 
@@ -33,7 +33,7 @@ pub(super) async fn changed_reports_modes_and_versions(service: Arc<dyn TestServ
     let (client, other) = (fixture.client().await, fixture.client().await);
     let theirs = fixture.attempt();
     other.enqueue_exclusive(theirs).await;
-    client.wait_for_entry(theirs, "it is there", |mode| mode.is_some()).await;
+    client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
 
     futures::join!(
         client.wait_for_entry(theirs, "its mode changes", |mode| mode == Some(Mode::Shared)),
@@ -80,8 +80,8 @@ pub(super) async fn changed_misses_nothing(service: Arc<dyn TestService>) {
     for round in 0..100_u32 {
         let theirs = fixture.attempt();
         other.enqueue_exclusive(theirs).await;
-        client.wait_for_entry(theirs, "it is there", |mode| mode.is_some()).await;
-        // The withdrawal lands before, in and after the registration, in turn.
+        client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
+        // Vary the pause, so that the withdrawal lands before, during and after the watch setup.
         let pause = std::time::Duration::from_micros(u64::from(round % 20) * 100);
         futures::join!(client.wait_until_deleted(theirs), async {
             sleep(pause).await;
@@ -89,7 +89,7 @@ pub(super) async fn changed_misses_nothing(service: Arc<dyn TestService>) {
         });
         let next = fixture.attempt();
         let expected = [next];
-        futures::join!(client.wait_for_attempts("a member more", &expected), async {
+        futures::join!(client.wait_for_attempts("the new entry appears", &expected), async {
             sleep(pause).await;
             other.enqueue_exclusive(next).await;
         });
@@ -112,19 +112,19 @@ pub(super) async fn a_change_wakes_only_interested_waiters(service: Arc<dyn Test
         let (client, woken) = (client.clone(), Arc::clone(&woken));
         waiters.spawn(async move {
             while client.contenders().await.get(predecessor).is_some() {
-                client.queue.changed(deletion_of(predecessor)).await.expect("the wait ends well");
+                client.queue.changed(deletion_of(predecessor)).await.expect("the wait succeeds");
                 woken.fetch_add(1, Ordering::SeqCst);
             }
         });
     }
     sleep(QUIET_PERIOD * 2).await;
-    assert_eq!(waiters.len(), WAITERS, "nobody left yet");
+    assert_eq!(waiters.len(), WAITERS, "all waiters are still waiting");
     woken.store(0, Ordering::SeqCst);
     for (withdrawn, place) in [0, WAITERS / 2, WAITERS - 1].into_iter().enumerate() {
         assert_eq!(client.withdraw(attempts[place]).await, leasehold_core::WithdrawOutcome::Removed);
-        soon("its waiter leaves", waiters.join_next()).await.expect("a waiter").expect("it does not panic");
+        soon("its waiter leaves", waiters.join_next()).await.expect("a waiter").expect("no panic");
         sleep(QUIET_PERIOD).await;
-        assert_eq!(woken.load(Ordering::SeqCst), withdrawn + 1, "one change, one waiter");
+        assert_eq!(woken.load(Ordering::SeqCst), withdrawn + 1, "each change wakes a single waiter");
         assert!(waiters.try_join_next().is_none());
     }
     waiters.shutdown().await;
@@ -135,10 +135,10 @@ pub(super) async fn queue_waiter_is_woken_by_member_and_mode_changes(service: Ar
     let (client, other) = (fixture.client().await, fixture.client().await);
     let [mine, theirs] = [fixture.attempt(), fixture.attempt()];
     client.enqueue_exclusive(mine).await;
-    client.wait_for_attempts("I am there", &[mine]).await;
+    client.wait_for_attempts("the own entry is visible", &[mine]).await;
     let (alone, both) = ([mine], [mine, theirs]);
-    futures::join!(client.wait_for_attempts("a member more", &both), other.enqueue_exclusive(theirs));
-    let mode_changed = soon("a mode", async {
+    futures::join!(client.wait_for_attempts("the new entry appears", &both), other.enqueue_exclusive(theirs));
+    let mode_changed = soon("the mode changes", async {
         loop {
             let seen = client.contenders().await;
             if seen.get(theirs).map(|entry| entry.mode) == Some(Mode::Shared) {
@@ -148,9 +148,9 @@ pub(super) async fn queue_waiter_is_woken_by_member_and_mode_changes(service: Ar
         }
     });
     futures::join!(mode_changed, other.update_entry(theirs, Mode::Shared, "v"));
-    futures::join!(client.wait_for_attempts("a member less", &alone), other.withdraw(theirs));
-    futures::join!(client.wait_for_attempts("nobody", &[]), client.withdraw(mine));
-    // Emptied and filled again behind the waiter's back is a change too.
+    futures::join!(client.wait_for_attempts("the entry disappears", &alone), other.withdraw(theirs));
+    futures::join!(client.wait_for_attempts("the queue is empty", &[]), client.withdraw(mine));
+    // Adding and removing an entry between two reads also counts as a change.
     let revision = client.contenders().await.revision();
     let again = fixture.attempt();
     client.enqueue_exclusive(again).await;
@@ -164,7 +164,7 @@ pub(super) async fn deleting_an_entry_wakes_all_its_waiters(service: Arc<dyn Tes
     let theirs = fixture.attempt();
     other.enqueue_exclusive(theirs).await;
     for client in [&a, &b] {
-        client.wait_for_entry(theirs, "it is there", |mode| mode.is_some()).await;
+        client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
     }
     let waits =
         (0..20).map(
@@ -182,23 +182,23 @@ pub(super) async fn a_dropped_wait_does_not_affect_other_waits(service: Arc<dyn 
     for _ in 0..10 {
         let theirs = fixture.attempt();
         other.enqueue_exclusive(theirs).await;
-        client.wait_for_entry(theirs, "it is there", |mode| mode.is_some()).await;
+        client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
         let stays = client.wait_until_deleted(theirs);
         futures::join!(stays, async {
             let dropped = timeout(QUIET_PERIOD / 10, client.wait_until_deleted(theirs)).await;
             assert!(dropped.is_err(), "nothing has changed yet");
             other.withdraw(theirs).await;
         });
-        // And one that is the only waiter of its queue, when it is dropped and comes again.
+        // Also drop and restart the only wait on the queue.
         let next = fixture.attempt();
         other.enqueue_exclusive(next).await;
-        client.wait_for_entry(next, "it is there", |mode| mode.is_some()).await;
+        client.wait_for_entry(next, "the entry exists", |mode| mode.is_some()).await;
         assert!(timeout(QUIET_PERIOD / 50, client.wait_until_deleted(next)).await.is_err());
         futures::join!(client.wait_until_deleted(next), other.withdraw(next));
     }
 }
 
-/// In a long queue, of which some leave before it is their turn, by their own doing or not.
+/// Uses a long queue in which some entries are withdrawn before they reach the head.
 pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(service: Arc<dyn TestService>) {
     const CLIENTS: usize = 14;
     let fixture = ContractFixture::new(service);
@@ -215,7 +215,7 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(service: Ar
             let ahead = queue.ahead_of(attempt).next();
             seen = queue.get(attempt).map(|_| ahead);
         };
-        client.queue.predecessor(look).await.expect("it is shown");
+        client.queue.predecessor(look).await.expect("the read succeeds");
         match seen {
             None => return,
             Some(None) => {
@@ -229,7 +229,7 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(service: Ar
                 let own = WatchTarget::Entry { attempt, mode: Mode::Exclusive, version: None };
                 let (ahead, own) =
                     (client.queue.predecessor_changed(ahead), client.queue.predecessor_changed(own));
-                select(ahead, own).await.factor_first().0.expect("it is told");
+                select(ahead, own).await.factor_first().0.expect("the wait succeeds");
             }
         }
     };
@@ -238,14 +238,14 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(service: Ar
     let leaving = async {
         for gone in [1, 4, 9, CLIENTS - 1] {
             sleep(QUIET_PERIOD / 5).await;
-            // By itself, or by somebody else.
+            // Entry 4 is withdrawn by another session, the rest by their owners.
             let by = if gone == 4 { &first.0 } else { &waiters[gone].0 };
             assert_eq!(by.withdraw(waiters[gone].1).await, WithdrawOutcome::Removed);
         }
-        assert!(firsts.lock().expect("no panic").is_empty(), "the first one is there");
+        assert!(firsts.lock().expect("no panic").is_empty(), "no waiter passes the first entry");
         wait(&first.0, first.1).await;
     };
-    soon("all have been first, or are told that they are not there", join(waiting, leaving)).await;
+    soon("every waiter reaches the head or sees its withdrawal", join(waiting, leaving)).await;
     let stayed = waiters.iter().enumerate().filter(|(client, _)| ![1, 4, 9, CLIENTS - 1].contains(client));
     let stayed: Vec<_> = stayed.map(|(_, (_, attempt))| *attempt).collect();
     assert_eq!(firsts.into_inner().expect("no panic"), stayed);

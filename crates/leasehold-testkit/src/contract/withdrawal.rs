@@ -1,4 +1,4 @@
-//! Withdrawal, of one's own entry and another's; withdrawn is final.
+//! Cases for `withdraw`: own entries, entries of other sessions, and tombstones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) async fn a_withdrawal_removes_exactly_one_entry(service: Arc<dyn Test
     assert_eq!(client.withdraw(b).await, WithdrawOutcome::NotFound);
     assert_eq!(other.withdraw(b).await, WithdrawOutcome::NotFound);
     assert_eq!(client.withdraw(fixture.attempt()).await, WithdrawOutcome::NotFound);
-    other.wait_for_attempts("others see it too", &[a, c]).await;
+    other.wait_for_attempts("the other session sees the withdrawal", &[a, c]).await;
     fixture.wait_until_no_keys_of(b).await;
 }
 
@@ -32,12 +32,12 @@ pub(super) async fn entry_of_another_session_can_be_withdrawn(service: Arc<dyn T
     let [broken, behind] = [fixture.attempt(), fixture.attempt()];
     owner.enqueue_exclusive(broken).await;
     owner.enqueue_exclusive(behind).await;
-    owner.wait_for_attempts("both are there", &[broken, behind]).await;
+    owner.wait_for_attempts("both entries are visible", &[broken, behind]).await;
     let (withdrawn, ()) = futures::join!(breaker.withdraw(broken), owner.wait_until_deleted(broken));
     assert_eq!(withdrawn, WithdrawOutcome::Removed);
     assert_eq!(owner.attempts().await, [behind]);
     assert_eq!(owner.withdraw(broken).await, WithdrawOutcome::NotFound);
-    assert!(owner.session.liveness().is_alive(), "its session is not concerned");
+    assert!(owner.session.liveness().is_alive(), "the owner's session is not affected");
 }
 
 pub(super) async fn withdrawn_is_final(service: Arc<dyn TestService>) {
@@ -51,14 +51,14 @@ pub(super) async fn withdrawn_is_final(service: Arc<dyn TestService>) {
     assert_eq!(client.withdraw_as(was_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
     for attempt in [never_there, was_there] {
         for only_if_free in [false, true] {
-            // What a request does that was on its way all the time.
+            // Simulate a delayed request that arrives after the withdrawal.
             let late = NewEntry { only_if_free, ..entry(attempt, Mode::Exclusive) };
-            let error = client.try_enqueue(late).await.expect_err("it is withdrawn");
+            let error = client.try_enqueue(late).await.expect_err("the attempt is withdrawn");
             assert_eq!(error.kind(), BackendErrorKind::Withdrawn, "{error:?}");
         }
     }
     for client in [&client, &other] {
-        client.wait_for_attempts("what keeps them out is no contender", &[bystander]).await;
+        client.wait_for_attempts("tombstones are not contenders", &[bystander]).await;
         assert_eq!(client.entries().await.len(), 1);
     }
     client.session.close().await;
@@ -93,10 +93,10 @@ pub(super) async fn a_dropped_enqueue_can_be_withdrawn(service: Arc<dyn TestServ
         }
         assert!(polls < 63, "an enqueue ends");
     }
-    // Whatever was on its way has arrived by now.
+    // Let all requests in flight arrive.
     sleep(QUIET_PERIOD + Duration::from_millis(100)).await;
     assert_eq!(client.attempts().await, []);
-    other.wait_for_attempts("nothing is there", &[]).await;
+    other.wait_for_attempts("the queue is empty", &[]).await;
     client.session.close().await;
     for attempt in dropped {
         fixture.wait_until_no_keys_of(attempt).await;

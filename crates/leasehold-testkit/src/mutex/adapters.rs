@@ -1,4 +1,4 @@
-//! Every recipe that is a mutex, as one.
+//! Adapters that let the mutex suite test every exclusive recipe.
 
 use std::fmt;
 use std::ops::Deref;
@@ -9,31 +9,32 @@ use futures::future::BoxFuture;
 use leasehold_core::sync::Mutex as SyncMutex;
 use leasehold_core::{Cohort, Coordinator, Error, Held, Kind, ReleaseError};
 
-/// A recipe that gives a name to one holder at a time, first come, first served. The mutex's suite runs over each.
+/// A recipe that grants a name to one holder at a time, in FIFO order. The mutex suite runs with
+/// each adapter.
 ///
 /// # Errors
-/// Of each method, those of the recipe.
+/// Each method returns the errors of the recipe.
 ///
 /// # Cancel safety
-/// Of each method, that of the recipe.
+/// Each method has the cancel safety of the recipe.
 pub trait MutexAdapter: Send + Sync + 'static {
-    /// What it is called in the names of cases: `mutex`, `semaphore`, …
+    /// Returns the name of the adapter in case names, such as `mutex` or `semaphore`.
     fn name(&self) -> &'static str;
 
-    /// The kind of its queues.
+    /// Returns the kind of the recipe's queues.
     fn kind(&self) -> Kind;
 
-    /// Waits for it.
+    /// Waits until the lock is acquired.
     fn lock(&self, coordinator: &Coordinator, name: &str) -> BoxFuture<'static, Result<AdapterGuard, Error>>;
 
-    /// Takes it if it is free.
+    /// Acquires the lock if it is free.
     fn try_lock(
         &self,
         coordinator: &Coordinator,
         name: &str,
     ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>>;
 
-    /// Waits for it, but no longer than that.
+    /// Waits for the lock for at most `acquire_timeout`.
     fn try_lock_for(
         &self,
         coordinator: &Coordinator,
@@ -41,7 +42,7 @@ pub trait MutexAdapter: Send + Sync + 'static {
         acquire_timeout: Duration,
     ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>>;
 
-    /// Works under it.
+    /// Runs `work` while holding the lock.
     fn with(
         &self,
         coordinator: &Coordinator,
@@ -50,10 +51,10 @@ pub trait MutexAdapter: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<(), Error>>;
 }
 
-/// What is done under a lock.
+/// Work to run while holding a lock.
 pub type Work = Box<dyn FnOnce(Held) -> BoxFuture<'static, ()> + Send>;
 
-/// Those with queues of their own, the mutex first. [`AsCohort`] has the mutex's.
+/// The adapters with their own kind of queue, the mutex first. [`AsCohort`] uses the mutex's queue.
 pub static ADAPTERS: [&dyn MutexAdapter; 4] = [&AsMutex, &AsSemaphore, &AsWriteLock, &AsElection];
 
 macro_rules! exclusive {
@@ -123,33 +124,36 @@ exclusive! {
 }
 
 exclusive! {
-    /// The write lock of a read/write lock that nobody reads.
+    /// The write lock of a read/write lock without readers.
     AsWriteLock "write_lock" RwLock of Coordinator::rw_lock;
     write try_write try_write_for();
     async |lock: leasehold_core::RwLock, work| lock.with_write(work).await
 }
 
 exclusive! {
-    /// An election: to campaign is to lock, to resign is to release. It has no `with`; this is how one works while one leads.
+    /// An election, in which campaigning locks and resigning releases. Elections have no `with`, so
+    /// the adapter uses `while_held`.
     AsElection "election" Election of Coordinator::election;
     campaign try_campaign try_campaign_for(&b"candidate"[..]);
     async |election: leasehold_core::Election, work: Work| {
         let leadership = election.campaign(&b"candidate"[..]).await?;
         leadership.while_held(work(leadership.held())).await?;
-        // As `Mutex::with`: the work is done, and what becomes of the entry is the reaper's.
+        // Ignore errors like `Mutex::with`: the work is done, and the entry is withdrawn in the
+        // background.
         let _ = leadership.resign().await;
         Ok(())
     }
 }
 
 exclusive! {
-    /// A cohort for each call, in which nobody passes anything on: what is left is that somebody else acquires for the caller.
+    /// A new cohort for each call. There are no handovers, so this tests only how the cohort
+    /// acquires on behalf of the caller.
     AsCohort "cohort" Lock of |coordinator: &Coordinator, name| coordinator.mutex(name).cohort(Cohort::new());
     lock try_lock try_lock_for();
     async |mutex: leasehold_core::CohortMutex, work| mutex.with(work).await
 }
 
-/// A name, over one coordinator, as one of the recipes.
+/// A named lock of a coordinator, used through an adapter.
 #[derive(Clone)]
 pub(super) struct Lock {
     adapter: &'static dyn MutexAdapter,
@@ -177,7 +181,7 @@ impl Lock {
         self.adapter.try_lock_for(&self.coordinator, &self.name, acquire_timeout)
     }
 
-    /// Works under it; what came of the work.
+    /// Runs `work` while holding the lock, and returns its output.
     pub(super) async fn with<W>(
         &self,
         work: impl FnOnce(Held) -> W + Send + 'static,
@@ -199,11 +203,11 @@ impl Lock {
     }
 }
 
-/// The guard of any of them; dropping it releases.
+/// A type-erased guard of any recipe. Dropping the guard releases the lock.
 pub struct AdapterGuard(Box<dyn AnyGuard>);
 
 impl AdapterGuard {
-    /// A guard of a recipe.
+    /// Wraps the guard of a recipe.
     pub fn new<G>(guard: G) -> Self
     where
         G: leasehold_core::Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
@@ -211,18 +215,18 @@ impl AdapterGuard {
         Self(Box::new(guard))
     }
 
-    /// What can be known of it from elsewhere.
+    /// Returns a handle for observing the hold.
     pub fn held(&self) -> Held {
         Held::clone(self)
     }
 
-    /// Releases it.
+    /// Releases the lock.
     ///
     /// # Errors
-    /// Those of the recipe.
+    /// Returns the errors of the recipe's release.
     ///
     /// # Cancel safety
-    /// That of the recipe.
+    /// The same as for the recipe's release.
     pub fn release(self) -> BoxFuture<'static, Result<(), ReleaseError>> {
         self.0.release()
     }

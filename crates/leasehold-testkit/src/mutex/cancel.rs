@@ -1,4 +1,4 @@
-//! Callers that stop waiting, at whatever moment.
+//! Cases for cancellation and timeouts.
 
 use std::time::{Duration, Instant};
 
@@ -60,12 +60,12 @@ pub(super) async fn timeout_racing_the_grant(service: MutexTestService) {
         tokio::time::sleep(Duration::from_millis(8)).await;
         held.release().await.expect("released");
         match soon("an answer", racing).await.expect("no panic") {
-            Ok(Some(guard)) => guard.release().await.expect("a grant that was won is a real one"),
+            Ok(Some(guard)) => guard.release().await.expect("a grant that wins the race is valid"),
             Ok(None) => {}
-            Err(error) => assert!(error.is_retryable(), "the service was slower than the patience: {error}"),
+            Err(error) => assert!(error.is_retryable(), "a slow service causes a retryable error: {error}"),
         }
     }
-    let next = soon("nothing is in the way", node.mutex("one").lock()).await.expect("locked");
+    let next = soon("the lock is available", node.mutex("one").lock()).await.expect("locked");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -77,7 +77,8 @@ pub(super) async fn cancelled_before_it_began(service: MutexTestService) {
     drop(mutex.lock());
     assert!(fixture.list_keys().await.is_empty(), "a future that is not polled does nothing");
     for _ in 0..20 {
-        // On a busy machine a service in memory may answer within the one poll; then the guard is dropped.
+        // On a busy machine, the memory service may reply within the single poll. The guard is then
+        // dropped.
         drop(poll_times(mutex.lock(), 1, Duration::ZERO).await);
         drop(poll_times(mutex.try_lock(), 1, Duration::ZERO).await);
         drop(poll_times(mutex.try_lock_for(Duration::from_secs(9)), 1, Duration::ZERO).await);
@@ -89,13 +90,13 @@ pub(super) async fn cancelled_before_it_began(service: MutexTestService) {
     fixture.wait_until_empty().await;
 }
 
-/// For each of the [`poll_counts`]: the future is dropped after so many polls, paced so that the polls fall into every stage of it.
+/// Drops the future after each of the [`poll_counts`]. The short poll interval reaches every stage.
 pub(super) async fn dropped_at_every_poll(service: MutexTestService) {
     let fixture = MutexFixture::new(&service);
     let (node, other) = (fixture.node().await, fixture.node().await);
     let mutex = node.mutex("one");
     let pace = Duration::from_micros(150);
-    // Free: until the future ends by itself.
+    // The lock is free: raise the count until the future completes.
     for polls in poll_counts() {
         let granted = poll_times(mutex.lock(), polls, pace).await;
         let finished = granted.is_some();
@@ -110,7 +111,7 @@ pub(super) async fn dropped_at_every_poll(service: MutexTestService) {
         }
     }
     fixture.wait_until_empty().await;
-    // Held by somebody: past the arming of every watch.
+    // The lock is held: raise the count until all watches are set up.
     for polls in (1..40).chain([80, 160, 320, 640]) {
         let held = other.mutex("one").lock().await.expect("locked");
         assert!(poll_times(mutex.lock(), polls, pace).await.is_none(), "granted while another holds");
@@ -123,7 +124,7 @@ pub(super) async fn dropped_at_every_poll(service: MutexTestService) {
         next.release().await.expect("released");
     }
     fixture.wait_until_empty().await;
-    // A release goes on when its future is dropped.
+    // A release continues after its future is dropped.
     for polls in 1..20 {
         let guard = mutex.lock().await.expect("locked");
         if let Some(released) = poll_times(guard.release(), polls, pace).await {

@@ -1,4 +1,4 @@
-//! One holder at a time, in order, with rising tokens.
+//! Cases for mutual exclusion, FIFO order and increasing fencing tokens.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub(super) async fn many_contenders_one_holder(service: MutexTestService) {
             });
         }
     }
-    soon("all have held", workers.join_all()).await;
+    soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 4 * 4 * 5);
     fixture.wait_until_empty().await;
 }
@@ -48,7 +48,7 @@ pub(super) async fn a_waiter_waits_for_all_ahead(service: MutexTestService) {
     soon("the third waits behind both", waits_again_after(0)).await;
     sleep(WATCH_SETUP_TIME).await;
     let woken = counts.wake_ups();
-    // The one next ahead of the third goes; the holder stays.
+    // The predecessor of the third contender leaves, but the holder stays.
     second.abort();
     soon("the third is woken, and waits again", waits_again_after(woken + 1)).await;
     let early = tokio::time::timeout(Duration::from_millis(300), &mut third).await;
@@ -107,7 +107,7 @@ pub(super) async fn a_hundred_tasks(service: MutexTestService) {
             checker.hold_briefly(&guard).await;
         });
     }
-    soon("all have held", workers.join_all()).await;
+    soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 100);
     fixture.wait_until_empty().await;
 }
@@ -125,11 +125,11 @@ pub(super) async fn try_lock_from_several_nodes(service: MutexTestService) {
         for tried in tries.collect::<Vec<_>>() {
             guards.extend(tried.await.expect("no panic"));
         }
-        assert_eq!(guards.len(), 1, "exactly one of the three gets it");
-        // How many there are, and not what they are called: where a grant is announced, that may still be under way.
+        assert_eq!(guards.len(), 1, "exactly one node gets the lock");
+        // Compare only the count, because a pending grant announcement may rename a key.
         let before = fixture.list_keys().await.len();
         for node in &nodes {
-            assert!(node.mutex(&name).try_lock().await.expect("answered").is_none(), "it is held");
+            assert!(node.mutex(&name).try_lock().await.expect("answered").is_none(), "the lock is held");
         }
         assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
         for guard in guards {
@@ -145,7 +145,7 @@ pub(super) async fn try_lock_does_not_overtake(service: MutexTestService) {
     let fixture = MutexFixture::new(&service);
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     for round in 0..20 {
-        // A name of its own: what the observer sees may be older than what others have done, and must not be the last round.
+        // Use a new name, so that a stale view of the observer cannot show the previous round.
         let name = format!("round {round}");
         let mutex = node.mutex(&name);
         let first = mutex.lock().await.expect("locked");
@@ -154,7 +154,7 @@ pub(super) async fn try_lock_does_not_overtake(service: MutexTestService) {
             async move { mutex.lock().await.expect("locked") }
         });
         observer.wait_for_len(&name, 2).await;
-        // While the lock changes hands there is no moment in which a try gets in between.
+        // `try_lock` must not succeed at any moment of the handover.
         let (released, tried) = tokio::join!(first.release(), mutex.try_lock());
         released.expect("released");
         assert!(tried.expect("answered").is_none(), "the try overtook the waiter");
@@ -205,12 +205,12 @@ pub(super) async fn tokens_rise_over_every_handover(service: MutexTestService) {
     rises(guard.fencing_token(), "an expiry");
     guard.release().await.expect("released");
 
-    // As when the parent of an idle queue is reaped.
+    // Simulate the cleanup of an idle queue's parent.
     service.remove_queue(&fixture.path("one")).await;
-    let guard = soon("a session follows the lost one", mutex.lock()).await.expect("locked");
+    let guard = soon("granted in a new session", mutex.lock()).await.expect("locked");
     rises(guard.fencing_token(), "the removal of the queue");
     service.remove_queue(&fixture.path("one")).await;
-    assert_eq!(soon("the loss is told", guard.lost()).await, LossReason::EntryRemoved);
+    assert_eq!(soon("the loss is reported", guard.lost()).await, LossReason::EntryRemoved);
 
     let guard = soon("granted", other.mutex("one").lock()).await.expect("locked");
     rises(guard.fencing_token(), "the removal of a holder");
@@ -243,9 +243,9 @@ pub(super) async fn a_release_wakes_one_waiter(service: MutexTestService) {
         let next = soon("the next is granted", grants.recv()).await.expect("a grant");
         next.release().await.expect("released");
     }
-    // Nobody waits any more, so nothing is woken later, and all that was woken has been counted. In a herd some sleep
-    // through several releases; but not all through all of them.
-    assert_eq!(counts.wake_ups() - before.0, WAITERS, "one wake-up a release");
-    assert_eq!(counts.reads() - before.1, WAITERS, "one look a wake-up");
+    // No waiters remain, so the counts are final. A thundering herd would raise the counts, even if
+    // some waiters slept through several releases.
+    assert_eq!(counts.wake_ups() - before.0, WAITERS, "one wake-up per release");
+    assert_eq!(counts.reads() - before.1, WAITERS, "one read per wake-up");
     fixture.wait_until_empty().await;
 }

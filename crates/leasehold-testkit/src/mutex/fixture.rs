@@ -1,4 +1,4 @@
-//! What the cases stand on: a test service, and the recipe that stands for the mutex.
+//! Fixtures of the mutex cases, which lock through an adapter.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::call_counter::CallCounter;
 use crate::contract::TestService;
 use crate::fixture::{self, TEST_TIMEOUT};
 
-/// A test service, and the recipe.
+/// A test service and the adapter under test.
 #[derive(Clone)]
 pub(crate) struct MutexTestService {
     service: Arc<dyn TestService>,
@@ -31,7 +31,7 @@ impl Deref for MutexTestService {
     }
 }
 
-/// A fixture whose nodes lock by the recipe.
+/// A fixture with nodes that lock through the adapter.
 pub(super) struct MutexFixture {
     base: fixture::Fixture,
     adapter: &'static dyn MutexAdapter,
@@ -51,22 +51,22 @@ impl MutexFixture {
         Self { base: fixture::Fixture::of_kind(service, adapter.kind()), adapter: *adapter }
     }
 
-    /// See [`fixture::MutexFixture::with_session_kills`].
+    /// See [`fixture::Fixture::with_session_kills`].
     pub(super) fn with_session_kills(self) -> Self {
         Self { base: self.base.with_session_kills(), ..self }
     }
 
-    /// See [`fixture::MutexFixture::with_expiry`].
+    /// See [`fixture::Fixture::with_expiry`].
     pub(super) fn with_expiry(self) -> Self {
         Self { base: self.base.with_expiry(), ..self }
     }
 
-    /// See [`fixture::MutexFixture::with_cuts`].
+    /// See [`fixture::Fixture::with_cuts`].
     pub(super) fn with_cuts(self) -> Self {
         Self { base: self.base.with_cuts(), ..self }
     }
 
-    /// A coordinator that was made by other means.
+    /// Wraps an existing coordinator.
     pub(super) fn as_node(&self, coordinator: Coordinator) -> MutexNode {
         MutexNode { coordinator, adapter: self.adapter }
     }
@@ -89,7 +89,8 @@ impl MutexFixture {
         KillableMutexNode { coordinator: self.as_node(killable.coordinator.clone()), inner: killable }
     }
 
-    /// Makes what a service needs above the entries of a queue: the first enqueue of all may take several requests.
+    /// Creates the parents of a queue in advance, because the first enqueue may take several
+    /// requests.
     pub(super) async fn warm_up(&self, name: &str) {
         let node = self.node().await;
         node.mutex(name).lock().await.expect("locked").release().await.expect("released");
@@ -97,7 +98,7 @@ impl MutexFixture {
     }
 }
 
-/// A coordinator whose mutexes are of the recipe.
+/// A coordinator that creates its mutexes through the adapter.
 #[derive(Clone)]
 pub(super) struct MutexNode {
     coordinator: Coordinator,
@@ -122,7 +123,7 @@ impl Deref for MutexNode {
     }
 }
 
-/// See [`fixture::MutexFixture::killable_node`].
+/// See [`fixture::Fixture::killable_node`].
 pub(super) struct KillableMutexNode {
     pub(super) coordinator: MutexNode,
     inner: fixture::KillableNode,

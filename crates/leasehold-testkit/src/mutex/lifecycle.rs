@@ -1,4 +1,4 @@
-//! Coordinators from the first connection to the shutdown.
+//! Cases for the life of a coordinator, from connecting to shutdown.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(service: MutexT
         let work = |held: leasehold_core::Held| async move {
             begun.send(()).expect("the case listens");
             held.cancellation_token().cancelled().await;
-            // Asked to stop, and still entitled to bring the work to its end.
+            // After the request to stop, the work may still finish under the lock.
             tokio::time::sleep(Duration::from_millis(50)).await;
             held.is_held()
         };
@@ -41,7 +41,7 @@ pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(service: MutexT
     assert_eq!((refused.kind(), refused.name()), (ErrorKind::Closed, Some("two")));
     assert_eq!(node.mutex("two").try_lock().await.expect_err("shut down").kind(), ErrorKind::Closed);
     assert_eq!(node.status().borrow().state, SessionState::Closed);
-    node.shutdown(Duration::ZERO).await.expect("a second time is nothing new");
+    node.shutdown(Duration::ZERO).await.expect("a second shutdown succeeds");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -52,7 +52,7 @@ pub(super) async fn timed_out_shutdown_frees_locks_only_after_the_ttl(service: M
     let stubborn = node.mutex("one").lock().await.expect("locked");
     let error = node.shutdown(Duration::from_millis(50)).await.expect_err("the guard is not given up");
     assert_eq!(error.unfinished, 1);
-    assert_eq!(soon("the guard is told", stubborn.lost()).await, LossReason::ShutDown);
+    assert_eq!(soon("the loss is reported", stubborn.lost()).await, LossReason::ShutDown);
     assert!(!stubborn.is_held());
     assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "not before the TTL");
     let next = soon("free after the TTL", other.mutex("one").lock()).await.expect("locked");
@@ -70,7 +70,9 @@ pub(super) async fn the_last_handle_closes_the_session(service: MutexTestService
     assert!(guard.is_held(), "a guard keeps the session");
     assert_eq!(status.borrow_and_update().state, SessionState::Live);
     drop(guard);
-    soon("the session is closed", status.wait_for(|s| s.state == SessionState::Closed)).await.expect("told");
+    soon("the session is closed", status.wait_for(|s| s.state == SessionState::Closed))
+        .await
+        .expect("reported");
     fixture.wait_until_empty().await;
 }
 
@@ -82,7 +84,7 @@ pub(super) async fn dropped_outside_a_runtime(service: MutexTestService) {
         let mutex = node.mutex("one");
         async move { mutex.lock().await }
     });
-    assert!(futures::poll!(&mut waiting).is_pending(), "another holds it");
+    assert!(futures::poll!(&mut waiting).is_pending(), "the lock is held");
     std::thread::spawn(move || {
         assert!(tokio::runtime::Handle::try_current().is_err());
         drop(waiting);
@@ -108,7 +110,7 @@ pub(super) async fn one_coordinator_serves_several_runtimes(service: MutexTestSe
             tokio::task::spawn_blocking(move || worked.join()).await.expect("joined").expect("no panic");
         worked.expect("locked, worked and released");
     }
-    // Nor does it take a tokio runtime at all.
+    // The caller needs no tokio runtime at all.
     let mutex = node.mutex("one");
     let worked = std::thread::spawn(move || futures::executor::block_on(mutex.with(|_held| async {})));
     tokio::task::spawn_blocking(move || worked.join())
@@ -128,15 +130,15 @@ pub(super) async fn the_status_follows_the_session(service: MutexTestService) {
         assert!(now.is_healthy() && now.backend == service.name() && now.ttl.is_some(), "{now:?}");
     }
     service.cut().await;
-    // On a busy machine the next state may follow before this one is seen.
+    // On a busy machine, the state may already have changed from `Suspect` to `Connecting`.
     soon("suspect", status.wait_for(|s| matches!(s.state, SessionState::Suspect | SessionState::Connecting)))
         .await
-        .expect("told");
+        .expect("reported");
     soon("lost", status.wait_for(|s| s.state == SessionState::Connecting && s.session.is_none()))
         .await
-        .expect("told");
+        .expect("reported");
     service.heal().await;
-    soon("live again", status.wait_for(|s| s.is_healthy())).await.expect("told");
+    soon("live again", status.wait_for(|s| s.is_healthy())).await.expect("reported");
     node.shutdown(Duration::from_secs(5)).await.expect("nothing is held");
     assert_eq!(status.borrow().state, SessionState::Closed);
 }
@@ -145,15 +147,15 @@ pub(super) async fn a_lazy_coordinator_waits_for_its_service(service: MutexTestS
     let fixture = MutexFixture::new(&service).with_cuts();
     service.cut().await;
     let error = soon("an answer", fixture.builder().connect_timeout(Duration::from_secs(1)).connect()).await;
-    let error = error.expect_err("nobody answers");
+    let error = error.expect_err("no reply");
     assert_eq!((error.kind(), error.backend()), (ErrorKind::Unavailable, Some(service.name())));
     let lazy = fixture
         .builder()
         .connect_timeout(Duration::from_secs(1))
         .connect_lazy()
-        .expect("a sound configuration");
+        .expect("a valid configuration");
     let lazy = fixture.as_node(lazy);
-    let tried = lazy.mutex("one").try_lock_for(Duration::from_millis(200)).await.expect_err("nobody answers");
+    let tried = lazy.mutex("one").try_lock_for(Duration::from_millis(200)).await.expect_err("no reply");
     assert_eq!(tried.kind(), ErrorKind::Unavailable);
     let waiting = spawn({
         let mutex = lazy.mutex("one");

@@ -1,4 +1,4 @@
-//! Locks that go away under their holders, and what the holders are told.
+//! Cases for lost locks and the notification of their holders.
 
 use std::time::{Duration, Instant};
 
@@ -17,8 +17,8 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(service: MutexTest
     fixture.observer().await.wait_for_len("one", 2).await;
     fixture.expire(&node).await;
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
-    let reason = soon("the loss is told", guard.lost()).await;
-    // Whichever is noticed first: the end of the session, or that of the entry that went with it.
+    let reason = soon("the loss is reported", guard.lost()).await;
+    // The holder may first notice either the end of the session or the deletion of its entry.
     let reasons = [LossReason::SessionEnded, LossReason::EntryRemoved, LossReason::DeadlinePassed];
     assert!(reasons.contains(&reason), "{reason:?}");
     assert!(!guard.is_held() && stop.is_cancelled());
@@ -31,13 +31,13 @@ pub(super) async fn a_lost_guard_stays_lost(service: MutexTestService) {
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     fixture.expire(&node).await;
-    soon("the loss is told", guard.lost()).await;
-    // Also after the coordinator has its next session.
-    drop(soon("a session follows", node.mutex("two").lock()).await.expect("locked"));
+    soon("the loss is reported", guard.lost()).await;
+    // The guard stays lost after the coordinator has opened a new session.
+    drop(soon("a new session opens", node.mutex("two").lock()).await.expect("locked"));
     assert!(!guard.is_held());
     let worked = guard.while_held(async { panic!("no work is begun under a lost lock") }).await;
     assert_eq!(worked.expect_err("lost").kind(), ErrorKind::Lost);
-    soon("it is told at once the second time", guard.lost()).await;
+    soon("the loss is reported again", guard.lost()).await;
     let error = guard.release().await.expect_err("lost");
     assert!(error.is_lost(), "{error}");
     assert_eq!((error.error().name(), error.error().backend()), (Some("one"), Some(service.name())));
@@ -49,14 +49,14 @@ pub(super) async fn a_stale_release_does_not_affect_the_next_holder(service: Mut
     let stale = node.mutex("one").lock().await.expect("locked");
     fixture.expire(&node).await;
     let fresh = soon("the next is granted", other.mutex("one").lock()).await.expect("locked");
-    // How many there are, and not what they are called: where a grant is announced, that may still be under way.
+    // Compare only the count, because a pending grant announcement may rename a key.
     let before = fixture.list_keys().await.len();
     assert!(matches!(stale.release().await, Err(ReleaseError::Lost(_))));
-    let third = soon("a session follows", node.mutex("one").try_lock()).await.expect("answered");
+    let third = soon("a new session opens", node.mutex("one").try_lock()).await.expect("answered");
     assert!(third.is_none(), "the second still holds");
     assert_eq!(fixture.list_keys().await.len(), before);
     assert!(fresh.is_held());
-    fresh.release().await.expect("still its own to release");
+    fresh.release().await.expect("the lock is still held");
 }
 
 pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(service: MutexTestService) {
@@ -70,10 +70,10 @@ pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(service: MutexT
     let (outcome, guard) = soon("the work is ended", work).await.expect("no panic");
     let error = outcome.expect_err("lost");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
-    // By a watch, or where the service tells nobody of that, with a renewal.
+    // A watch reports the removal. If the service sends no notification, a renewal detects it.
     assert!(
         removed.elapsed() < fixture.longer_than_the_ttl(),
-        "not by the end of the session: {:?}",
+        "the loss is reported before the TTL ends: {:?}",
         removed.elapsed()
     );
     assert!(guard.release().await.expect_err("lost").is_lost());
@@ -97,15 +97,15 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(service: MutexTestService
     let mut sessions = loser.status();
     let lost = sessions.borrow_and_update().session.clone();
     fixture.expire(&loser).await;
-    // It comes back at the queue's end, in its next session.
+    // The waiter enqueues again at the end of the queue, in a new session.
     soon("the next session", sessions.wait_for(|s| s.session.is_some() && s.session != lost))
         .await
         .expect("open");
     observer.wait_for_len("one", 3).await;
-    assert!(!losing.is_finished() && !behind.is_finished(), "nobody is granted while the holder holds");
+    assert!(!losing.is_finished() && !behind.is_finished(), "no waiter is granted while the lock is held");
     held.release().await.expect("released");
-    let second = soon("the one behind is next", behind).await.expect("no panic").expect("locked");
-    assert!(!losing.is_finished(), "the lost session has cost its place");
+    let second = soon("the next waiter is granted", behind).await.expect("no panic").expect("locked");
+    assert!(!losing.is_finished(), "the waiter lost its position");
     second.release().await.expect("released");
     let last = soon("the wait went on", losing).await.expect("no panic").expect("locked");
     assert!(last.is_held());
@@ -120,22 +120,23 @@ pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(service: M
     let held = guard.held();
     service.cut().await;
     let cut = Instant::now();
-    // Whatever was listed before the holder has given up: nobody tells him but his own deadline, which is not after the service's.
+    // The entry must exist as long as the holder considers the lock held. Only the local deadline
+    // notifies the holder, and it must not be later than the service's deadline.
     let looks = async {
         loop {
             let listing = fixture.list_keys().await;
             if !held.is_held() {
                 return;
             }
-            assert_eq!(listing.len(), 1, "the service gave the lock away before: {listing:?}");
+            assert_eq!(listing.len(), 1, "the entry expired before the local deadline: {listing:?}");
             sleep(Duration::from_millis(2)).await;
         }
     };
-    // The listings take time of their own.
+    // Measure separately, because the listings take time.
     let told = async { (held.lost().await, cut.elapsed()) };
     let ((reason, after), ()) = soon("the local deadline", async { tokio::join!(told, looks) }).await;
     assert_eq!(reason, LossReason::DeadlinePassed);
-    assert!(after < service.ttl() * 3, "by the TTL, and what a busy machine takes to say so: {after:?}");
+    assert!(after < service.ttl() * 3, "the loss is reported within the TTL plus slack: {after:?}");
     assert!(guard.release().await.expect_err("lost").is_lost());
     service.heal().await;
     let again = soon("the next session", node.mutex("one").lock()).await.expect("locked");
@@ -148,14 +149,14 @@ pub(super) async fn a_dead_holder_frees_its_lock(service: MutexTestService) {
     let mut killable = fixture.killable_node().await;
     let guard = killable.coordinator.mutex("one").lock().await.expect("locked");
     killable.kill();
-    assert_eq!(soon("the guard is told", guard.lost()).await, LossReason::DriverGone);
+    assert_eq!(soon("the loss is reported", guard.lost()).await, LossReason::DriverGone);
     assert!(!guard.is_held());
-    let error = killable.coordinator.mutex("two").lock().await.expect_err("nothing drives it");
+    let error = killable.coordinator.mutex("two").lock().await.expect_err("the driver has stopped");
     assert_eq!(error.kind(), ErrorKind::DriverGone);
     let node = fixture.node().await;
-    let next = soon("the service frees it", node.mutex("one").lock()).await.expect("locked");
+    let next = soon("the service frees the lock", node.mutex("one").lock()).await.expect("locked");
     assert!(next.fencing_token() > guard.fencing_token());
-    // Neither of these may panic or wait.
+    // Neither drop may panic or block.
     drop(guard);
     drop(killable);
     next.release().await.expect("released");
@@ -179,7 +180,7 @@ pub(super) async fn a_dead_waiter_does_not_stall_the_queue(service: MutexTestSer
     assert_eq!(dead.await.expect("no panic").expect_err("its driver is gone").kind(), ErrorKind::DriverGone);
     held.release().await.expect("released");
     let next =
-        soon("granted when the dead one's session ends", behind).await.expect("no panic").expect("locked");
+        soon("granted after the dead waiter expires", behind).await.expect("no panic").expect("locked");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -189,7 +190,7 @@ pub(super) async fn a_holder_outlives_its_ttl(service: MutexTestService) {
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let lost = tokio::time::timeout(fixture.longer_than_the_ttl(), guard.lost()).await;
-    assert!(lost.is_err(), "renewed all the time, and yet {lost:?}");
+    assert!(lost.is_err(), "lost despite renewals: {lost:?}");
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -207,7 +208,7 @@ pub(super) async fn a_blocked_application_keeps_its_locks(service: MutexTestServ
             let guard = node.mutex("one").lock().await.expect("locked");
             std::thread::sleep(blocked);
             let held = guard.is_held();
-            guard.release().await.expect("released by the one who held it all the time");
+            guard.release().await.expect("the lock is still held at the release");
             held
         })
     });

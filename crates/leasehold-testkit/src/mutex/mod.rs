@@ -1,12 +1,14 @@
-//! The conformance suite of the mutex: what an application may rely on, over any backend.
+//! The conformance suite of the mutex, which tests its guarantees on any backend.
 //!
-//! A case is a plain async function over a [`TestService`]; it returns or panics. [`conformance`](crate::conformance) runs them.
+//! A case is an async function that uses a [`TestService`] and panics on failure.
+//! [`conformance`](crate::conformance) runs the cases.
 //!
-//! What is a mutex too (a semaphore of one permit, the write lock, an election) goes through the same cases, as a [`MutexAdapter`]; which
-//! behaviours they prove stands in the table of [`conformance`](crate::conformance#behaviours).
+//! Through a [`MutexAdapter`], the same cases test the other exclusive recipes: a semaphore with
+//! one permit, the write lock and the election.
 //!
-//! Beyond those: `a_holder_outlives_its_ttl`, `a_release_wakes_one_waiter`, `a_blocked_application_keeps_its_locks`, and the coordinator's
-//! life, the group `lifecycle`.
+//! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours. Further
+//! cases are `a_holder_outlives_its_ttl`, `a_release_wakes_one_waiter`,
+//! `a_blocked_application_keeps_its_locks`, and the group `lifecycle`, which tests the coordinator.
 
 pub mod adapters;
 mod cancel;
@@ -25,20 +27,20 @@ use crate::contract::TestService;
 use adapters::MutexAdapter;
 use fixture::MutexTestService;
 
-/// One case of the suite.
+/// A case of the mutex suite.
 pub struct MutexCase {
-    /// What it is called, with the group that it belongs to.
+    /// The name of the case, including its group.
     pub name: &'static str,
-    /// The numbers of the behaviours that it proves.
+    /// The numbers of the behaviours that the case proves.
     pub behaviours: &'static [u32],
     run: fn(MutexTestService) -> LocalBoxFuture<'static, ()>,
 }
 
 impl MutexCase {
-    /// Runs it, on the thread of its caller, with that recipe for the mutex; a failure is a panic.
+    /// Runs the case with `adapter` on the caller's thread. Panics if the case fails.
     ///
     /// # Cancel safety
-    /// Dropping it drops the coordinators and guards of the case.
+    /// Cancelling drops the coordinators and guards of the case.
     pub fn run(
         &self,
         service: Arc<dyn TestService>,
@@ -47,7 +49,7 @@ impl MutexCase {
         (self.run)(MutexTestService::new(service, adapter))
     }
 
-    /// Why it makes no sense over a recipe; `None` if it does.
+    /// Returns the reason to skip the case for this adapter, or `None` if the case applies.
     pub fn skip_reason(&self, exclusive: &dyn MutexAdapter) -> Option<&'static str> {
         let is_it = |(case, adapter, _): &&(&str, &str, &str)| {
             *case == self.name
@@ -57,14 +59,14 @@ impl MutexCase {
     }
 }
 
-/// The cases that say nothing of a recipe, or something else than is so: the case, the recipe (`*`: all but the mutex), the reason.
+/// The cases that do not apply to an adapter: case, adapter (`*` for all except the mutex), reason.
 const SKIPPED_FOR_ADAPTERS: [(&str, &str, &str); 2] = [
     (
         "exclusion::a_release_wakes_one_waiter",
         "semaphore",
-        "a semaphore's release wakes two: semaphore::a_release_wakes_two_at_most",
+        "a semaphore's release wakes two waiters; see semaphore::a_release_wakes_two_at_most",
     ),
-    ("lifecycle::the_status_follows_the_session", "*", "there is no lock in it"),
+    ("lifecycle::the_status_follows_the_session", "*", "the case uses no lock"),
 ];
 
 macro_rules! table {
@@ -110,8 +112,8 @@ table! {
     faults::a_long_cut_loses_and_recovers [14]
     faults::a_restart_while_waiting [15]
     faults::release_during_a_cut_fails_and_frees_the_lock_later [18]
-    faults::an_enqueue_whose_reply_is_lost [19]
-    faults::a_cancelled_enqueue_whose_reply_is_lost [19]
+    faults::an_enqueue_with_a_lost_reply [19]
+    faults::a_cancelled_enqueue_with_a_lost_reply [19]
     faults::orphaned_entry_of_a_lost_session_is_not_adopted [20]
     faults::foreign_data_is_ignored [13]
     faults::a_queue_removed_while_waiting [28]

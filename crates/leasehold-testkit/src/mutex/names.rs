@@ -1,4 +1,4 @@
-//! Names: which are refused, and that all others are kept apart.
+//! Cases for lock names: invalid names are refused, and valid names stay distinct.
 
 use leasehold_core::ErrorKind;
 
@@ -17,7 +17,7 @@ pub(super) async fn bad_names_are_refused(service: MutexTestService) {
         ] {
             assert_eq!(error.kind(), ErrorKind::InvalidName);
             assert_eq!((error.name(), error.backend()), (Some(bad), Some(service.name())));
-            assert!(std::error::Error::source(&error).is_some(), "it says what is wrong with the name");
+            assert!(std::error::Error::source(&error).is_some(), "the error has the reason as its source");
         }
     }
     assert_eq!(fixture.list_keys().await, Vec::<String>::new());
@@ -60,7 +60,7 @@ pub(super) async fn hostile_names_are_kept_apart(service: MutexTestService) {
     let mut guards = Vec::new();
     for name in names {
         let guard = node.mutex(name).try_lock().await.expect(name);
-        guards.push(guard.unwrap_or_else(|| panic!("{name:?} is another lock than those before")));
+        guards.push(guard.unwrap_or_else(|| panic!("{name:?} collides with an earlier name")));
     }
     let other = fixture.node().await;
     for name in names {

@@ -1,16 +1,16 @@
 use std::io;
 
-/// Why a network could not be made, or not be changed.
+/// An error from creating or changing a network.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NetworkError {
-    /// Network namespaces of one's own need root.
+    /// The process is not root, so it cannot create network namespaces.
     #[error("network namespaces need root: this process has the effective user id {uid}")]
     NotRoot {
         /// The effective user id of the process.
         uid: u32,
     },
-    /// A program is not on this machine.
+    /// A required program is not installed.
     #[error("{program} is not installed: install the Debian package `{package}`")]
     Missing {
         /// The program.
@@ -18,25 +18,25 @@ pub enum NetworkError {
         /// The package to install.
         package: &'static str,
     },
-    /// The kernel, or what this process is allowed, lacks something.
-    #[error("this machine has no {what}: `{command}` says: {stderr}")]
+    /// The kernel lacks a feature, or this process may not use the feature.
+    #[error("this machine does not support {what}: `{command}` failed: {stderr}")]
     Unsupported {
-        /// What is missing: network namespaces, bridges, nftables.
+        /// The missing feature: network namespaces, bridges or nftables.
         what: &'static str,
-        /// What was tried.
+        /// The failed command.
         command: String,
-        /// The refusal.
+        /// The standard error output of the command.
         stderr: String,
     },
     /// All subnets are in use by other networks.
-    #[error("no free subnet in 198.18.0.0/16: as many networks as it holds are in use")]
+    #[error("no free subnet in 198.18.0.0/16: all subnets are in use by other networks")]
     NoSubnet,
-    /// The machine refused something else.
+    /// An I/O operation failed.
     #[error("{what}")]
     Io {
-        /// What was tried.
+        /// A description of the failed operation.
         what: String,
-        /// The refusal.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -47,7 +47,7 @@ impl NetworkError {
         move |source| Self::Io { what, source }
     }
 
-    /// Ends the test: the fixture's form of an error.
+    /// Fails the test with this error and its source.
     pub(super) fn panic(&self) -> ! {
         match std::error::Error::source(self) {
             Some(source) => panic!("{self}: {source}"),

@@ -1,4 +1,7 @@
-//! Servers in network namespaces of their own, joined by a bridge: packets between any two of them can be dropped while clients stay attached.
+//! Network partitions between servers.
+//!
+//! Each server runs in its own network namespace, and a bridge connects the namespaces. A test can
+//! drop the packets between any two servers while clients stay connected.
 //!
 //! ```no_run
 //! # async fn test() {
@@ -13,18 +16,23 @@
 //! # }
 //! ```
 //!
-//! It needs root, network namespaces, bridges and nftables, and the Debian packages `iproute2` and `nftables`. Whatever is missing is a
-//! [`NetworkError`] that names it; nothing is ever skipped. All addresses are in 198.18.0.0/16 and on this machine: there is no route into a
-//! namespace from elsewhere and none out of it.
+//! This module needs root, kernel support for network namespaces, bridges and nftables, and the
+//! Debian packages `iproute2` and `nftables`. A missing requirement causes a [`NetworkError`] that
+//! names it; tests are never skipped. All addresses are in 198.18.0.0/16. There is no route between
+//! a namespace and another machine.
 //!
 //! # Implementation
 //!
-//! A member is a namespace with one cable (a veth pair) to the bridge; the bridge has an address of its own, by which the host's processes come
-//! in. Each namespace has one nftables set of addresses that it hears nothing from: so a cut acts on packets that arrive, both ways by two
-//! sets, and the sender sees loss, not a refusal (a packet that is dropped on its way *out* fails the sender's call). The rules live in the
-//! namespaces and end with them; the host's own rules are not touched.
+//! 1. A member is a namespace that a veth pair connects to the bridge. Processes on the host reach
+//!    the members through the bridge's own address.
+//! 2. Each namespace has an nftables set of blocked source addresses, so a cut in both directions
+//!    changes two sets.
+//! 3. Only incoming packets are dropped, so the sender sees packet loss. Dropping an *outgoing*
+//!    packet would make the sender's call fail instead.
+//! 4. The rules are deleted with their namespaces. The host's rules are not changed.
 //!
-//! The namespaces and the bridge are removed when the last handle is dropped, of which each server in the network has one. After a crash see `names`.
+//! Dropping the last handle removes the namespaces and the bridge. Each server in the network keeps
+//! a handle. See `names` for the cleanup after a crash.
 
 mod error;
 mod names;
@@ -41,14 +49,14 @@ use names::Names;
 use subnet::Subnet;
 use tool::{IP, NFT, NSENTER};
 
-/// What a member hears nothing from, empty at first.
+/// The rules that drop packets from blocked addresses. The set starts empty.
 const RULES: &str = "table inet leasehold {
     set silenced { type ipv4_addr; }
     chain arriving { type filter hook input priority 0; policy accept; ip saddr @silenced drop; }
 }
 ";
 
-/// Some members that hear each other and the host, until they are cut apart. Cheap to clone.
+/// A network of members that reach each other and the host until a link is cut. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Network {
     shared: Arc<NetworkResources>,
@@ -62,15 +70,15 @@ struct NetworkResources {
 }
 
 impl Network {
-    /// Makes a network of so many members, at most 9, and removes what processes that are gone have left of theirs.
+    /// Creates a network of at most 9 members. Also removes networks left by dead processes.
     ///
     /// # Panics
-    /// See [`NetworkError`].
+    /// Panics on any [`NetworkError`], or if `members` is 0 or more than 9.
     pub fn start(members: usize) -> Self {
         Self::try_start(members).unwrap_or_else(|error| error.panic())
     }
 
-    /// As [`start`](Self::start), without panicking over what [`NetworkError`] tells.
+    /// Like [`start`](Self::start), but returns a [`NetworkError`] instead of panicking.
     ///
     /// # Errors
     /// See [`NetworkError`].
@@ -87,18 +95,18 @@ impl Network {
             tool.check_installed()?;
         }
         let names = Names::next();
-        // From here on its drop removes what there is.
+        // If `build` fails, dropping `shared` removes the parts already created.
         let shared = Arc::new(NetworkResources { names, subnet: Subnet::reserve()?, members });
         shared.build()?;
         Ok(Self { shared })
     }
 
-    /// How many members it has.
+    /// Returns the number of members.
     pub fn members(&self) -> usize {
         self.shared.members
     }
 
-    /// A member's address. The host reaches it, and the other members.
+    /// Returns the address at which the host and the other members reach `member`.
     ///
     /// # Panics
     /// If there is no such member.
@@ -107,12 +115,13 @@ impl Network {
         self.shared.subnet.member(member)
     }
 
-    /// The host's own address there: what members see clients come from.
+    /// Returns the host's address in this network, which is the source address of clients.
     pub fn host(&self) -> Ipv4Addr {
         self.shared.subnet.host()
     }
 
-    /// What to put before a command line so that it runs inside a member's namespace; the process id stays that of the program.
+    /// Returns a prefix that makes a command line run in the member's namespace. The spawned
+    /// process id is the id of the program itself.
     ///
     /// # Panics
     /// If there is no such member.
@@ -121,27 +130,27 @@ impl Network {
         vec![NSENTER.program.into(), tool::namespace_arg(&self.shared.names.namespace_path(member))]
     }
 
-    /// Drops what arrives at either of two members from the other. Connections stay open and silent.
+    /// Drops all packets between two members. Connections stay open but receive nothing.
     ///
     /// # Panics
-    /// If there is no such member, or the machine refuses.
+    /// If there is no such member, or `nft` fails.
     pub fn cut(&self, one: usize, other: usize) {
         self.cut_one_way(one, other);
         self.cut_one_way(other, one);
     }
 
-    /// Drops what arrives at `to` from `from`; the other way packets pass.
+    /// Drops the packets that `from` sends to `to`. The opposite direction is not affected.
     ///
     /// # Panics
-    /// If there is no such member, or the machine refuses.
+    /// If there is no such member, or `nft` fails.
     pub fn cut_one_way(&self, from: usize, to: usize) {
         self.drop_packets_from(to, &[self.address(from)]);
     }
 
-    /// Cuts a member off from all other members. Clients stay attached to it.
+    /// Cuts a member off from all other members. Its clients stay connected.
     ///
     /// # Panics
-    /// If there is no such member, or the machine refuses.
+    /// If there is no such member, or `nft` fails.
     pub fn isolate(&self, member: usize) {
         let others: Vec<usize> = (0..self.members()).filter(|other| *other != member).collect();
         let addresses: Vec<_> = others.iter().map(|other| self.address(*other)).collect();
@@ -151,18 +160,19 @@ impl Network {
         }
     }
 
-    /// Drops what the host's processes send to a member: its clients hear nothing more of it.
+    /// Drops the packets from the host to a member, so its clients get no more replies.
     ///
     /// # Panics
-    /// If there is no such member, or the machine refuses.
+    /// If there is no such member, or `nft` fails.
     pub fn cut_clients(&self, member: usize) {
         self.drop_packets_from(member, &[self.host()]);
     }
 
-    /// Ends all cuts. What was dropped is sent again when its sender's time for it comes, after a long cut some seconds later.
+    /// Ends all cuts. Senders retransmit the dropped packets, which can take several seconds after
+    /// a long cut.
     ///
     /// # Panics
-    /// If the machine refuses.
+    /// If `nft` fails.
     pub fn heal(&self) {
         for member in 0..self.members() {
             self.nft(member, "flush set inet leasehold silenced\n");
@@ -218,12 +228,13 @@ impl Drop for NetworkResources {
     fn drop(&mut self) {
         let mut lines = String::new();
         for member in 0..self.members {
-            // A namespace lives for as long as its last connection does not know of its end, and a cable as long as its namespace.
+            // Delete the veth explicitly: an unclosed connection keeps the namespace alive, and
+            // with it the veth.
             let _ = writeln!(lines, "link del {}", self.names.veth(member));
             let _ = writeln!(lines, "netns del {}", self.names.namespace(member));
         }
         let _ = writeln!(lines, "link del {}", self.names.bridge());
-        // Where building it failed, some of it is not there; nobody could be told of anything else.
+        // Some parts are missing if `build` failed. `drop` cannot report other errors.
         let _ = IP.batch(&["-force", "-batch", "-"], &lines);
     }
 }

@@ -1,11 +1,14 @@
-//! What namespaces and bridges are called, and whose are stale.
+//! The names of namespaces and bridges, and the cleanup of stale networks.
 //!
 //! # Implementation
 //!
-//! The kernel keeps a named namespace and a bridge when the process that made them dies. So their names carry the process's id, and whoever
-//! makes a network first removes those of processes that are gone. Two processes may do so at once: removing what is
-//! gone already is no error here. A process id that has come back to life keeps its namesake's leftovers until it ends, unless it is this
-//! process, which removes what it finds of its own id before its first network.
+//! 1. The kernel keeps named namespaces and bridges after their creator dies, so each name contains
+//!    the creator's process id.
+//! 2. Before creating a network, a process removes the networks of dead processes. Two processes
+//!    may do so concurrently, so errors are ignored.
+//! 3. If a process id is reused, the stale networks remain until the new process ends. The
+//!    exception is this process, which removes leftovers with its own id before creating its first
+//!    network.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,12 +17,12 @@ use leasehold_core::sync::Mutex;
 
 use super::tool::IP;
 
-/// Where `ip netns` keeps names.
+/// The directory in which `ip netns` keeps named namespaces.
 const NAMESPACES: &str = "/run/netns";
 
 const INTERFACES: &str = "/sys/class/net";
 
-/// The names of one network. An interface's has at most 15 characters.
+/// The names used by a network. An interface name has at most 15 characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Names {
     pid: u32,
@@ -27,7 +30,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Those of the next network of this process.
+    /// Removes stale networks and returns the names for a new network.
     pub(super) fn next() -> Self {
         static NEXT: Mutex<u32> = Mutex::new(0);
         let mut next = NEXT.lock();
@@ -40,7 +43,7 @@ impl Names {
         format!("lh{:x}x{:x}", self.pid, self.number)
     }
 
-    /// The host's end of a member's cable.
+    /// Returns the name of the host's end of a member's veth pair.
     pub(super) fn veth(self, member: usize) -> String {
         format!("{}m{member}", self.bridge())
     }
@@ -54,13 +57,13 @@ impl Names {
     }
 }
 
-/// Whose bridge or cable it is, by its name.
+/// Returns the process id in the name of a bridge or veth.
 fn owner_of_interface(name: &str) -> Option<u32> {
     let (pid, _) = name.strip_prefix("lh")?.split_once('x')?;
     u32::from_str_radix(pid, 16).ok()
 }
 
-/// Whose namespace it is, by its name.
+/// Returns the process id in the name of a namespace.
 fn owner_of_namespace(name: &str) -> Option<u32> {
     let (pid, _) = name.strip_prefix("leasehold-")?.split_once('-')?;
     pid.parse().ok()
@@ -82,7 +85,7 @@ fn remove_stale(own_too: bool) {
         }
     }
     if !lines.is_empty() {
-        // What another process has removed meanwhile.
+        // Fails if another process has removed the same items meanwhile.
         let _ = IP.batch(&["-force", "-batch", "-"], &lines);
     }
 }

@@ -5,9 +5,10 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 
 use super::error::NetworkError;
 
-/// A subnet of 198.18.0.0/16, which RFC 2544 sets aside for tests; no other network of this machine's tests has it until it is dropped.
+/// A subnet of 198.18.0.0/16, which RFC 2544 sets aside for tests. Reserved on this machine until
+/// dropped.
 ///
-/// It is reserved as ports are: by an abstract unix socket, which goes with the process.
+/// As for ports, the reservation is an abstract unix socket, which closes when the process ends.
 #[derive(Debug)]
 pub(super) struct Subnet {
     number: u8,
@@ -26,7 +27,7 @@ impl Subnet {
         Err(NetworkError::NoSubnet)
     }
 
-    /// The host's address, from which clients come.
+    /// Returns the host's address, which is the source address of clients.
     pub(super) fn host(&self) -> Ipv4Addr {
         Ipv4Addr::new(198, 18, self.number, 1)
     }
@@ -40,7 +41,7 @@ impl Subnet {
 fn reserve(number: u8) -> io::Result<Subnet> {
     let name = SocketAddr::from_abstract_name(format!("leasehold-testkit-subnet-{number}"))?;
     let subnet = Subnet { number, _reservation: UnixListener::bind_addr(&name)? };
-    // An interface has the address: a leftover that could not be removed, or a stranger's.
+    // If binding succeeds, a stale or foreign interface already has the address.
     match UdpSocket::bind((subnet.host(), 0)) {
         Ok(_) => Err(io::ErrorKind::AddrInUse.into()),
         Err(_) => Ok(subnet),

@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use super::error::NetworkError;
 
-/// A program that networks are made with, and what cannot be had when it refuses.
+/// A program that configures networks, and the feature to report as missing if the program fails.
 #[derive(Clone, Copy)]
 pub(super) struct Tool {
     pub(super) program: &'static str,
@@ -19,10 +19,10 @@ pub(super) const NFT: Tool =
     Tool { program: "nft", package: "nftables", feature: "nftables in network namespaces" };
 
 pub(super) const NSENTER: Tool =
-    Tool { program: "nsenter", package: "util-linux", feature: "way into a network namespace" };
+    Tool { program: "nsenter", package: "util-linux", feature: "entering a network namespace" };
 
 impl Tool {
-    /// An error unless it is installed. `/usr/sbin` counts, which not every user's `PATH` has.
+    /// Returns an error unless the program is found in `PATH`.
     pub(super) fn check_installed(self) -> Result<(), NetworkError> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let found = std::env::split_paths(&path).any(|dir| dir.join(self.program).is_file());
@@ -33,12 +33,12 @@ impl Tool {
         }
     }
 
-    /// Runs it with these lines as its input.
+    /// Runs the program with `lines` as its standard input.
     pub(super) fn batch(self, args: &[&str], lines: &str) -> Result<(), NetworkError> {
         self.run_with_input(Command::new(self.program).args(args), lines)
     }
 
-    /// The same inside a namespace.
+    /// Like `batch`, but inside a namespace.
     pub(super) fn batch_inside(
         self,
         namespace: &Path,
@@ -60,7 +60,7 @@ impl Tool {
             .spawn()
             .map_err(cannot())?;
         if let Some(mut input) = child.stdin.take() {
-            // If it ends before it has read all, it says why itself.
+            // If the program exits before reading everything, its standard error has the reason.
             let _ = input.write_all(lines.as_bytes());
         }
         let output = child.wait_with_output().map_err(cannot())?;
@@ -72,7 +72,7 @@ impl Tool {
     }
 }
 
-/// `nsenter`'s argument.
+/// Returns the `nsenter` argument that selects the namespace.
 pub(super) fn namespace_arg(namespace: &Path) -> std::ffi::OsString {
     let mut argument = std::ffi::OsString::from("--net=");
     argument.push(namespace);

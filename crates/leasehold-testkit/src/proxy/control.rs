@@ -13,10 +13,10 @@ use super::listener::Listener;
 use super::relay::{self, CloseMode, Direction, Flow, RelayPolicy, RelayState};
 use crate::servers::Port;
 
-/// How many ports are tried: a stranger may take one after it was reserved.
+/// The number of ports to try. Another program may bind a port after its reservation.
 const PORT_ATTEMPTS: usize = 5;
 
-/// What [`Proxy`](super::Proxy)'s methods ask for.
+/// A command from a method of [`Proxy`](super::Proxy).
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Fault {
     Cut,
@@ -34,11 +34,11 @@ pub(super) enum Fault {
 
 pub(super) struct FaultRequest {
     pub(super) fault: Fault,
-    /// Answered when the fault is in force.
+    /// Receives the result once the fault is in effect.
     pub(super) done: blocking::Sender<io::Result<()>>,
 }
 
-/// The proxy's thread, until the requests' sender is dropped.
+/// Runs the proxy's thread until the sender of `requests` is dropped.
 pub(super) fn run(
     upstream: String,
     requests: mpsc::UnboundedReceiver<FaultRequest>,
@@ -71,20 +71,20 @@ fn open() -> io::Result<(Port, Listener)> {
     }
 }
 
-/// Where a new connection is to be cut.
+/// The number of bytes after which a new connection is cut.
 #[derive(Debug, Clone, Copy)]
 struct ByteLimit {
     bytes: usize,
     once: bool,
 }
 
-/// One connection, as the control task knows it.
+/// The control task's handle to a connection.
 struct Connection {
     state: Rc<RelayState>,
     task: JoinHandle<()>,
 }
 
-/// What the counts are made of. Relays publish, control changes.
+/// The source of `ProxyCounts`, shared by the relays and the control task.
 pub(super) struct TrafficCounters {
     connections: RefCell<Vec<Rc<RelayState>>>,
     accepted: Cell<usize>,
@@ -96,7 +96,7 @@ pub(super) struct TrafficCounters {
 }
 
 impl TrafficCounters {
-    /// Counts anew, and tells those who wait if it made a difference.
+    /// Recomputes the counts and notifies the receivers if the counts changed.
     pub(super) fn publish(&self) {
         let states = self.connections.borrow();
         let now = ProxyCounts {
@@ -183,7 +183,7 @@ impl ControlTask {
                         self.accept_pending();
                         let result = self.apply(fault).await;
                         self.counters.publish();
-                        // The caller waits for it, unless it panics already.
+                        // The caller waits for the result, unless it is already panicking.
                         let _ = done.send(result);
                     }
                     None => return,
@@ -193,7 +193,7 @@ impl ControlTask {
         }
     }
 
-    /// Who was connected before a fault was asked for has an existing connection.
+    /// Accepts the backlog, so that a fault treats all connected clients as existing connections.
     fn accept_pending(&mut self) {
         while let Some(client) = self.listener.as_ref().and_then(Listener::try_accept) {
             self.spawn_relay(client);
@@ -264,14 +264,14 @@ impl ControlTask {
         Ok(())
     }
 
-    /// Gives all connections their orders; no relay forwards a chunk against them from here on.
+    /// Changes the policy of every connection. The new policy applies from the next chunk.
     fn update_policies(&self, mut change: impl FnMut(&mut RelayPolicy)) {
         for connection in &self.connections {
             connection.state.policy.send_modify(&mut change);
         }
     }
 
-    /// Ends some connections and returns when their sockets are closed.
+    /// Closes the selected connections and waits until their sockets are closed.
     async fn close_connections(&mut self, close_mode: CloseMode, which: impl Fn(&RelayState) -> bool) {
         let (ending_now, staying) =
             std::mem::take(&mut self.connections).into_iter().partition(|c: &Connection| which(&c.state));
@@ -280,13 +280,13 @@ impl ControlTask {
             connection.state.policy.send_modify(|policy| policy.close_mode = Some(close_mode));
         }
         for connection in ending_now {
-            // A relay does not panic; if one did, its sockets are closed all the same.
+            // Even a relay that panicked has closed its sockets.
             let _ = connection.task.await;
         }
     }
 }
 
-/// Never one while connections are refused.
+/// Accepts the next client. Stays pending while connections are refused.
 async fn next_client(listener: Option<&Listener>) -> TcpStream {
     match listener {
         Some(listener) => listener.accept().await,

@@ -4,13 +4,13 @@ use std::time::Duration;
 use rustix::net::{Shutdown, shutdown};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Between attempts to accept while the machine is out of something.
+/// The delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Where clients come in.
+/// The proxy's listening socket.
 pub(super) struct Listener {
-    /// Another handle of the listener, to ask the kernel without waiting: the runtime may not have heard of a client that
-    /// is connected already.
+    /// A second handle, for asking the kernel directly. The runtime may not yet know about a client
+    /// that is already connected.
     std_listener: std::net::TcpListener,
     listener: TcpListener,
 }
@@ -23,7 +23,7 @@ impl Listener {
         Ok(Self { std_listener: direct, listener })
     }
 
-    /// The next client. Errors of accepting concern one client and no other.
+    /// Accepts the next client. Retries after an error, which affects only a single client.
     pub(super) async fn accept(&self) -> TcpStream {
         loop {
             match self.listener.accept().await {
@@ -33,7 +33,7 @@ impl Listener {
         }
     }
 
-    /// A client that is connected already.
+    /// Accepts a client that is already connected, without waiting.
     pub(super) fn try_accept(&self) -> Option<TcpStream> {
         let (client, _) = self.std_listener.accept().ok()?;
         client.set_nonblocking(true).ok()?;
@@ -42,9 +42,10 @@ impl Listener {
 }
 
 impl Drop for Listener {
-    /// Refuses clients from now on. Closing the listener is not enough: a child process keeps a copy of it until it executes its program.
+    /// Refuses new clients. Closing the socket is not enough, because a forked child keeps a copy
+    /// until it calls `exec`.
     fn drop(&mut self) {
-        // It fails for no socket that listens.
+        // This cannot fail on a listening socket.
         let _ = shutdown(&self.std_listener, Shutdown::Both);
     }
 }
@@ -62,7 +63,7 @@ mod tests {
         drop(listener);
         let refused = TcpStream::connect(port.endpoint()).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
-        Listener::bind(&port.endpoint()).expect("a new door on the same port");
+        Listener::bind(&port.endpoint()).expect("the port can be bound again");
         drop(copy);
     }
 }

@@ -1,4 +1,4 @@
-//! A TCP proxy between a client and a server that fails on command.
+//! A TCP proxy that injects faults between a client and a server.
 //!
 //! ```no_run
 //! # async fn test() {
@@ -8,36 +8,41 @@
 //! let etcd = EtcdServer::start(ServerOptions::default()).await;
 //! let proxy = Proxy::start(&etcd.endpoint()).await;
 //! let url = format!("etcd://{}", proxy.endpoint());
-//! // … a client connects by that url, and then:
-//! proxy.drop_replies(); // what it asks for is done, and it never hears so
-//! proxy.wait_until(|counts| counts.swallowed_bytes > 0).await; // now it is done
+//! // … a client connects to the URL, and then:
+//! proxy.drop_replies(); // requests are executed, but the client gets no replies
+//! proxy.wait_until(|counts| counts.swallowed_bytes > 0).await; // the server has replied
 //! proxy.heal();
 //! # }
 //! ```
 //!
-//! # What it does when
+//! # Faults
 //!
-//! Nothing is random: a fault begins when its method returns and ends when the method that ends it returns. A
-//! fault acts on whole chunks, as they were read; where a test needs a byte's precision there are
-//! [`cut_after_reply_bytes`](Proxy::cut_after_reply_bytes) and its sisters. Bytes that were handed to the kernel before
-//! count as delivered. Faults may be combined; [`heal`](Proxy::heal) ends them all.
+//! Faults are deterministic: when a method returns, its fault has begun or ended. Faults can be
+//! combined, and [`heal`](Proxy::heal) ends all of them.
+//!
+//! A fault acts on whole chunks, as read from the socket. To cut at an exact byte, use
+//! [`cut_after_reply_bytes`](Proxy::cut_after_reply_bytes) or a related method. Bytes already
+//! handed to the kernel count as delivered.
 //!
 //! | method | existing connections | new connections |
 //! |---|---|---|
 //! | [`cut`](Proxy::cut), [`reset`](Proxy::reset) | closed, aborted | refused |
 //! | [`black_hole`](Proxy::black_hole) | silent both ways, nothing is lost | accepted, silent |
 //! | [`hold_requests`](Proxy::hold_requests) | requests wait, replies pass | pass |
-//! | [`close_clients`](Proxy::close_clients) | the client's end is closed, the server's stays | pass |
+//! | [`close_clients`](Proxy::close_clients) | closed only on the client's side | pass |
 //! | [`drop_replies`](Proxy::drop_replies) | requests pass, replies are lost | pass |
-//! | [`delay`](Proxy::delay) | everything comes later | the same |
+//! | [`delay`](Proxy::delay) | delayed | delayed |
 //!
 //! # Implementation
 //!
-//! One thread with a runtime of its own, so that a test that blocks its runtime does not block the network. All
-//! state lives on that thread: a control task owns the listener and the list of connections, takes the
-//! commands one by one and acknowledges each when it is in force (the caller blocks for that long, well under a
-//! millisecond); a task a connection relays (see `relay`) and follows a `watch` channel with its orders. The thread ends
-//! when the [`Proxy`] is dropped, and its connections with it.
+//! 1. The proxy has its own thread and runtime, so a test that blocks its runtime does not block
+//!    the network. All state lives on this thread.
+//! 2. A control task owns the listener and the connections. The task applies commands in order and
+//!    acknowledges each once it is in effect. The caller blocks until then, for well under a
+//!    millisecond.
+//! 3. Each connection has a relay task (see `relay`), which reads its policy from a `watch`
+//!    channel.
+//! 4. Dropping the [`Proxy`] ends the thread and closes the connections.
 
 mod control;
 mod listener;
@@ -51,27 +56,27 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use control::{Fault, FaultRequest};
 
-/// What a proxy has in hand.
+/// A snapshot of a proxy's traffic counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct ProxyCounts {
-    /// Connections that are open.
+    /// The number of open connections.
     pub connections: usize,
-    /// Connections that were accepted since the start.
+    /// The total number of accepted connections.
     pub accepted: usize,
-    /// Bytes of requests that came in and are held back, on all connections.
+    /// The request bytes currently held back, on all connections.
     pub held_bytes: usize,
-    /// Bytes of replies that were lost since the start.
+    /// The total number of dropped reply bytes.
     pub swallowed_bytes: usize,
-    /// Bytes of requests that were delivered since the start, on all connections.
+    /// The total number of delivered request bytes, on all connections.
     pub request_bytes: usize,
-    /// Bytes of replies that were delivered since the start, on all connections.
+    /// The total number of delivered reply bytes, on all connections.
     pub reply_bytes: usize,
-    /// Connections that were cut after a number of bytes since the start.
+    /// The total number of connections cut at a byte limit.
     pub cut_after_bytes: usize,
 }
 
-/// A proxy for one server.
+/// A fault-injecting proxy for a single server.
 #[derive(Debug)]
 pub struct Proxy {
     endpoint: String,
@@ -84,11 +89,11 @@ pub struct Proxy {
 impl Proxy {
     /// Starts a proxy for the server at `upstream` (`host:port`), which need not be up.
     ///
-    /// A server that is down shows to a client as a connection that is accepted and reset: the client finds out while it
-    /// connects or at its first read.
+    /// While the server is down, the proxy accepts connections and resets them. A client sees the
+    /// reset while connecting or at its first read.
     ///
     /// # Panics
-    /// If no port or thread can be had.
+    /// If the proxy cannot get a port or start its thread.
     ///
     /// # Cancel safety
     /// Dropping the future ends the proxy.
@@ -108,84 +113,88 @@ impl Proxy {
         }
     }
 
-    /// Where clients connect: `127.0.0.1:<port>`. It stays the same over cuts.
+    /// Returns the address for clients, `127.0.0.1:<port>`. Cuts do not change the address.
     pub fn endpoint(&self) -> String {
         self.endpoint.clone()
     }
 
-    /// Closes all connections and refuses new ones. What is held back is lost.
+    /// Closes all connections and refuses new connections. Data that is held back is lost.
     ///
-    /// Clients see an orderly end, unless bytes of theirs were unread: then a reset.
+    /// A client sees a normal close, or a reset if the proxy had not read all its bytes.
     pub fn cut(&self) {
         self.inject_fault(Fault::Cut);
     }
 
-    /// As [`cut`](Self::cut), but clients and server see a reset.
+    /// Like [`cut`](Self::cut), but the clients and the server see a reset.
     pub fn reset(&self) {
         self.inject_fault(Fault::Reset);
     }
 
-    /// Forwards nothing either way, not even that a side closed; new connections are accepted and as silent. As with packets
-    /// that are dropped and sent again, everything arrives after [`heal`](Self::heal).
+    /// Stops forwarding data and closes in both directions. New connections are accepted but stay
+    /// silent. Everything arrives after [`heal`](Self::heal), like retransmitted packets.
     pub fn black_hole(&self) {
         self.inject_fault(Fault::BlackHole);
     }
 
-    /// Holds back what the clients of the existing connections send; replies and new connections pass.
+    /// Holds back requests on existing connections. Replies and new connections are not affected.
     pub fn hold_requests(&self) {
         self.inject_fault(Fault::HoldRequests);
     }
 
-    /// Delivers what was held back, and holds no more.
+    /// Delivers the held requests and stops holding requests back.
     pub fn release(&self) {
         self.inject_fault(Fault::Release);
     }
 
-    /// Closes the clients' end of the existing connections and keeps the server's, with what is held back for it: after
-    /// [`release`](Self::release) the server receives requests whose clients have given up on them long ago.
+    /// Closes the client side of existing connections, but keeps the server side and the held
+    /// requests. After [`release`](Self::release), the server receives requests that the clients
+    /// have already abandoned.
     ///
-    /// The server's end then stays open until the server closes it, or to the next [`cut`](Self::cut).
+    /// The server side stays open until the server closes it, or until the next [`cut`](Self::cut).
     pub fn close_clients(&self) {
         self.inject_fault(Fault::CloseClients);
     }
 
-    /// Loses the replies of the existing connections from now on; their requests pass, and so do new connections.
+    /// Drops all further replies on existing connections. Requests and new connections are not
+    /// affected.
     ///
-    /// A connection that lost a reply, or has passed on a request whose reply would be lost, has no way back:
-    /// [`heal`](Self::heal) closes it.
+    /// A connection cannot recover once it has lost a reply or forwarded a request during this
+    /// fault. [`heal`](Self::heal) closes such connections.
     pub fn drop_replies(&self) {
         self.inject_fault(Fault::DropReplies);
     }
 
-    /// Delivers everything that is read from now on so much later, both ways; zero ends that.
+    /// Delays all further data by `delay`, in each direction. Zero ends the delay.
     pub fn delay(&self, delay: Duration) {
         self.inject_fault(Fault::Delay(delay));
     }
 
-    /// Delivers `bytes` bytes of replies on every new connection and cuts it when there is one more: then the server
-    /// has done what the client never hears of. Until [`heal`](Self::heal).
+    /// Delivers `bytes` reply bytes on each new connection, and cuts the connection at the next
+    /// reply byte. So the server executes a request, but the client never learns the result. Lasts
+    /// until [`heal`](Self::heal).
     pub fn cut_after_reply_bytes(&self, bytes: usize) {
         self.inject_fault(Fault::CutAfterReplyBytes { bytes, once: false });
     }
 
-    /// As [`cut_after_reply_bytes`](Self::cut_after_reply_bytes), for the next connection only.
+    /// Like [`cut_after_reply_bytes`](Self::cut_after_reply_bytes), for the next connection only.
     pub fn cut_once_after_reply_bytes(&self, bytes: usize) {
         self.inject_fault(Fault::CutAfterReplyBytes { bytes, once: true });
     }
 
-    /// Delivers `bytes` bytes of requests on every new connection and cuts it when there is one more. Until
-    /// [`heal`](Self::heal).
+    /// Delivers `bytes` request bytes on each new connection, and cuts the connection at the next
+    /// request byte. Lasts until [`heal`](Self::heal).
     pub fn cut_after_request_bytes(&self, bytes: usize) {
         self.inject_fault(Fault::CutAfterRequestBytes { bytes, once: false });
     }
 
-    /// As [`cut_after_request_bytes`](Self::cut_after_request_bytes), for the next connection only.
+    /// Like [`cut_after_request_bytes`](Self::cut_after_request_bytes), for the next connection
+    /// only.
     pub fn cut_once_after_request_bytes(&self, bytes: usize) {
         self.inject_fault(Fault::CutAfterRequestBytes { bytes, once: true });
     }
 
-    /// Ends every fault: new connections are accepted, what was held back is delivered, connections without a way back
-    /// are closed.
+    /// Ends all faults. Accepts connections again, delivers held data, and closes connections that
+    /// lost replies.
     ///
     /// # Panics
     /// If the port was taken while connections were refused.
@@ -193,20 +202,20 @@ impl Proxy {
         self.inject_fault(Fault::Heal);
     }
 
-    /// How many connections are open.
+    /// Returns the number of open connections.
     pub fn connections(&self) -> usize {
         self.counts().connections
     }
 
-    /// What it has in hand now.
+    /// Returns the current counts.
     pub fn counts(&self) -> ProxyCounts {
         *self.counts.borrow()
     }
 
-    /// Resolves once the counts are such.
+    /// Waits until the counts satisfy `predicate`, and returns them.
     ///
     /// # Cancel safety
-    /// Dropping it changes nothing.
+    /// This method is cancel safe.
     pub async fn wait_until(&self, predicate: impl FnMut(&ProxyCounts) -> bool) -> ProxyCounts {
         match self.counts.clone().wait_for(predicate).await {
             Ok(counts) => *counts,
@@ -232,7 +241,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.commands = None;
         if let Some(thread) = self.thread.take() {
-            // Its panic has been reported by itself.
+            // A panic of the thread has already been printed.
             let _ = thread.join();
         }
     }

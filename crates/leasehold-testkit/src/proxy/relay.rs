@@ -1,14 +1,16 @@
-//! One connection through the proxy.
+//! The task that relays a single connection.
 //!
 //! # Implementation
 //!
-//! Each direction is a reader, a bounded queue of chunks and a writer, so that bytes come in (and a test sees that they
-//! did) while they are delayed or held back. The four run in one task, on the proxy's thread, and consult the connection's
-//! [`RelayPolicy`] before each chunk; whoever waits for a chunk to be let through waits for the orders to change. The task ends
-//! when both directions have reached their end, when a limit is reached, or when it is ordered to; its sockets are then closed.
-//!
-//! The end of one direction is passed on as such (half-closed), after the bytes before it. A side that has vanished
-//! does not stop the other direction: what is held back for the server is delivered although the client is gone.
+//! 1. Each direction has a reader, a bounded queue of chunks and a writer. So the proxy still reads
+//!    and counts bytes while they are delayed or held back.
+//! 2. Both readers and writers run in a single task on the proxy's thread. They check the
+//!    [`RelayPolicy`] before each chunk. A writer with a held chunk waits for a policy change.
+//! 3. The task closes its sockets when both directions have ended, when a byte limit is reached, or
+//!    when the policy demands it.
+//! 4. The end of a direction is forwarded as a half-close, after the preceding bytes.
+//! 5. A disconnected side does not stop the opposite direction. Held requests reach the server even
+//!    after the client has disconnected.
 
 use std::cell::Cell;
 use std::io;
@@ -23,13 +25,12 @@ use tokio::time::Instant;
 
 use super::control::TrafficCounters;
 
-/// The size of a chunk, at most.
 const MAX_CHUNK_BYTES: usize = 16 << 10;
 
-/// How many chunks a direction keeps; then it stops reading, and the sender feels it.
+/// The queue capacity per direction. A full queue stops the reader, which slows the sender.
 const MAX_QUEUED_CHUNKS: usize = 1024;
 
-/// What happens to the chunks of a direction.
+/// The treatment of the chunks in a direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Flow {
     #[default]
@@ -44,20 +45,20 @@ pub(super) enum CloseMode {
     Reset,
 }
 
-/// What a connection has to do.
+/// The faults that apply to a connection.
 #[derive(Debug, Default)]
 pub(super) struct RelayPolicy {
     pub(super) requests: Flow,
     pub(super) replies: Flow,
-    /// The client is told that the connection has ended; the server is not.
+    /// `true` if the client side is closed while the server side stays open.
     pub(super) client_closed: bool,
     pub(super) close_mode: Option<CloseMode>,
 }
 
-/// What the control task and the relay share.
+/// The state shared by the control task and the relay.
 pub(super) struct RelayState {
     pub(super) policy: watch::Sender<RelayPolicy>,
-    /// Replies were lost, or are about to be.
+    /// `true` if replies were dropped or will be dropped.
     pub(super) broken: Cell<bool>,
     /// Bytes of requests that were read and not delivered yet.
     undelivered: Cell<usize>,
@@ -88,7 +89,7 @@ impl RelayState {
     }
 }
 
-/// Bytes that were read together, and when they may be written.
+/// The bytes of a single read, and the earliest time to forward them.
 struct Chunk {
     bytes: Vec<u8>,
     due: Instant,
@@ -100,10 +101,9 @@ pub(super) enum Direction {
     Replies,
 }
 
-/// A limit was reached.
 struct LimitReached;
 
-/// Relays one connection to its end.
+/// Relays a connection until it ends.
 pub(super) async fn run(
     mut client: TcpStream,
     upstream: Rc<str>,
@@ -119,7 +119,7 @@ pub(super) async fn run(
     };
     if close_mode == CloseMode::Reset {
         for socket in [Some(&client), server.as_ref()].into_iter().flatten() {
-            // Fails on a socket that has been reset from the other side already.
+            // Fails if the peer has already reset the socket.
             let _ = socket.set_zero_linger();
         }
     }
@@ -134,7 +134,7 @@ async fn wait_for_close_request(policy: &mut watch::Receiver<RelayPolicy>) -> Cl
     }
 }
 
-/// Answers how the sockets are to be closed.
+/// Forwards data in both directions, then returns how to close the sockets.
 async fn relay(
     client: &mut TcpStream,
     server: &mut Option<TcpStream>,
@@ -142,11 +142,11 @@ async fn relay(
     state: &RelayState,
     counters: &TrafficCounters,
 ) -> CloseMode {
-    // In a black hole, which alone holds replies, the server does not hear of the connection.
+    // Only a black hole holds replies. Until it ends, the server must not see the connection.
     pass_or_swallow(state, Direction::Replies).await;
     let Ok(stream) = TcpStream::connect(upstream).await else { return CloseMode::Reset };
     let server = server.insert(stream);
-    // Without this, one chunk would wait until the one before it was acknowledged.
+    // Otherwise each chunk would wait until the previous chunk is acknowledged.
     if client.set_nodelay(true).and_then(|()| server.set_nodelay(true)).is_err() {
         return CloseMode::Reset;
     }
@@ -162,12 +162,12 @@ async fn relay(
             write(to_client, replies_out, state, counters, Direction::Replies),
         )
     };
-    // However it comes to its end.
+    // Reaching a byte limit also closes the connection normally.
     let _ = both.await;
     CloseMode::Close
 }
 
-/// Takes in what one side sends, up to its end.
+/// Reads chunks into the queue until the stream ends.
 async fn read(
     mut from: ReadHalf<'_>,
     chunks: mpsc::Sender<Chunk>,
@@ -192,7 +192,7 @@ async fn read(
     Ok(())
 }
 
-/// Delivers to the other side, as ordered, and then the end.
+/// Forwards queued chunks according to the policy, and then the end of the stream.
 async fn write(
     mut to: WriteHalf<'_>,
     mut chunks: mpsc::Receiver<Chunk>,
@@ -226,7 +226,7 @@ async fn write(
             counters.record_swallowed(chunk.bytes.len());
         } else if !vanished {
             if direction == Direction::Requests && state.policy.borrow().replies == Flow::Swallow {
-                // Its reply is to be lost, also one that has not come by when that is over.
+                // The reply must be lost, even if it arrives after the fault has ended.
                 state.broken.set(true);
             }
             vanished = to.write_all(&chunk.bytes[..within]).await.is_err();
@@ -247,13 +247,13 @@ async fn write(
     }
     pass_or_swallow(state, direction).await;
     if !(direction == Direction::Requests && state.policy.borrow().client_closed) {
-        // Nobody is there to be told that it has ended, if it fails.
+        // Fails only if the peer has already disconnected.
         let _: io::Result<()> = to.shutdown().await;
     }
     Ok(())
 }
 
-/// Waits while the direction is held back; then whether its chunks pass or are lost.
+/// Waits while the direction is held back. Returns `true` to forward chunks, `false` to drop them.
 async fn pass_or_swallow(state: &RelayState, direction: Direction) -> bool {
     let flow = |policy: &RelayPolicy| match direction {
         Direction::Requests => policy.requests,
@@ -262,7 +262,7 @@ async fn pass_or_swallow(state: &RelayState, direction: Direction) -> bool {
     let mut policy = state.policy.subscribe();
     match policy.wait_for(|policy| flow(policy) != Flow::Hold).await {
         Ok(policy) => flow(&policy) == Flow::Pass,
-        // The sender is in the wire.
+        // Unreachable, because `state` owns the sender.
         Err(_) => false,
     }
 }

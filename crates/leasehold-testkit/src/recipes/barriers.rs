@@ -1,15 +1,13 @@
 //! The conformance suite of the barrier and the count-down latch.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `a_barrier_that_was_never_set`, `an_unused_latch_starts_at_its_full_count` | waiting on one that does not exist |
-//! | `a_restart_while_waiting_at_a_barrier`, `a_restart_while_waiting_for_a_latch` | the server crashes while clients wait |
-//! | `many_wait_at_a_barrier`, `many_count_a_latch_down` | many clients |
-//! | `spurious_wake_ups_at_a_barrier`, `spurious_wake_ups_at_a_latch` | waiters are woken and have to look |
+//! The cases cover:
 //!
-//! Beyond those of the table: `a_barrier_is_set_and_lifted`, `waits_outlast_cuts_and_lost_sessions`, `disagreeing_counts_are_refused`,
-//! `a_latch_is_used_again` (a reset misses no waiter), `a_dropped_count_is_counted_at_most_once` (dropped at every poll),
-//! `a_latch_is_exact_over_lost_replies`, `a_shutdown_ends_the_waits`, `foreign_data_and_bad_names_are_errors`.
+//! * Setting and lifting a barrier, and waiting on a barrier or latch that does not exist yet.
+//! * Server crashes, cuts, lost sessions and shutdown while clients wait.
+//! * Many clients, and spurious wake-ups.
+//! * Reuse of a latch: a reset misses no waiter.
+//! * Exact counts despite lost replies and cancellation at every poll.
+//! * Errors for mismatched counts, foreign data and invalid names.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -57,7 +55,7 @@ fn spawn_latch_wait(node: &Coordinator, count: u32) -> JoinHandle<Result<(), lea
     spawn(async move { latch.wait().await })
 }
 
-/// The waits go on; if one does not, how it ended is told.
+/// Panics with the result of any wait that has ended.
 fn assert_still_waiting<'a>(
     waiting: impl IntoIterator<Item = &'a mut JoinHandle<Result<(), leasehold_core::Error>>>,
 ) {
@@ -69,10 +67,10 @@ fn assert_still_waiting<'a>(
 }
 
 async fn expect_wait_ends(waiting: JoinHandle<Result<(), leasehold_core::Error>>) {
-    soon("the waiter goes on", waiting).await.expect("no panic").expect("the wait ends well");
+    soon("the waiter goes on", waiting).await.expect("no panic").expect("the wait succeeds");
 }
 
-/// Does what may meet a service that is about to start, until it is done.
+/// Retries an operation while the service is unavailable, for example during a restart.
 async fn retry_unavailable<H, T, F>(what: &str, handle: H, operation: impl Fn(H) -> F + Sync) -> T
 where
     H: Clone + Send + Sync,
@@ -95,7 +93,7 @@ async fn a_barrier_that_was_never_set(service: Arc<dyn TestService>) {
     let node = fixture.node().await;
     let barrier = node.barrier("one");
     assert!(!barrier.is_set().await.expect("read"));
-    soon("it lets pass", barrier.wait()).await.expect("the wait ends well");
+    soon("the barrier is open", barrier.wait()).await.expect("the wait succeeds");
     assert!(barrier.wait_for(Duration::ZERO).await.expect("answered"));
     barrier.lift().await.expect("there is nothing to lift");
     assert!(
@@ -110,16 +108,16 @@ async fn a_barrier_is_set_and_lifted(service: Arc<dyn TestService>) {
     let (barrier, theirs) = (node.barrier("one"), other.barrier("one"));
     for _ in 0..3 {
         theirs.set().await.expect("set");
-        theirs.set().await.expect("it is set");
-        soon("it is seen", async { while !barrier.is_set().await.expect("read") {} }).await;
+        theirs.set().await.expect("setting twice succeeds");
+        soon("the barrier is seen as set", async { while !barrier.is_set().await.expect("read") {} }).await;
         let mut waiting = spawn_barrier_wait(&node);
-        assert_pending("it is set", barrier.wait()).await;
+        assert_pending("the barrier is set", barrier.wait()).await;
         assert!(!barrier.wait_for(Duration::ZERO).await.expect("answered"));
         assert_still_waiting([&mut waiting]);
         theirs.lift().await.expect("lifted");
         expect_wait_ends(waiting).await;
-        soon("it lets pass", barrier.wait()).await.expect("the wait ends well");
-        theirs.lift().await.expect("it is lifted");
+        soon("the barrier is open", barrier.wait()).await.expect("the wait succeeds");
+        theirs.lift().await.expect("lifting twice succeeds");
     }
     theirs.set().await.expect("set");
     let start = Instant::now();
@@ -133,14 +131,17 @@ async fn a_restart_while_waiting_at_a_barrier(service: Arc<dyn TestService>) {
     let nodes = [fixture.node().await, fixture.node().await];
     nodes[0].barrier("one").set().await.expect("set");
     let mut waiting = nodes.each_ref().map(spawn_barrier_wait);
-    assert_pending("it is set", nodes[1].barrier("one").wait()).await;
+    assert_pending("the barrier is set", nodes[1].barrier("one").wait()).await;
     service.restart().await;
     assert!(
-        retry_unavailable("it is still set", nodes[0].barrier("one"), |it| async move { it.is_set().await })
-            .await
+        retry_unavailable("the barrier is still set", nodes[0].barrier("one"), |it| async move {
+            it.is_set().await
+        })
+        .await
     );
     assert_still_waiting(&mut waiting);
-    retry_unavailable("it is lifted", nodes[1].barrier("one"), |it| async move { it.lift().await }).await;
+    retry_unavailable("the barrier is lifted", nodes[1].barrier("one"), |it| async move { it.lift().await })
+        .await;
     for waiting in waiting {
         expect_wait_ends(waiting).await;
     }
@@ -152,7 +153,7 @@ async fn many_wait_at_a_barrier(service: Arc<dyn TestService>) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     nodes[0].barrier("one").set().await.expect("set");
     let mut waiting: Vec<_> = nodes.iter().cycle().take(WAITERS).map(spawn_barrier_wait).collect();
-    assert_pending("it is set", nodes[1].barrier("one").wait()).await;
+    assert_pending("the barrier is set", nodes[1].barrier("one").wait()).await;
     assert_still_waiting(&mut waiting);
     nodes[2].barrier("one").lift().await.expect("lifted");
     for waiting in waiting {
@@ -160,7 +161,8 @@ async fn many_wait_at_a_barrier(service: Arc<dyn TestService>) {
     }
 }
 
-/// Writes what is there once more: the version changes, and nothing else. Who waits at a latch may still be writing how much it is for.
+/// Rewrites the current value, so that only the version changes. First waits until the register
+/// exists, because a latch's waiter may still be writing the initial count.
 async fn touch(session: &Arc<dyn Session>, path: &KeyPath) {
     let there = async {
         loop {
@@ -170,7 +172,7 @@ async fn touch(session: &Arc<dyn Session>, path: &KeyPath) {
             }
         }
     };
-    let seen = soon("it is there", there).await;
+    let seen = soon("the register exists", there).await;
     let write = RegisterWrite { value: seen.value, if_version: Some(seen.version), if_held: None };
     session.write(path, write).await.expect("written");
 }
@@ -185,7 +187,7 @@ async fn spurious_wake_ups_at_a_barrier(service: Arc<dyn TestService>) {
         touch(&foreign_client, &fixture.path_of(Kind::Barrier, "one")).await;
         sleep(Duration::from_millis(5)).await;
     }
-    assert_pending("it is set", barrier.wait()).await;
+    assert_pending("the barrier is set", barrier.wait()).await;
     assert_still_waiting([&mut waiting]);
     barrier.lift().await.expect("lifted");
     expect_wait_ends(waiting).await;
@@ -202,15 +204,15 @@ async fn an_unused_latch_starts_at_its_full_count(service: Arc<dyn TestService>)
     );
     assert!(!latch.wait_for(Duration::ZERO).await.expect("answered"));
     let mut waiting = spawn_latch_wait(&node, 2);
-    assert_pending("everything is left", latch.wait()).await;
+    assert_pending("the count is full", latch.wait()).await;
     let theirs = other.latch("one", 2);
     assert_eq!(theirs.count_down().await.expect("counted"), 1);
-    assert_pending("one is left", latch.wait()).await;
+    assert_pending("the count is 1", latch.wait()).await;
     assert_still_waiting([&mut waiting]);
     assert_eq!(theirs.count_down().await.expect("counted"), 0);
     expect_wait_ends(waiting).await;
-    assert_eq!(theirs.count_down().await.expect("counted"), 0, "at zero it stays");
-    soon("at once", latch.wait()).await.expect("the wait ends well");
+    assert_eq!(theirs.count_down().await.expect("counted"), 0, "the count stays at zero");
+    soon("at once", latch.wait()).await.expect("the wait succeeds");
     assert!(latch.wait_for(Duration::ZERO).await.expect("answered"));
     assert_eq!(latch.count().await.expect("read"), 0);
 }
@@ -220,11 +222,11 @@ async fn a_restart_while_waiting_for_a_latch(service: Arc<dyn TestService>) {
     let nodes = [fixture.node().await, fixture.node().await];
     assert_eq!(nodes[0].latch("one", 2).count_down().await.expect("counted"), 1);
     let mut waiting = nodes.each_ref().map(|node| spawn_latch_wait(node, 2));
-    assert_pending("one is left", nodes[1].latch("one", 2).wait()).await;
+    assert_pending("the count is 1", nodes[1].latch("one", 2).wait()).await;
     service.restart().await;
     assert_eq!(
         retry_unavailable(
-            "one is still left",
+            "the count is still 1",
             nodes[0].latch("one", 2),
             |it| async move { it.count().await }
         )
@@ -255,7 +257,7 @@ async fn many_count_a_latch_down(service: Arc<dyn TestService>) {
     let mut left = soon("all have counted", join_all(counting)).await;
     left.sort_unstable();
     assert!(left.into_iter().eq(1..COUNT), "each count was counted once");
-    assert_pending("one is left", nodes[0].latch("one", COUNT).wait()).await;
+    assert_pending("the count is 1", nodes[0].latch("one", COUNT).wait()).await;
     assert_still_waiting(&mut waiting);
     assert_eq!(nodes[1].latch("one", COUNT).count_down().await.expect("counted"), 0);
     for waiting in waiting {
@@ -268,12 +270,12 @@ async fn spurious_wake_ups_at_a_latch(service: Arc<dyn TestService>) {
     let (node, foreign_client) = (fixture.node().await, fixture.raw_session().await);
     let latch = node.latch("one", 1);
     let mut waiting = spawn_latch_wait(&node, 1);
-    assert_pending("one is left", latch.wait()).await;
+    assert_pending("the count is 1", latch.wait()).await;
     for _ in 0..10 {
         touch(&foreign_client, &fixture.path_of(Kind::Latch, "one")).await;
         sleep(Duration::from_millis(5)).await;
     }
-    assert_pending("one is left", latch.wait()).await;
+    assert_pending("the count is 1", latch.wait()).await;
     assert_still_waiting([&mut waiting]);
     assert_eq!(latch.count_down().await.expect("counted"), 0);
     expect_wait_ends(waiting).await;
@@ -284,17 +286,16 @@ async fn waits_outlast_cuts_and_lost_sessions(service: Arc<dyn TestService>) {
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     other.barrier("one").set().await.expect("set");
     let (mut barrier, mut latch) = (spawn_barrier_wait(&node), spawn_latch_wait(&node, 1));
-    assert_pending("it is set", node.barrier("one").wait()).await;
+    assert_pending("the barrier is set", node.barrier("one").wait()).await;
     fixture.expire(&node).await;
     sleep(Duration::from_millis(50)).await;
     service.cut().await;
     let mut begun_meanwhile = [spawn_barrier_wait(&node), spawn_latch_wait(&node, 1)];
-    // Longer than the session lasts: what goes on waits in the one after the next.
+    // Let the second session expire too, so that the waits continue in a third session.
     sleep(fixture.longer_than_the_ttl()).await;
     assert_still_waiting([&mut barrier, &mut latch]);
     assert_still_waiting(&mut begun_meanwhile);
-    let unreached =
-        node.barrier("one").wait_for(Duration::from_millis(100)).await.expect_err("nobody answers");
+    let unreached = node.barrier("one").wait_for(Duration::from_millis(100)).await.expect_err("no reply");
     assert_eq!(unreached.kind(), ErrorKind::Unavailable, "{unreached}");
     other.barrier("one").lift().await.expect("lifted");
     other.latch("one", 1).count_down().await.expect("counted");
@@ -323,15 +324,15 @@ async fn disagreeing_counts_are_refused(service: Arc<dyn TestService>) {
     refused(node.latch("one", 0), ErrorKind::InvalidArgument).await;
     assert!(!written().await, "nothing is written");
     let mut waiting = spawn_latch_wait(&node, 2);
-    soon("whoever waits first creates it", async {
+    soon("the first waiter creates the latch", async {
         while !written().await {
             sleep(Duration::from_millis(20)).await;
         }
     })
     .await;
-    assert_pending("everything is left", node.latch("one", 2).wait()).await;
+    assert_pending("the count is full", node.latch("one", 2).wait()).await;
     refused(other.latch("one", 3), ErrorKind::Mismatch).await;
-    assert_eq!(node.latch("one", 2).count().await.expect("read"), 2, "the others count on");
+    assert_eq!(node.latch("one", 2).count().await.expect("read"), 2, "the count is unchanged");
     assert_still_waiting([&mut waiting]);
     waiting.abort();
 }
@@ -340,24 +341,24 @@ async fn a_latch_is_used_again(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let latch = other.latch("one", 1);
-    assert!(!latch.reset().await.expect("answered"), "it is at its beginning");
+    assert!(!latch.reset().await.expect("answered"), "the latch is unused");
     for _ in 0..20 {
         let waiting = [spawn_latch_wait(&node, 1), spawn_latch_wait(&node, 1), spawn_latch_wait(&other, 1)];
-        // They wait for this round, or for the next: what must not be is that one waits for ever.
+        // A waiter may join this round or the next, but must not wait forever.
         assert_eq!(latch.count_down().await.expect("counted"), 0);
-        assert!(latch.reset().await.expect("answered"), "nothing was left");
+        assert!(latch.reset().await.expect("answered"), "the count was zero");
         assert_eq!(latch.count().await.expect("read"), 1);
-        assert!(!latch.reset().await.expect("answered"), "one is left");
+        assert!(!latch.reset().await.expect("answered"), "the count is 1");
         assert_eq!(latch.count_down().await.expect("counted"), 0);
         for waiting in waiting {
             expect_wait_ends(waiting).await;
         }
         assert!(latch.reset().await.expect("answered"));
     }
-    // A waiter that has seen a round learns of its end, although the next round has begun when the waiter looks again.
+    // A waiter notices the end of its round, even if the next round has begun before its next read.
     let (node, counts) = fixture.counting_node().await;
     let waiting = spawn_latch_wait(&node, 1);
-    soon("the waiter has looked", async {
+    soon("the waiter has read the latch", async {
         while counts.register_waits() == 0 {
             sleep(Duration::from_millis(1)).await;
         }
@@ -390,10 +391,10 @@ async fn a_dropped_count_is_counted_at_most_once(service: Arc<dyn TestService>) 
             break;
         }
         sleep(pace * 10).await;
-        assert_eq!(latch.count().await.expect("read"), after, "and nothing comes after it");
+        assert_eq!(latch.count().await.expect("read"), after, "no late update is applied");
         before = after;
     }
-    // A wait that is dropped leaves nothing but the latch.
+    // A dropped wait does not change the latch.
     for polls in 1..30 {
         assert!(poll_times(latch.wait(), polls, pace).await.is_none());
     }
@@ -444,7 +445,7 @@ async fn a_shutdown_ends_the_waits(service: Arc<dyn TestService>) {
     let node = fixture.node().await;
     node.barrier("one").set().await.expect("set");
     let waiting = [spawn_barrier_wait(&node), spawn_latch_wait(&node, 1)];
-    assert_pending("everything is left", node.latch("one", 1).wait()).await;
+    assert_pending("the count is full", node.latch("one", 1).wait()).await;
     soon("the shutdown ends", node.shutdown(TEST_TIMEOUT)).await.expect("nothing is held");
     for waiting in waiting {
         let error = soon("the wait ends", waiting).await.expect("no panic").expect_err("closed");
@@ -480,7 +481,7 @@ async fn foreign_data_and_bad_names_are_errors(service: Arc<dyn TestService>) {
             let write = RegisterWrite { value: foreign.into(), if_version: None, if_held: None };
             foreign_client.write(&fixture.path_of(kind, "one"), write).await.expect("written");
         }
-        soon("it is seen", async {
+        soon("the foreign data is visible", async {
             while node.barrier("one").is_set().await.is_ok() || node.latch("one", 1).count().await.is_ok() {}
         })
         .await;

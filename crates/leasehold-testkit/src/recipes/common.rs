@@ -1,4 +1,4 @@
-//! What the suites of the locks with several holders share: who is inside, entries of strangers, and the proof of cancel safety.
+//! Helpers for locks with several holders: a holder counter, foreign entries, a cancel safety test.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +17,16 @@ use crate::polls::{poll_counts, poll_times};
 
 pub(super) use crate::fixture::QUIET_PERIOD;
 
-/// Counts how much is inside, and fails as soon as that is more than may be. A lock's writer is as much as all its
-/// readers.
+/// A counter of the total weight of holders, which panics above the limit. A writer's weight is the
+/// whole limit.
 #[derive(Clone)]
 pub(super) struct ConcurrencyCounter {
     limit: u32,
-    /// Now, and at the most so far.
+    /// The current weight and the peak weight.
     counts: Arc<Mutex<(u32, u32)>>,
 }
 
-/// Somebody inside.
+/// A counted holder.
 pub(super) struct ConcurrencyGuard {
     counter: ConcurrencyCounter,
     weight: u32,
@@ -42,11 +42,11 @@ impl ConcurrencyCounter {
         let mut counts = self.counts.lock();
         counts.0 += weight;
         counts.1 = counts.1.max(counts.0);
-        assert!(counts.0 <= self.limit, "{} of {} are inside", counts.0, self.limit);
+        assert!(counts.0 <= self.limit, "the held weight {} exceeds the limit {}", counts.0, self.limit);
         ConcurrencyGuard { counter: self.clone(), weight }
     }
 
-    /// The most that was ever inside.
+    /// Returns the highest total weight so far.
     pub(super) fn peak(&self) -> u32 {
         self.counts.lock().1
     }
@@ -58,7 +58,7 @@ impl Drop for ConcurrencyGuard {
     }
 }
 
-/// An entry that no acquisition has made.
+/// An entry created directly through the backend, without an acquisition.
 pub(super) struct ForeignEntry {
     queue: Arc<dyn Queue>,
     attempt: AttemptId,
@@ -74,7 +74,7 @@ impl ForeignEntry {
         Self { queue, attempt }
     }
 
-    /// Waits until nobody is ahead of it.
+    /// Waits until the entry is at the head of the queue.
     pub(super) async fn wait_until_first(&self) {
         loop {
             let mut seen = (false, 0);
@@ -99,14 +99,15 @@ impl ForeignEntry {
     }
 }
 
-/// The task has not ended and does not for a while.
+/// Asserts that the task stays pending for the quiet period.
 pub(super) async fn assert_still_waiting<T>(what: &str, waiting: &mut JoinHandle<T>) {
     let ended = tokio::time::timeout(QUIET_PERIOD, waiting).await;
     assert!(ended.is_err(), "{what}");
 }
 
-/// For each of the [`poll_counts`]: an acquisition is dropped after so many polls, paced so that the polls fall into every stage of it, while
-/// what it wants is free and while it is not. After each, `probe` needs everything for a moment and gets it.
+/// Drops an acquisition after each of the [`poll_counts`], first on a free lock and then on a held
+/// lock. The short poll interval reaches every stage. After each drop, `probe` must be able to
+/// acquire the whole lock.
 pub(super) async fn dropped_at_every_poll<G, B>(
     fixture: &Fixture,
     acquire: impl Fn() -> BoxFuture<'static, G>,
@@ -118,7 +119,7 @@ pub(super) async fn dropped_at_every_poll<G, B>(
         let granted = poll_times(acquire(), polls, pace).await;
         let finished = granted.is_some();
         drop(granted);
-        soon("nothing is in the way", probe()).await;
+        soon("the lock is available", probe()).await;
         if finished {
             break;
         }
@@ -127,12 +128,12 @@ pub(super) async fn dropped_at_every_poll<G, B>(
         }
     }
     fixture.wait_until_empty().await;
-    // Past the arming of every watch.
+    // Raise the count until all watches are set up.
     for polls in (1..40).chain([80, 160, 320, 640]) {
         let blocking = block().await;
         assert!(poll_times(acquire(), polls, pace).await.is_none(), "granted while another holds");
         drop(blocking);
-        soon("nothing is in the way", probe()).await;
+        soon("the lock is available", probe()).await;
     }
     fixture.wait_until_empty().await;
 }

@@ -1,16 +1,15 @@
 //! The conformance suite of the group.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `all_watchers_see_joins_changes_and_leaves` | all observers end up with the same members, in the order of joining |
-//! | `a_dead_member_causes_a_left_event` | an entry goes with its session, and all hear of it |
-//! | `replaying_the_events_gives_the_member_list` | events are the differences between states, over many changes at once |
-//! | `foreign_entries_are_not_members` | data beside the entries, and entries whose value is not of our making |
-//! | `a_lost_membership_is_reported_and_stays_lost` | a membership ends with its session, and stays ended |
-//! | `a_persistent_member_rejoins_after_session_loss` | `stay` takes the place again, with its newest value, and leaves when it is told to or dropped |
-//! | `streams_continue_across_cuts_and_restarts` | streams are silent meanwhile, and end up with the newest state |
-//! | `bad_names_large_values_and_calls_after_shutdown_fail` | bad names, values that are too large, a coordinator that is shut down |
-//! | `dropped_at_every_poll` | a join that is given up leaves nothing, a change and a release go on |
+//! The cases prove:
+//!
+//! * All observers eventually see the same members, in the order of joining.
+//! * A membership ends permanently with its session. The member and all observers are notified.
+//! * Replaying the events gives the member list, even after many concurrent changes.
+//! * Foreign data and entries with foreign values are not members.
+//! * A persistent member rejoins with its newest value, until it leaves or is dropped.
+//! * Streams are silent during cuts and restarts, and then deliver the newest state.
+//! * Invalid names, oversized values and calls after a shutdown fail.
+//! * A cancelled join leaves no entry. A cancelled change or release continues.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -59,7 +58,7 @@ async fn wait_for_members(stream: &mut MemberStream, expected: &[&str]) -> Vec<M
 async fn all_watchers_see_joins_changes_and_leaves(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (node, other, outsider) = (fixture.node().await, fixture.node().await, fixture.node().await);
-    let mut streams = [&node, &other, &outsider].map(|node| node.group("one").watch().expect("a sound name"));
+    let mut streams = [&node, &other, &outsider].map(|node| node.group("one").watch().expect("a valid name"));
     for stream in &mut streams {
         assert_eq!(soon("the first state", stream.next()).await, Some(Vec::new()));
     }
@@ -78,11 +77,11 @@ async fn all_watchers_see_joins_changes_and_leaves(service: Arc<dyn TestService>
     assert!(node.group("two").members().await.expect("answered").is_empty());
     b.set_value("b changed").await.expect("changed");
     let seen = other.group("one").members().await.expect("answered");
-    assert_eq!(values(&seen), ["a", "b changed", "a too"], "its own change is seen by itself at once");
+    assert_eq!(values(&seen), ["a", "b changed", "a too"], "a member sees its own change immediately");
     a.release().await.expect("released");
     for stream in &mut streams {
         let members = wait_for_members(stream, &["b changed", "a too"]).await;
-        assert_eq!(members[0].id, b.id(), "another value is no other member");
+        assert_eq!(members[0].id, b.id(), "a new value keeps the member id");
     }
     drop(b);
     drop(again);
@@ -98,9 +97,9 @@ async fn a_dead_member_causes_a_left_event(service: Arc<dyn TestService>) {
     let mut killable = fixture.killable_node().await;
     let dead = killable.coordinator.group("one").join("dead").await.expect("joined");
     let alive = node.group("one").join("alive").await.expect("joined");
-    let mut events = node.group("one").events().expect("a sound name");
+    let mut events = node.group("one").events().expect("a valid name");
     for expected in [&dead, &alive] {
-        let event = soon("an event for each that is there", events.next()).await;
+        let event = soon("an event for each existing member", events.next()).await;
         assert!(matches!(event, Some(GroupEvent::Joined(member)) if member.id == expected.id()));
     }
     killable.kill();
@@ -112,7 +111,7 @@ async fn a_dead_member_causes_a_left_event(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-/// The state that events add up to.
+/// The member list that results from replaying events.
 #[derive(Default)]
 struct ReplayedMembers(HashMap<MemberId, Member>);
 
@@ -120,14 +119,14 @@ impl ReplayedMembers {
     fn apply(&mut self, event: GroupEvent) {
         match event {
             GroupEvent::Joined(member) => {
-                assert!(self.0.insert(member.id, member).is_none(), "it was not there");
+                assert!(self.0.insert(member.id, member).is_none(), "a joining member is new");
             }
             GroupEvent::Changed(member) => {
-                let before = self.0.insert(member.id, member.clone()).expect("it was there");
-                assert_ne!(before, member, "it differs");
+                let before = self.0.insert(member.id, member.clone()).expect("a changed member exists");
+                assert_ne!(before, member, "a change event changes the member");
             }
             GroupEvent::Left(member) => {
-                assert!(self.0.remove(&member.id).is_some(), "it was there");
+                assert!(self.0.remove(&member.id).is_some(), "a leaving member exists");
             }
         }
     }
@@ -137,7 +136,7 @@ impl ReplayedMembers {
     }
 
     async fn replay_until(&mut self, events: &mut MemberEvents, members: &[Member]) {
-        soon("the sum is the state", async {
+        soon("the replayed events match the members", async {
             while !self.matches(members) {
                 self.apply(events.next().await.expect("the coordinator is not shut down"));
             }
@@ -145,17 +144,19 @@ impl ReplayedMembers {
         .await;
     }
 
-    /// Waits until the sum is the group's present state, and that is as it should be. A state that was read before may be one that the events have
-    /// passed over, where sessions can end at any time.
+    /// Replays events until the result equals the current members and satisfies `predicate`.
+    ///
+    /// Reads the members anew each time. Sessions can end at any moment, so the events may skip a
+    /// state that was read earlier.
     async fn catch_up(
         &mut self,
         events: &mut MemberEvents,
         group: &Group,
         predicate: impl Fn(&[Member]) -> bool + Sync,
     ) {
-        soon("the sum is the present state", async {
+        soon("the replayed events match the current members", async {
             loop {
-                // Without an answer there is nothing to compare; the wait goes on.
+                // Keep waiting if the read fails.
                 if let Ok(members) = group.members().await
                     && predicate(&members)
                     && self.matches(&members)
@@ -177,7 +178,7 @@ async fn replaying_the_events_gives_the_member_list(service: Arc<dyn TestService
     let early = nodes[0].group("one").join("early").await.expect("joined");
     let mut followers: Vec<_> = nodes
         .iter()
-        .map(|node| (node.group("one").events().expect("a sound name"), ReplayedMembers::default()))
+        .map(|node| (node.group("one").events().expect("a valid name"), ReplayedMembers::default()))
         .collect();
     for round in 0..4 {
         let busy = nodes.iter().enumerate().map(|(number, node)| {
@@ -203,9 +204,9 @@ async fn replaying_the_events_gives_the_member_list(service: Arc<dyn TestService
             there.extend(soon("all have worked", busy).await.expect("no panic"));
         }
         early.set_value(format!("early, round {round}")).await.expect("changed");
-        // The session that wrote last has seen what the others wrote before it, once it sees all of them.
-        let mut watch = nodes[0].group("one").watch().expect("a sound name");
-        let state = soon("everybody is there", async {
+        // The session that wrote last has seen all earlier writes once it sees all members.
+        let mut watch = nodes[0].group("one").watch().expect("a valid name");
+        let state = soon("all members are visible", async {
             loop {
                 let state = watch.next().await.expect("the coordinator is not shut down");
                 let complete = state.len() == there.len() + 1
@@ -236,9 +237,9 @@ async fn foreign_entries_are_not_members(service: Arc<dyn TestService>) {
     let (node, path) = (fixture.node().await, fixture.path_of(Kind::Group, "one"));
     service.insert_foreign_data(&path).await;
     let foreign = fixture.list_keys().await;
-    let mut events = node.group("one").events().expect("a sound name");
-    let member = node.group("one").join("a").await.expect("strangers are not in the way");
-    // An entry of our form whose value says nothing that a member would.
+    let mut events = node.group("one").events().expect("a valid name");
+    let member = node.group("one").join("a").await.expect("foreign data does not block joining");
+    // Add a well-formed entry with a value that is not a member's value.
     let session = fixture.raw_session().await;
     let attempt = AttemptIds::new().expect("randomness").next();
     let value = b"\xff\0 nothing of ours"[..].into();
@@ -256,23 +257,23 @@ async fn foreign_entries_are_not_members(service: Arc<dyn TestService>) {
     let event = soon("an event", events.next()).await;
     assert!(
         matches!(event, Some(GroupEvent::Changed(seen)) if seen.id == last.id()),
-        "none for the stranger"
+        "the foreign entry causes no event"
     );
     member.release().await.expect("released");
     last.release().await.expect("released");
-    assert_eq!(fixture.list_keys().await, foreign, "and are left alone");
+    assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
 }
 
 async fn a_lost_membership_is_reported_and_stays_lost(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let member = node.group("one").join("a").await.expect("joined");
-    let mut watch = other.group("one").watch().expect("a sound name");
+    let mut watch = other.group("one").watch().expect("a valid name");
     wait_for_members(&mut watch, &["a"]).await;
     fixture.expire(&node).await;
-    soon("the loss is told", member.lost()).await;
+    soon("the loss is reported", member.lost()).await;
     wait_for_members(&mut watch, &[]).await;
-    let error = member.set_value("b").await.expect_err("it is no member");
+    let error = member.set_value("b").await.expect_err("the membership is lost");
     assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
     let next = soon("the next session", node.group("one").join("c")).await.expect("joined");
     assert!(!member.is_held() && next.id() != member.id());
@@ -286,19 +287,19 @@ async fn a_lost_membership_is_reported_and_stays_lost(service: Arc<dyn TestServi
 async fn a_persistent_member_rejoins_after_session_loss(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
-    let mut watch = other.group("one").watch().expect("a sound name");
+    let mut watch = other.group("one").watch().expect("a valid name");
     let persistent = node.group("one").join_persistent("a").await.expect("joined");
     let dropped = node.group("one").join_persistent("dropped").await.expect("joined");
     let first = wait_for_members(&mut watch, &["a", "dropped"]).await[0].id;
     assert_eq!(persistent.id(), Some(first));
     let (left, given_up) = (persistent.ended(), dropped.ended());
     drop(dropped);
-    let told = soon("the end is told", given_up).await;
+    let told = soon("the end is reported", given_up).await;
     assert_eq!((told.kind(), told.loss_reason()), (ErrorKind::Lost, Some(LossReason::Released)), "{told}");
     persistent.set_value("b");
     wait_for_members(&mut watch, &["b"]).await;
     fixture.expire(&node).await;
-    let second = soon("it is there again", async {
+    let second = soon("the member rejoins", async {
         loop {
             let members = watch.next().await.expect("the coordinator is not shut down");
             match members.first() {
@@ -313,15 +314,15 @@ async fn a_persistent_member_rejoins_after_session_loss(service: Arc<dyn TestSer
     wait_for_members(&mut watch, &["c"]).await;
     assert_eq!(persistent.id(), Some(second.id));
     persistent.leave().await.expect("released");
-    let told = soon("the end is told", left).await;
+    let told = soon("the end is reported", left).await;
     assert_eq!((told.kind(), told.loss_reason()), (ErrorKind::Lost, Some(LossReason::Released)), "{told}");
     wait_for_members(&mut watch, &[]).await;
-    // A shutdown does not wait for it, and tells it.
+    // A shutdown notifies a persistent member and does not wait for it.
     let last = node.group("one").join_persistent("last").await.expect("joined");
     wait_for_members(&mut watch, &["last"]).await;
     let ended = last.ended();
-    node.shutdown(TEST_TIMEOUT).await.expect("nothing is in its way");
-    assert_eq!(soon("it is told", ended).await.kind(), ErrorKind::Closed);
+    node.shutdown(TEST_TIMEOUT).await.expect("the member does not block the shutdown");
+    assert_eq!(soon("the end is reported", ended).await.kind(), ErrorKind::Closed);
     assert_eq!(last.id(), None);
     last.leave().await.expect("there is nothing to leave");
     wait_for_members(&mut watch, &[]).await;
@@ -331,14 +332,14 @@ async fn a_persistent_member_rejoins_after_session_loss(service: Arc<dyn TestSer
 async fn streams_continue_across_cuts_and_restarts(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_expiry();
     let (node, other) = (fixture.node().await, fixture.node().await);
-    let mut events = other.group("one").events().expect("a sound name");
-    let mut watch = other.group("one").watch().expect("a sound name");
+    let mut events = other.group("one").events().expect("a valid name");
+    let mut watch = other.group("one").watch().expect("a valid name");
     let mut replayed = ReplayedMembers::default();
     let group = node.group("one");
     let persistent = group.join_persistent("a").await.expect("joined");
     replayed.catch_up(&mut events, &group, |members| members.len() == 1).await;
     let before = persistent.id();
-    // Longer than the sessions last.
+    // Cut until the sessions have expired.
     service.cut().await;
     sleep(fixture.longer_than_the_ttl()).await;
     service.heal().await;
@@ -371,10 +372,14 @@ async fn bad_names_large_values_and_calls_after_shutdown_fail(service: Arc<dyn T
     let member = node.group("one").join("a").await.expect("joined");
     let error = member.set_value(huge).await.expect_err("too large");
     assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
-    assert_eq!(values(&node.group("one").members().await.expect("answered")), ["a"], "as it was");
+    assert_eq!(
+        values(&node.group("one").members().await.expect("answered")),
+        ["a"],
+        "the value is unchanged"
+    );
     assert!(member.is_held());
     member.release().await.expect("released");
-    let mut watch = node.group("one").watch().expect("a sound name");
+    let mut watch = node.group("one").watch().expect("a valid name");
     node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     soon("the stream ends", async { while watch.next().await.is_some() {} }).await;
     assert_eq!(node.group("one").join("a").await.expect_err("shut down").kind(), ErrorKind::Closed);
@@ -408,11 +413,11 @@ async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
     let member = group.join("a").await.expect("joined");
     for polls in 1..12 {
-        // Once polled it goes on, and the next one comes after it.
+        // A polled change continues, and is applied before the next change.
         if let Some(changed) = poll_times(member.set_value(format!("{polls}")), polls, pace).await {
             changed.expect("changed");
         }
-        let mut watch = group.watch().expect("a sound name");
+        let mut watch = group.watch().expect("a valid name");
         wait_for_members(&mut watch, &[&polls.to_string()]).await;
     }
     if let Some(released) = poll_times(member.release(), 1, pace).await {

@@ -1,12 +1,13 @@
-//! The conformance suite of minimum and maximum holds. Exact times are tested on paused time, in the workspace's tests; here stands
-//! what becomes of the entries.
+//! The conformance suite of minimum and maximum holds.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `a_maximum_hold_is_lost_and_handed_over` | the holder is told, its entry goes, the next is granted with a higher token |
-//! | `a_minimum_hold_outlives_its_guard` | neither drop nor release gives the lock away before |
-//! | `a_minimum_hold_dies_with_its_session` | a minimum binds the living |
-//! | `a_shutdown_cuts_a_minimum_hold` | a shutdown keeps to its grace; the entry goes with the session |
+//! The workspace's tests check exact times with a paused clock. These cases check the entries:
+//!
+//! * After the maximum hold, the holder is notified and its entry is withdrawn. The next holder
+//!   gets a higher fencing token.
+//! * Neither a drop nor a release frees the lock before the minimum hold ends.
+//! * A minimum hold ends with its session.
+//! * A minimum hold does not extend the grace period of a shutdown. The entry expires with the
+//!   session.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,7 +42,7 @@ async fn a_maximum_hold_is_lost_and_handed_over(service: Arc<dyn TestService>) {
     assert_eq!(error.error().loss_reason(), Some(LossReason::MaxHoldPassed));
     assert!(next.is_held());
     next.release().await.expect("released");
-    // The session lives on: who was told of one loss can hold again.
+    // The session is still alive, so the same node can lock again.
     let again = soon("free", mutex.lock()).await.expect("locked");
     again.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -65,7 +66,7 @@ async fn a_minimum_hold_outlives_its_guard(service: Arc<dyn TestService>) {
         let next = soon("granted in the end", others.lock()).await.expect("locked");
         assert!(before.elapsed() >= MIN, "given away after {:?}", before.elapsed());
         if let Some(releasing) = releasing {
-            soon("so is the release", releasing).await.expect("no panic").expect("released");
+            soon("the release returns", releasing).await.expect("no panic").expect("released");
         }
         next.release().await.expect("released");
     }
@@ -76,11 +77,11 @@ async fn a_minimum_hold_dies_with_its_session(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let releasing = spawn(node.mutex("one").min_hold(LONG).lock().await.expect("locked").release());
-    assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "it rests");
+    assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "the minimum hold lasts");
     fixture.expire(&node).await;
-    let next = soon("the service frees it", other.mutex("one").lock()).await.expect("locked");
+    let next = soon("the service frees the lock", other.mutex("one").lock()).await.expect("locked");
     let released = soon("the release is answered", releasing).await.expect("no panic");
-    assert!(released.expect_err("it was not there for as long as asked").is_lost());
+    assert!(released.expect_err("the minimum hold ended early").is_lost());
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -89,10 +90,14 @@ async fn a_shutdown_cuts_a_minimum_hold(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     drop(node.mutex("one").min_hold(LONG).lock().await.expect("locked"));
-    let error = soon("it keeps to its grace", node.shutdown(Duration::from_millis(100))).await;
-    assert_eq!(error.expect_err("it rests").unfinished, 1);
-    assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "as long as the session lives");
-    let next = soon("it goes with the session", other.mutex("one").lock()).await.expect("locked");
+    let error =
+        soon("the shutdown ends after its grace period", node.shutdown(Duration::from_millis(100))).await;
+    assert_eq!(error.expect_err("the minimum hold lasts").unfinished, 1);
+    assert!(
+        other.mutex("one").try_lock().await.expect("answered").is_none(),
+        "the lock is held until the session expires"
+    );
+    let next = soon("the entry expires with the session", other.mutex("one").lock()).await.expect("locked");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

@@ -1,9 +1,10 @@
-//! The conformance suites of the recipes beside the mutex: what an application may rely on, over any backend.
+//! The conformance suites of all recipes except the mutex. They run on any backend.
 //!
-//! Each recipe has a module here with the table of its cases and what they prove; a case is a plain async function over a
-//! [`TestService`](crate::contract::TestService), which returns or panics. [`conformance`](crate::conformance) runs them.
+//! Each recipe has a module that describes its cases. A case is an async function that takes a
+//! [`TestService`](crate::contract::TestService) and panics on failure.
+//! [`conformance`](crate::conformance) runs the cases.
 //!
-//! Which behaviours they prove is in the table of [`conformance`](crate::conformance#behaviours).
+//! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours.
 
 pub mod admin;
 pub mod barriers;
@@ -41,7 +42,8 @@ pub static SUITES: [(&str, &[Case]); 14] = [
     ("shared_guard", shared_guard::CASES),
 ];
 
-/// Defines a recipe's `CASES`, from their names, with the behaviours that they prove in brackets, and what they need of the backend.
+/// Defines a recipe's `CASES`. Each name may be followed by the proven behaviours in brackets and a
+/// required capability in braces.
 macro_rules! table {
     ($($case:ident $([$($behaviour:literal),*])? $({$($requirement:tt)*})?)*) => {
         /// All cases.

@@ -1,17 +1,18 @@
-//! The conformance suite of the multi-lock, with members on one service. Those of several services at once are in the workspace's
-//! tests.
+//! The conformance suite of the multi-lock, with all members on the same service.
 //!
-//! | case | what it shows |
-//! |---|---|
-//! | `opposite_orders_do_not_deadlock`, `a_ring_of_overlapping_sets_does_not_deadlock` | one order whatever was asked for; one holder; a rising token a member |
-//! | `members_are_identified_by_label_namespace_and_name` | the order is by label, namespace, name; tokens by label and name |
-//! | `all_or_nothing`, `a_failed_member_gives_back_the_others` | a failed attempt has given everything back when it returns |
-//! | `one_timeout_covers_all_members` | one deadline for all members |
-//! | `dropped_at_every_poll` | cancel safety, while free, while waiting and while releasing |
-//! | `losing_one_member_loses_the_multi_lock`, `work_is_dropped_with_the_first_loss` | a loss says which member it was; the others stay until they are released |
-//! | `a_member_lost_while_waiting_is_locked_anew` | a guard is never born without a member; what comes after the lost one is given back |
-//! | `shutdown_of_one_member_cancels_the_token` | the cancellation token follows every member's coordinator |
-//! | `bad_sets_are_refused` | no members, one named twice, bad names: before anything is asked of the service |
+//! The workspace's tests cover members on different services. These cases prove:
+//!
+//! * Members are always acquired in the order of label, namespace and name, so overlapping sets do
+//!   not deadlock.
+//! * Each member is exclusive and has an increasing fencing token, looked up by label and name.
+//! * A failed attempt releases all members before returning.
+//! * A single deadline covers all members.
+//! * Acquiring, waiting and releasing are cancel safe.
+//! * A loss names the lost member and drops the work. The remaining members stay held until
+//!   released.
+//! * A member lost during the acquisition is acquired again, after the later members are released.
+//! * The shutdown of any member's coordinator triggers the cancellation token.
+//! * Empty sets, duplicate members and invalid names are refused before any request.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,7 +39,7 @@ table! {
     bad_sets_are_refused
 }
 
-/// Of locks of one service, all under one label.
+/// Returns a multi-lock of the named mutexes, all with the same label.
 fn multi_lock_of(node: &Coordinator, names: &[&str]) -> MultiLock {
     names.iter().fold(MultiLock::new(), |multi, name| multi.member("service", node.mutex(name)))
 }
@@ -70,7 +71,7 @@ async fn opposite_orders_do_not_deadlock(service: Arc<dyn TestService>) {
     let tasks =
         [rounds(multi_lock_of(&one, &["left", "right"])), rounds(multi_lock_of(&two, &["right", "left"]))];
     for task in tasks {
-        soon("nobody waits in a circle", task).await.expect("no panic");
+        soon("no deadlock", task).await.expect("no panic");
     }
     assert_eq!(checkers.map(|checker| checker.hold_count()), [2 * ROUNDS; 2]);
     fixture.wait_until_empty().await;
@@ -101,7 +102,7 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(service: Arc<dyn TestServi
         }));
     }
     for task in tasks {
-        soon("nobody waits in a circle", task).await.expect("no panic");
+        soon("no deadlock", task).await.expect("no panic");
     }
     for checker in checkers {
         assert_eq!(checker.hold_count(), 2 * ROUNDS);
@@ -112,7 +113,7 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(service: Arc<dyn TestServi
 async fn members_are_identified_by_label_namespace_and_name(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let node = fixture.node().await;
-    let beside = Namespace::parse(&format!("{}-2", node.namespace().as_str())).expect("sound");
+    let beside = Namespace::parse(&format!("{}-2", node.namespace().as_str())).expect("valid");
     let beside = node.session().namespace(beside).connect();
     let beside = soon("a session is opened", beside).await.expect("the service is reached");
     let multi = MultiLock::new()
@@ -131,7 +132,7 @@ async fn members_are_identified_by_label_namespace_and_name(service: Arc<dyn Tes
     assert_eq!(guard.token("b", "x"), Some(guard.members()[4].fencing_token()));
     assert_eq!(guard.tokens().len(), 5);
     for (label, name) in [("a", "x"), ("c", "x"), ("a", "y")] {
-        assert_eq!(guard.token(label, name), None, "{label} {name} is no one member");
+        assert_eq!(guard.token(label, name), None, "{label} {name} is unknown or ambiguous");
     }
     let first = guard.tokens();
     guard.release().await.expect("released");
@@ -148,11 +149,7 @@ async fn all_or_nothing(service: Arc<dyn TestService>) {
     for busy in ["a", "b", "c"] {
         let held = other.mutex(busy).lock().await.expect("locked");
         assert!(multi.try_lock().await.expect("answered").is_none(), "{busy} is busy");
-        assert_eq!(
-            fixture.list_keys().await.len(),
-            1,
-            "all that was taken was given back before it returned"
-        );
+        assert_eq!(fixture.list_keys().await.len(), 1, "all members are released before the call returns");
         assert!(multi.try_lock_for(Duration::ZERO).await.expect("answered").is_none());
         assert_eq!(fixture.list_keys().await.len(), 1);
         if busy == "c" {
@@ -177,11 +174,13 @@ async fn a_failed_member_gives_back_the_others(service: Arc<dyn TestService>) {
         .member("1", node.mutex("one"))
         .member("2", closed.mutex("two"))
         .member("3", node.mutex("three"));
-    for error in [multi.lock().await, multi.try_lock().await.map(|_| unreachable!("it is closed"))] {
+    for error in
+        [multi.lock().await, multi.try_lock().await.map(|_| unreachable!("the coordinator is closed"))]
+    {
         let error = error.expect_err("a member's coordinator is closed");
         assert_eq!((error.kind(), error.name()), (ErrorKind::Closed, Some("two")), "{error}");
         assert!(error.to_string().contains("member \"2\""), "{error}");
-        assert!(fixture.list_keys().await.is_empty(), "given back before it returned");
+        assert!(fixture.list_keys().await.is_empty(), "all members are released before the call returns");
     }
     let error = multi.try_lock_for(TEST_TIMEOUT).await.expect_err("closed");
     assert_eq!(error.kind(), ErrorKind::Closed);
@@ -215,7 +214,7 @@ async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (multi, same) = (multi_lock_of(&node, &["a", "b", "c"]), multi_lock_of(&other, &["c", "b", "a"]));
     let pace = Duration::from_micros(200);
-    // Free: until the future ends by itself.
+    // All members are free: raise the count until the future completes.
     for polls in poll_counts() {
         let granted = poll_times(multi.lock(), polls, pace).await;
         let finished = granted.is_some();
@@ -230,7 +229,7 @@ async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
         }
     }
     fixture.wait_until_empty().await;
-    // The last member is held by somebody.
+    // Another node holds the last member.
     for polls in (1..30).chain([60, 120, 240, 480]) {
         let held = other.mutex("c").lock().await.expect("locked");
         assert!(poll_times(multi.lock(), polls, pace).await.is_none(), "granted while another holds");
@@ -240,13 +239,13 @@ async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
         next.release().await.expect("released");
     }
     fixture.wait_until_empty().await;
-    // A try meets a busy last member: dropped also while it gives back.
+    // `try_lock` finds the last member busy. Also drop it while it releases the earlier members.
     let held = other.mutex("c").lock().await.expect("locked");
     for polls in poll_counts() {
         let tried = poll_times(multi.try_lock(), polls, pace).await;
         for name in ["a", "b"] {
             let mutex = other.mutex(name);
-            drop(soon("what was taken was given back", mutex.lock()).await.expect("locked"));
+            drop(soon("the acquired members are released", mutex.lock()).await.expect("locked"));
         }
         if let Some(tried) = tried {
             assert!(tried.expect("answered").is_none(), "granted while another holds");
@@ -254,7 +253,7 @@ async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
         }
     }
     held.release().await.expect("released");
-    // A release goes on when its future is dropped.
+    // A release continues after its future is dropped.
     for polls in 1..20 {
         let guard = multi.lock().await.expect("locked");
         if let Some(released) = poll_times(guard.release(), polls, pace).await {
@@ -266,7 +265,7 @@ async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-/// Two members, each over a node of its own.
+/// Returns a multi-lock with a member on each of two nodes.
 fn two_node_lock(one: &Coordinator, two: &Coordinator) -> MultiLock {
     MultiLock::new().member("one", one.mutex("a")).member("two", two.mutex("b"))
 }
@@ -278,29 +277,30 @@ async fn losing_one_member_loses_the_multi_lock(service: Arc<dyn TestService>) {
     let (held, lost, stop) = (guard.held(), guard.lost(), guard.cancellation_token());
     assert!(guard.is_held() && guard.loss().is_none() && !stop.is_cancelled());
     fixture.expire(&two).await;
-    let loss = soon("the loss is told", lost).await;
+    let loss = soon("the loss is reported", lost).await;
     assert_eq!((&*loss.label, &*loss.name, &loss.namespace), ("two", "b", two.namespace()));
-    // Whichever is noticed first: the end of the session, or that of the entry that went with it.
+    // The holder may first notice either the end of the session or the deletion of its entry.
     let reasons = [LossReason::SessionEnded, LossReason::EntryRemoved, LossReason::DeadlinePassed];
     assert!(reasons.contains(&loss.reason), "{loss}");
     assert!(!guard.is_held() && !held.is_held() && guard.loss() == Some(&loss));
     soon("the work is asked to stop", stop.cancelled()).await;
-    assert!(held.member("one", "a").expect("a member").is_held(), "the other one stays");
+    assert!(held.member("one", "a").expect("a member").is_held(), "the remaining member is still held");
     assert!(other.mutex("a").try_lock().await.expect("answered").is_none());
     let worked = guard.while_held(async { panic!("no work is begun after a loss") }).await;
     let error = worked.expect_err("lost");
     assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(loss.reason)));
     assert!(error.to_string().contains("member \"two\""), "{error}");
-    let error = guard.release().await.expect_err("one was lost");
+    let error = guard.release().await.expect_err("a member was lost");
     assert!(error.is_lost());
     let failures: Vec<_> = error.failures().map(|(label, error)| (label, error.is_lost())).collect();
     assert_eq!(failures, [("two", true)], "{error}");
-    assert_eq!(held.loss(), Some(&loss), "what was lost first stays");
-    assert_eq!(soon("and is told for ever", held.lost()).await, loss);
-    let next = other.mutex("a").try_lock().await.expect("answered").expect("the other one was released");
+    assert_eq!(held.loss(), Some(&loss), "the first loss is kept");
+    assert_eq!(soon("the loss is reported again", held.lost()).await, loss);
+    let next =
+        other.mutex("a").try_lock().await.expect("answered").expect("the remaining member was released");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
-    // With nothing lost, the end is a release.
+    // Without a loss, the reason is `Released`.
     let guard = soon("the next sessions", two_node_lock(&one, &two).lock()).await.expect("locked");
     let held = guard.held();
     guard.release().await.expect("released");
@@ -329,7 +329,7 @@ async fn work_is_dropped_with_the_first_loss(service: Arc<dyn TestService>) {
     assert!(error.to_string().contains("member \"one\""), "{error}");
     fixture.wait_until_empty().await;
     let sum =
-        soon("a session follows", two_node_lock(&one, &two).with(|_| async { 1 + 1 })).await.expect("done");
+        soon("a new session opens", two_node_lock(&one, &two).with(|_| async { 1 + 1 })).await.expect("done");
     assert_eq!(sum, 2);
     fixture.wait_until_empty().await;
 }
@@ -352,9 +352,12 @@ async fn a_member_lost_while_waiting_is_locked_anew(service: Arc<dyn TestService
     });
     observer.wait_for_len("b", 2).await;
     fixture.expire(&loser).await;
-    let between = soon("the lost one goes to the next", behind).await.expect("no panic").expect("locked");
+    let between = soon("the lost member is granted to the next waiter", behind)
+        .await
+        .expect("no panic")
+        .expect("locked");
     observer.wait_for_len("b", 2).await;
-    // What comes before it stays, what comes after it was given back.
+    // Members before the lost member stay held. Later members were released.
     observer.wait_for_len("a", 1).await;
     observer.wait_for_len("c", 1).await;
     soon("free", other.mutex("b2").lock()).await.expect("locked").release().await.expect("released");
@@ -364,7 +367,7 @@ async fn a_member_lost_while_waiting_is_locked_anew(service: Arc<dyn TestService
     between.release().await.expect("released");
     let guard = soon("all are held", waiting).await.expect("no panic").expect("locked");
     assert!(guard.is_held());
-    assert!(token(&guard, "b") > between_token, "it is another hold than the lost one");
+    assert!(token(&guard, "b") > between_token, "the lost member was acquired again");
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -376,7 +379,7 @@ async fn shutdown_of_one_member_cancels_the_token(service: Arc<dyn TestService>)
     let stop = guard.cancellation_token();
     let shutdown = spawn(async move { two.shutdown(TEST_TIMEOUT).await });
     soon("the work is asked to stop", stop.cancelled()).await;
-    assert!(guard.is_held(), "it may be brought to a proper end");
+    assert!(guard.is_held(), "the holder may finish its work");
     guard.release().await.expect("released");
     soon("the shutdown has waited", shutdown).await.expect("no panic").expect("nothing is held");
     fixture.wait_until_empty().await;
@@ -408,7 +411,7 @@ async fn bad_sets_are_refused(service: Arc<dyn TestService>) {
             assert!(error.to_string().contains(says), "{error}");
         }
     }
-    assert!(fixture.list_keys().await.is_empty(), "nothing was asked of the service");
+    assert!(fixture.list_keys().await.is_empty(), "no request was sent");
     assert!(twice("service", node.mutex("two")).try_lock().await.expect("answered").is_some());
     fixture.wait_until_empty().await;
 }

@@ -1,15 +1,15 @@
-//! The conformance suite of the items that a group divides.
+//! The conformance suite of partitions, which divide items among the members of a group.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `every_item_has_one_owner` | never two at once, and one in the end, while members join, leave and die |
-//! | `only_the_share_of_the_newcomer_moves` | a member that comes takes about its share, and nothing else moves |
-//! | `a_handover_waits_for_the_work` | an item goes on only when the work on it has ended |
-//! | `items_can_be_added_and_removed_during_a_run` | the set can be changed while it is divided; bad items are refused |
-//! | `lost_items_are_acquired_again` | a lost session drops the work, which is begun anew under a higher token |
-//! | `work_that_ends_is_not_begun_again` | nor does its item go elsewhere |
-//! | `plain_members_get_nothing` | who only joined takes no items |
-//! | `a_shutdown_ends_the_run` | of the coordinator, or by the drop of the future: nothing is left |
+//! The cases prove:
+//!
+//! * While members join, leave and die, an item never has two owners and eventually has an owner.
+//! * A new member takes about its share of the items, and no other items move.
+//! * An item moves only after its work has ended.
+//! * The set of items can change during a run. Invalid items are refused.
+//! * A lost session drops the work, which restarts with a higher fencing token.
+//! * Finished work is not restarted, and its item does not move.
+//! * Members that only joined the group get no items.
+//! * Shutting down the coordinator or dropping the run leaves no entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ table! {
     a_shutdown_ends_the_run
 }
 
-/// Who owns what, as the works themselves say it. It fails as soon as an item has two owners, or a token does not
-/// rise.
+/// The owners of all items, as reported by the work. Detects items with two owners and fencing
+/// tokens that do not increase.
 #[derive(Clone)]
 struct OwnershipTracker(Arc<watch::Sender<Owners>>);
 
@@ -44,15 +44,14 @@ struct OwnershipTracker(Arc<watch::Sender<Owners>>);
 struct Owners {
     current: BTreeMap<String, &'static str>,
     tokens: BTreeMap<String, FencingToken>,
-    /// What tells the owners that they should give up.
+    /// The tokens that ask the owners to give up their items.
     stops: BTreeMap<String, CancellationToken>,
-    /// How often an item was taken.
     acquisitions: usize,
-    /// Why the history is wrong: a panic in a work would only end that one.
+    /// The detected violations. A panic inside the work would end only this work, not the case.
     violations: Vec<String>,
 }
 
-/// The time in which an item is owned: it ends also when the work is dropped.
+/// The ownership of an item, which ends when the work returns or is dropped.
 struct OwnershipGuard(OwnershipTracker, String);
 
 impl OwnershipTracker {
@@ -75,7 +74,7 @@ impl OwnershipTracker {
         OwnershipGuard(self.clone(), name)
     }
 
-    /// Waits until the owners are such.
+    /// Waits until the owners satisfy `predicate`.
     async fn wait_for_owners(
         &self,
         what: &str,
@@ -87,14 +86,17 @@ impl OwnershipTracker {
     async fn wait_for_state(&self, what: &str, predicate: impl Fn(&Owners) -> bool + Sync) {
         let mut owners = self.0.subscribe();
         let happens = owners.wait_for(|owners| !owners.violations.is_empty() || predicate(owners));
-        let wrong = soon(what, happens).await.expect("the ledger has the sender").violations.clone();
+        let wrong = soon(what, happens).await.expect("the tracker has the sender").violations.clone();
         assert!(wrong.is_empty(), "{wrong:?}");
     }
 
-    /// Waits until each of so many items has an owner among these, each of these has an item, and none is about to give one up.
+    /// Waits until all items are owned by members in `among`, each member has an item, and no item
+    /// is being given up.
     ///
-    /// If one had all of them and another came, nothing moves any more then: the newcomer has an item because the first knows of it,
-    /// and that one has told the works on all that it is going to give up before it gave up anything.
+    /// If a single member owned all items and a second member joined, this state is final:
+    ///
+    /// 1. The new member has an item, so the first member knows about the new member.
+    /// 2. The first member cancels the work on all moving items before releasing any item.
     async fn wait_until_divided(&self, items: usize, among: &[&'static str]) {
         self.wait_for_state(&format!("{items} items are divided among {among:?}"), |owners| {
             let now = &owners.current;
@@ -114,8 +116,8 @@ impl OwnershipTracker {
         self.0.borrow().tokens.clone()
     }
 
-    /// Waits until each of these items has an owner again, under another token. That tokens rise is seen to in any
-    /// case.
+    /// Waits until each lost item has an owner with a new fencing token. `record_owner` checks that
+    /// the tokens increase.
     async fn wait_until_reacquired(&self, lost: &BTreeMap<String, FencingToken>) {
         let mut owners = self.0.subscribe();
         let anew = owners.wait_for(|owners| {
@@ -123,7 +125,7 @@ impl OwnershipTracker {
                 owners.current.contains_key(item) && owners.tokens.get(item).is_some_and(|now| now != token)
             })
         });
-        soon("what was lost is owned anew", anew).await.expect("the ledger has the sender");
+        soon("the lost items are acquired again", anew).await.expect("the tracker has the sender");
     }
 
     fn acquisitions(&self) -> usize {
@@ -140,7 +142,7 @@ impl Drop for OwnershipGuard {
     }
 }
 
-/// A run in a task.
+/// A spawned run of a partition.
 struct PartitionTask {
     stop: Option<oneshot::Sender<()>>,
     task: JoinHandle<Result<(), Error>>,
@@ -149,7 +151,7 @@ struct PartitionTask {
 impl PartitionTask {
     async fn stop(mut self) -> Result<(), Error> {
         if let Some(stop) = self.stop.take() {
-            // Whoever listened may have ended.
+            // The run may already have ended.
             let _ = stop.send(());
         }
         soon("the run ends", self.task).await.expect("no panic")
@@ -160,12 +162,12 @@ fn items(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("item {number}")).collect()
 }
 
-/// Runs works that own their item until they are asked to give it up.
+/// Spawns a run that keeps each item until asked to give the item up.
 fn run(node: &Coordinator, name: &'static str, count: usize, tracker: &OwnershipTracker) -> PartitionTask {
     run_until(node, name, count, tracker, watch::channel(true).1)
 }
 
-/// Runs works that own their item until they are asked to give it up, and `allowed` says that they may.
+/// Like `run`, but gives an item up only once `allowed` is `true`.
 fn run_until(
     node: &Coordinator,
     name: &'static str,
@@ -173,12 +175,12 @@ fn run_until(
     tracker: &OwnershipTracker,
     allowed: watch::Receiver<bool>,
 ) -> PartitionTask {
-    let partition = node.group("one").partition(items(count)).expect("sound names").value(name);
+    let partition = node.group("one").partition(items(count)).expect("valid names").value(name);
     let (stop, stopped) = oneshot::channel::<()>();
     let tracker = tracker.clone();
     let task = spawn(async move {
         let shutdown = async {
-            // A case that has dropped the sender does not stop it.
+            // Dropping the sender does not stop the run.
             if stopped.await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -188,7 +190,7 @@ fn run_until(
             async move {
                 let _tenure = tracker.record_owner(name, &item);
                 item.cancellation_token().cancelled().await;
-                // The last value stays when the sender is gone.
+                // The channel keeps its last value after the sender is dropped.
                 let _ = allowed.wait_for(|allowed| *allowed).await;
             }
         };
@@ -208,13 +210,13 @@ async fn every_item_has_one_owner(service: Arc<dyn TestService>) {
     tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
     let mut killable = fixture.killable_node().await;
     let dying = run(&killable.coordinator, "dying", ITEMS, &tracker);
-    // In the middle of it another one comes, and one goes.
+    // During the rebalancing, `c` joins and `a` leaves.
     let c = run(&third, "c", ITEMS, &tracker);
     a.stop().await.expect("stopped");
     tracker.wait_until_divided(ITEMS, &["b", "c", "dying"]).await;
     killable.kill();
     assert_eq!(
-        soon("the run is told", dying.task).await.expect("no panic").map_err(|e| e.kind()),
+        soon("the run fails", dying.task).await.expect("no panic").map_err(|e| e.kind()),
         Err(ErrorKind::DriverGone)
     );
     tracker.wait_until_divided(ITEMS, &["b", "c"]).await;
@@ -224,7 +226,7 @@ async fn every_item_has_one_owner(service: Arc<dyn TestService>) {
     for run in [b, c, d] {
         run.stop().await.expect("stopped");
     }
-    tracker.wait_for_owners("nobody owns anything", BTreeMap::is_empty).await;
+    tracker.wait_for_owners("no item has an owner", BTreeMap::is_empty).await;
     fixture.wait_until_empty().await;
 }
 
@@ -239,8 +241,8 @@ async fn only_the_share_of_the_newcomer_moves(service: Arc<dyn TestService>) {
     tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
     let (before, taken) = (tracker.current_owners(), tracker.acquisitions());
     let c = run(&nodes[2], "c", ITEMS, &tracker);
-    // Once c has something of each of the others, each of them has heard of it. That one has nothing for c has a chance of
-    // (2/3)^30, if it has its half.
+    // Once c has an item from both a and b, both know about c. The probability that a member with
+    // half of the items has none for c is (2/3)^30.
     let gave = |now: &BTreeMap<_, _>, one| {
         before.iter().any(|(item, owner)| *owner == one && now.get(item) == Some(&"c"))
     };
@@ -249,12 +251,12 @@ async fn only_the_share_of_the_newcomer_moves(service: Arc<dyn TestService>) {
     let settled = tracker.current_owners();
     let moved: Vec<_> = before.iter().filter(|(item, owner)| settled[*item] != **owner).collect();
     assert!(moved.iter().all(|(item, _)| settled[*item] == "c"), "between a and b nothing moves");
-    assert_eq!(tracker.acquisitions() - taken, moved.len(), "what stays is not even let go");
+    assert_eq!(tracker.acquisitions() - taken, moved.len(), "items that stay are not acquired again");
     // A third of 60 is 20, its standard deviation 3.7.
     assert!((4..=36).contains(&moved.len()), "{} of {ITEMS} moved", moved.len());
     c.stop().await.expect("stopped");
     tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
-    tracker.wait_for_owners("all is as it was before c came", |now| *now == before).await;
+    tracker.wait_for_owners("the items return to their previous owners", |now| *now == before).await;
 }
 
 async fn a_handover_waits_for_the_work(service: Arc<dyn TestService>) {
@@ -266,21 +268,21 @@ async fn a_handover_waits_for_the_work(service: Arc<dyn TestService>) {
     tracker.wait_until_divided(ITEMS, &["slow"]).await;
     let before = tracker.current_owners();
     let quick = run(&other, "quick", ITEMS, &tracker);
-    // The newcomer waits for the items that are its own.
+    // The new member waits for its share of the items.
     let waited_for = wait_for_contended_item(&fixture, ITEMS).await;
     sleep(service.ttl() / 4).await;
-    assert_eq!(tracker.current_owners(), before, "{waited_for} is not taken from under the work");
+    assert_eq!(tracker.current_owners(), before, "{waited_for} does not move while its work runs");
     allow.send_replace(true);
     tracker.wait_until_divided(ITEMS, &["slow", "quick"]).await;
     let moved = |now: &BTreeMap<String, &str>| now.get(&waited_for) == Some(&"quick") && now.len() == ITEMS;
-    tracker.wait_for_owners("the newcomer gets it", moved).await;
+    tracker.wait_for_owners("the new member gets the item", moved).await;
     slow.stop().await.expect("stopped");
     tracker.wait_until_divided(ITEMS, &["quick"]).await;
     quick.stop().await.expect("stopped");
     fixture.wait_until_empty().await;
 }
 
-/// Waits until one of the items has an owner and another one who waits for it.
+/// Waits until an item has both an owner and a waiter, and returns the item.
 async fn wait_for_contended_item(fixture: &Fixture, count: usize) -> String {
     let observer = fixture.observer().await;
     let waits: Vec<_> = items(count)
@@ -300,7 +302,7 @@ async fn items_can_be_added_and_removed_during_a_run(service: Arc<dyn TestServic
     let fixture = Fixture::new(&service);
     let node = fixture.node().await;
     let tracker = OwnershipTracker::new();
-    let partition = node.group("one").partition(["a", "b/c", ""]).expect("sound names");
+    let partition = node.group("one").partition(["a", "b/c", ""]).expect("valid names");
     let running = spawn({
         let (partition, tracker) = (partition.clone(), tracker.clone());
         async move {
@@ -324,7 +326,7 @@ async fn items_can_be_added_and_removed_during_a_run(service: Arc<dyn TestServic
         }
     };
     are(&["", "a", "b/c"]).await;
-    partition.set_items(["a", "d", "d"]).expect("sound names");
+    partition.set_items(["a", "d", "d"]).expect("valid names");
     are(&["a", "d"]).await;
     for bad in ["\n", &"x".repeat(253)] {
         let error = partition.set_items(["e", bad]).expect_err("a bad name");
@@ -334,9 +336,9 @@ async fn items_can_be_added_and_removed_during_a_run(service: Arc<dyn TestServic
     }
     are(&["a", "d"]).await;
     let nothing: [&str; 0] = [];
-    partition.set_items(nothing).expect("sound names");
+    partition.set_items(nothing).expect("valid names");
     are(&[]).await;
-    partition.set_items(["a"]).expect("sound names");
+    partition.set_items(["a"]).expect("valid names");
     are(&["a"]).await;
     running.abort();
     are(&[]).await;
@@ -356,7 +358,7 @@ async fn lost_items_are_acquired_again(service: Arc<dyn TestService>) {
     let lost = tracker.tokens();
     fixture.expire(&node).await;
     tracker.wait_until_reacquired(&lost).await;
-    // One item alone, removed by an administrator.
+    // An administrator removes the entry of a single item.
     let mut lost = tracker.tokens();
     lost.retain(|item, _| item == "item 0");
     service.remove_queue(&fixture.path_of(Kind::Partition, "one/item 0")).await;
@@ -371,7 +373,7 @@ async fn work_that_ends_is_not_begun_again(service: Arc<dyn TestService>) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let (begun, mut times) = watch::channel(0);
     let (stop, stopped) = oneshot::channel::<()>();
-    let partition = node.group("one").partition(["a"]).expect("sound names");
+    let partition = node.group("one").partition(["a"]).expect("valid names");
     let running = spawn(async move {
         let work = |_item: OwnedItem| {
             begun.send_modify(|times| *times += 1);
@@ -379,8 +381,8 @@ async fn work_that_ends_is_not_begun_again(service: Arc<dyn TestService>) {
         };
         partition.run(async { stopped.await.expect("the case stops it") }, work).await
     });
-    soon("the work begins", times.wait_for(|times| *times == 1)).await.expect("it runs");
-    // Changes of the group make the run look again.
+    soon("the work begins", times.wait_for(|times| *times == 1)).await.expect("the run is alive");
+    // Each change of the group makes the run check its items again.
     for _ in 0..3 {
         let member = other.group("one").join("b").await.expect("joined");
         observer.wait_for_len_of(Kind::Group, "one", 2).await;
@@ -389,7 +391,7 @@ async fn work_that_ends_is_not_begun_again(service: Arc<dyn TestService>) {
     }
     observer.wait_for_len_of(Kind::Partition, "one/a", 1).await;
     assert_eq!(*times.borrow(), 1);
-    stop.send(()).expect("it listens");
+    stop.send(()).expect("the run is alive");
     soon("the run ends", running).await.expect("no panic").expect("stopped");
     fixture.wait_until_empty().await;
 }
@@ -406,7 +408,7 @@ async fn plain_members_get_nothing(service: Arc<dyn TestService>) {
     let a = run(&node, "a", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     let members = node.group("one").members().await.expect("answered");
-    assert!(members.len() == 5 && members[4].value == "a", "it is a member like the others");
+    assert!(members.len() == 5 && members[4].value == "a", "the run is listed as a member");
     a.stop().await.expect("stopped");
     drop(plain);
     fixture.wait_until_empty().await;
@@ -420,16 +422,16 @@ async fn a_shutdown_ends_the_run(service: Arc<dyn TestService>) {
     let a = run(&node, "a", ITEMS, &tracker);
     let b = run(&other, "b", ITEMS, &tracker);
     tracker.wait_for_owners("all are owned", |now| now.len() == ITEMS).await;
-    node.shutdown(TEST_TIMEOUT).await.expect("the works end when they are asked to");
+    node.shutdown(TEST_TIMEOUT).await.expect("the work ends when asked to stop");
     let error = soon("the run ends", a.task).await.expect("no panic").expect_err("shut down");
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
     tracker.wait_until_divided(ITEMS, &["b"]).await;
-    // Dropped, works and all.
+    // Drop the run together with its work.
     b.task.abort();
-    tracker.wait_for_owners("nobody owns anything", BTreeMap::is_empty).await;
+    tracker.wait_for_owners("no item has an owner", BTreeMap::is_empty).await;
     fixture.wait_until_empty().await;
-    // A run that is over before it began joins nothing.
-    let partition = other.group("one").partition(["a"]).expect("sound names");
+    // A run that is stopped before its start does not join the group.
+    let partition = other.group("one").partition(["a"]).expect("valid names");
     partition.run(std::future::ready(()), |_| async {}).await.expect("stopped");
     fixture.wait_until_empty().await;
 }

@@ -1,13 +1,13 @@
 //! The conformance suite of shared guards.
 //!
-//! | case | what it shows |
-//! |---|---|
-//! | `the_last_share_releases`, `dropped_shares_release_with_the_last` | one hold, given up once, with the last share |
-//! | `exactly_one_concurrent_share_release_is_the_last` | many at once |
-//! | `a_share_is_unwrapped_when_it_is_alone` | the guard itself comes back |
-//! | `a_loss_concerns_all_shares` | losing is told to everybody, and the last release reports it |
-//! | `a_share_does_not_make_the_lock_reentrant` | a second acquisition waits |
-//! | `guards_of_all_kinds_are_shared` | readers, writers, multi-locks |
+//! The cases prove:
+//!
+//! * The lock is released exactly once, when the last share is released or dropped. This also holds
+//!   for concurrent releases.
+//! * The only remaining share can be unwrapped into the guard.
+//! * All shares see a loss, and the last release reports the loss.
+//! * Sharing does not make the lock reentrant.
+//! * Read guards, write guards and multi-lock guards can be shared too.
 
 use std::sync::Arc;
 
@@ -34,13 +34,16 @@ async fn the_last_share_releases(service: Arc<dyn TestService>) {
     let (second, third) = (first.clone(), first.clone());
     let held = third.held();
     assert!(first.fencing_token() == second.fencing_token() && third.name() == "one");
-    assert!(!first.release().await.expect("others have it"));
-    assert!(!third.release().await.expect("another has it"));
+    assert!(!first.release().await.expect("two shares remain"));
+    assert!(!third.release().await.expect("a share remains"));
     assert!(second.is_held() && held.is_held());
     assert!(other.mutex("one").try_lock().await.expect("answered").is_none());
-    assert!(second.release().await.expect("released"), "that was the last");
+    assert!(second.release().await.expect("released"), "the last share releases the lock");
     assert!(!held.is_held());
-    assert!(other.mutex("one").try_lock().await.expect("answered").is_some(), "it is free by then");
+    assert!(
+        other.mutex("one").try_lock().await.expect("answered").is_some(),
+        "the lock is free after the release"
+    );
     fixture.wait_until_empty().await;
 }
 
@@ -50,7 +53,7 @@ async fn dropped_shares_release_with_the_last(service: Arc<dyn TestService>) {
     let first = node.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
     drop(first);
-    // A future that is never polled is a share that is dropped.
+    // Dropping the unpolled future drops the share.
     let third = second.clone();
     drop(third.release());
     assert!(second.is_held());
@@ -76,7 +79,7 @@ async fn exactly_one_concurrent_share_release_is_the_last(service: Arc<dyn TestS
                 })
             })
             .collect();
-        // Before any of them begins, or this share could be the last.
+        // Drop before the tasks start. Otherwise this share could be the last.
         drop(shared);
         start.wait().await;
         let mut last = 0;
@@ -84,7 +87,7 @@ async fn exactly_one_concurrent_share_release_is_the_last(service: Arc<dyn TestS
             last += usize::from(task.await.expect("no panic"));
         }
         assert_eq!(last, 1);
-        assert!(fixture.list_keys().await.is_empty(), "the last one has waited for the service");
+        assert!(fixture.list_keys().await.is_empty(), "the last release waits for the service");
     }
 }
 
@@ -93,7 +96,7 @@ async fn a_share_is_unwrapped_when_it_is_alone(service: Arc<dyn TestService>) {
     let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
-    let first = first.try_unwrap().expect_err("there is another");
+    let first = first.try_unwrap().expect_err("another share exists");
     drop(second);
     let guard: MutexGuard = first.try_unwrap().expect("alone");
     guard.release().await.expect("released");
@@ -106,7 +109,7 @@ async fn a_loss_concerns_all_shares(service: Arc<dyn TestService>) {
     let first = node.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
     fixture.expire(&node).await;
-    soon("the loss is told", second.lost()).await;
+    soon("the loss is reported", second.lost()).await;
     assert!(!first.is_held() && !second.is_held() && !first.clone().is_held());
     assert!(!first.release().await.expect("not the last"));
     assert!(second.release().await.expect_err("lost").is_lost());
@@ -118,16 +121,16 @@ async fn a_share_does_not_make_the_lock_reentrant(service: Arc<dyn TestService>)
     let mutex = fixture.node().await.mutex("one");
     let shared = mutex.lock().await.expect("locked").share();
     let share = shared.clone();
-    assert!(mutex.try_lock().await.expect("answered").is_none(), "the same task, with a share at hand");
+    assert!(mutex.try_lock().await.expect("answered").is_none(), "the lock is not reentrant");
     drop((shared, share));
     fixture.wait_until_empty().await;
 }
 
 async fn guards_of_all_kinds_are_shared(service: Arc<dyn TestService>) {
-    /// Code that takes a share of whatever guard.
+    /// Clones, unwraps and releases a share of any guard type.
     async fn pass_around<G: Guard<ReleaseError: std::fmt::Debug>>(shared: SharedGuard<G>) {
         let passed = shared.clone();
-        let shared = shared.try_unwrap().err().expect("there is another");
+        let shared = shared.try_unwrap().err().expect("another share exists");
         spawn(async { drop(passed) }).await.expect("no panic");
         let Ok(guard) = shared.try_unwrap() else { panic!("alone") };
         guard.release().await.expect("released");

@@ -5,28 +5,27 @@ use super::options::ServerOptions;
 use super::server::{Server, Service, start_members};
 use crate::test_timeout::TEST_TIMEOUT;
 
-/// How many servers a cluster has.
 const MEMBERS: usize = 3;
 
-/// Between two looks for a leader.
+/// The interval between checks for a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Three servers that replicate each other.
+/// A replicated cluster of three servers.
 #[derive(Debug)]
 pub struct Cluster<S> {
     nodes: Vec<Server<S>>,
 }
 
 impl<S: Service> Cluster<S> {
-    /// Starts three servers and waits until they serve and one of them leads.
+    /// Starts three servers and waits until they are ready and have a leader.
     ///
     /// # Panics
-    /// As [`Server::start`].
+    /// See [`Server::start`].
     pub async fn start(options: ServerOptions) -> Self {
         Self::try_start(options).await.unwrap_or_else(|error| error.panic())
     }
 
-    /// As [`start`](Self::start), without panicking over what [`StartError`] tells.
+    /// Like [`start`](Self::start), but returns a [`StartError`] instead of panicking.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -36,28 +35,28 @@ impl<S: Service> Cluster<S> {
         Ok(cluster)
     }
 
-    /// Where clients connect, in the order of the nodes.
+    /// Returns the client address of each server, in index order.
     pub fn endpoints(&self) -> Vec<String> {
         self.nodes.iter().map(Server::endpoint).collect()
     }
 
-    /// One of the servers.
+    /// Returns the server at `index`.
     ///
     /// # Panics
-    /// If there are not so many.
+    /// If `index` is out of range.
     pub fn node(&self, index: usize) -> &Server<S> {
         &self.nodes[index]
     }
 
-    /// All of them.
+    /// Returns all servers.
     pub fn nodes(&self) -> &[Server<S>] {
         &self.nodes
     }
 
-    /// Returns when every server serves and one of them leads.
+    /// Waits until every server is ready and the cluster has a leader.
     ///
     /// # Panics
-    /// If one does not serve, or none leads, within two minutes.
+    /// If a server is not ready, or no leader is elected, within two minutes.
     pub async fn ready(&self) {
         for node in &self.nodes {
             node.ready().await;
@@ -65,11 +64,11 @@ impl<S: Service> Cluster<S> {
         self.leader().await;
     }
 
-    /// The index of the leader; waits while there is none, and while two take themselves for it.
-    /// A server that is killed or stopped counts as none.
+    /// Waits until exactly one server reports being the leader, and returns its index. Killed and
+    /// paused servers do not count.
     ///
     /// # Panics
-    /// After two minutes.
+    /// If there is no single leader within two minutes.
     pub async fn leader(&self) -> usize {
         let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
@@ -87,10 +86,11 @@ impl<S: Service> Cluster<S> {
         }
     }
 
-    /// Kills every server and starts them all again over their data; returns when they serve and one leads.
+    /// Kills all servers and restarts them with their data. Waits until they are ready and have a
+    /// leader.
     ///
     /// # Panics
-    /// As [`ready`](Self::ready), or if the machine refuses.
+    /// If [`ready`](Self::ready) panics, or a process cannot be killed or started.
     pub async fn restart(&self) {
         for node in &self.nodes {
             node.kill().await;

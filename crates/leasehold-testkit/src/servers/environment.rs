@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 use super::options::ServerOptions;
 use super::watchdog::CommandLine;
 
-/// Where the member of a cluster listens.
+/// Returns the address on which a cluster member listens.
 pub(super) fn host(options: &ServerOptions, member: usize) -> Ipv4Addr {
     options.network.as_ref().map_or(Ipv4Addr::LOCALHOST, |network| network.address(member))
 }
 
-/// The same command line, inside the member's namespace if it has one.
+/// Wraps the command line to run in the member's network namespace, if a network is configured.
 pub(super) fn in_namespace(options: &ServerOptions, member: usize, line: CommandLine) -> CommandLine {
     let Some(network) = &options.network else { return line };
     let mut words = network.command_prefix(member);
@@ -19,7 +19,7 @@ pub(super) fn in_namespace(options: &ServerOptions, member: usize, line: Command
     CommandLine { program, args: words, network: Some(network.clone()), ..line }
 }
 
-/// The environment of a server that asks libc for the time.
+/// Returns the environment for a server that reads the time through libc.
 pub(super) fn env(options: &ServerOptions) -> Vec<(OsString, OsString)> {
     let clock = options.wall_clock.iter().flat_map(|clock| clock.env());
     options.env.iter().cloned().chain(clock).collect()

@@ -1,66 +1,66 @@
 use std::io;
 use std::time::Duration;
 
-/// Why a server could not be started.
+/// An error from starting a server.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A program or its files are not on this machine.
+    /// A required program or file is not installed.
     #[error(
         "{what} is not installed (looked for {looked_for}): install the Debian package `{package}`, or set {variable}"
     )]
     Missing {
-        /// What is missing.
+        /// The name of the missing software.
         what: &'static str,
-        /// Where it was looked for.
+        /// The path or program name that was not found.
         looked_for: String,
         /// The package to install.
         package: &'static str,
         /// The environment variable that points to a copy elsewhere.
         variable: &'static str,
     },
-    /// The ports that were free a moment ago are taken.
+    /// Another process bound a reserved port before the server did.
     #[error("{what}: its address was in use {attempts} times in a row; the last log lines:\n{log}")]
     AddressInUse {
-        /// Which server.
+        /// The name and address of the server.
         what: String,
-        /// How many sets of ports were tried.
+        /// The number of attempts, each with different ports.
         attempts: usize,
-        /// The end of its log.
+        /// The last lines of the server's log.
         log: String,
     },
-    /// The server ended instead of serving.
+    /// The server exited before it was ready.
     #[error("{what} ended while starting; its last log lines:\n{log}")]
     Exited {
-        /// Which server.
+        /// The name and address of the server.
         what: String,
-        /// The end of its log.
+        /// The last lines of the server's log.
         log: String,
     },
-    /// The server runs and does not serve.
+    /// The server is running but was not ready in time.
     #[error("{what} was not ready within {within:?}; its last log lines:\n{log}")]
     NotReady {
-        /// Which server.
+        /// The name and address of the server.
         what: String,
-        /// How long it was given.
+        /// The timeout.
         within: Duration,
-        /// The end of its log.
+        /// The last lines of the server's log.
         log: String,
     },
-    /// The service cannot be started with an option.
-    #[error("{what} cannot be started like that: {why}")]
+    /// The service does not support a requested option.
+    #[error("{what} cannot be started with these options: {why}")]
     Unsupported {
-        /// Which service.
+        /// The name of the service.
         what: &'static str,
-        /// Why not.
+        /// The reason.
         why: &'static str,
     },
-    /// The machine refused something that a server needs.
+    /// An I/O operation failed.
     #[error("{what}")]
     Io {
-        /// What was tried.
+        /// A description of the failed operation.
         what: String,
-        /// The refusal.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -71,7 +71,7 @@ impl StartError {
         move |source| Self::Io { what, source }
     }
 
-    /// Ends the test: the fixtures' form of an error.
+    /// Fails the test with this error and its source.
     pub(crate) fn panic(&self) -> ! {
         match std::error::Error::source(self) {
             Some(source) => panic!("{self}: {source}"),

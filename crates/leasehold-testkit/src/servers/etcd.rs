@@ -13,14 +13,14 @@ use super::{environment, http, storage};
 
 const PACKAGE: Package = Package { what: "etcd", package: "etcd-server", variable: "LEASEHOLD_ETCD_BIN" };
 
-/// etcd, as a [`Service`](super::Service).
+/// The [`Service`](super::Service) type for etcd.
 #[derive(Debug, Clone, Copy)]
 pub enum Etcd {}
 
-/// One etcd server.
+/// A single etcd server.
 pub type EtcdServer = Server<Etcd>;
 
-/// Three etcd servers.
+/// A cluster of three etcd servers.
 pub type EtcdCluster = Cluster<Etcd>;
 
 impl ServerKind for Etcd {
@@ -79,7 +79,7 @@ impl ServerKind for Etcd {
             if let Some(tls) = &options.tls {
                 let [certificate, key, authorities, _] = secured;
                 args.extend(["--cert-file".into(), certificate.into(), "--key-file".into(), key.into()]);
-                // An etcd that knows authorities asks everybody for a certificate.
+                // With a trusted CA file, etcd demands a certificate from every client.
                 if tls.client_certificate_required {
                     args.extend([
                         "--client-cert-auth".into(),
@@ -91,7 +91,7 @@ impl ServerKind for Etcd {
             args.extend(options.args.iter().cloned());
             let mut env = options.env.clone();
             if cfg!(target_arch = "aarch64") {
-                // etcd 3.4 refuses to run there otherwise.
+                // Without this variable, etcd 3.4 refuses to run on arm64.
                 env.insert(0, ("ETCD_UNSUPPORTED_ARCH".into(), "arm64".into()));
             }
             let line = environment::in_namespace(
@@ -111,7 +111,7 @@ impl ServerKind for Etcd {
         Ok(nodes)
     }
 
-    /// `/health` answers with an error status unless there is a leader and no alarm.
+    /// Queries `/health`, which succeeds only if there is a leader and no alarm.
     async fn is_serving(endpoint: &str) -> bool {
         http::request(endpoint, "/health", None).await.is_ok()
     }
@@ -123,7 +123,8 @@ impl ServerKind for Etcd {
 }
 
 impl Server<Etcd> {
-    /// Starts the server, which was killed, as a member that the others have added and that has no data yet. Returns at once when the process runs.
+    /// Deletes the data of this killed server and starts it as a new member. The cluster must
+    /// already have added the member. Does not wait until the server is ready.
     pub async fn join(&self) {
         let data = self.dir().join("data");
         if let Err(error) = fs::remove_dir_all(&data) {
@@ -132,19 +133,20 @@ impl Server<Etcd> {
         self.respawn_with("--initial-cluster-state=existing").await;
     }
 
-    /// A reading of its counters.
+    /// Returns the server's current metrics.
     pub async fn metrics(&self) -> Metrics {
         match http::request(&self.endpoint(), "/metrics", None).await {
             Ok(text) => Metrics::parse(&text),
-            Err(error) => panic!("no metrics of {}: {error}", self.description()),
+            Err(error) => panic!("cannot read the metrics of {}: {error}", self.description()),
         }
     }
 
-    /// Asks the server's JSON gateway: what an administrator does behind a client's back. `path` is as in
-    /// `/v3/kv/range`; keys and values in `json` are in base64.
+    /// Sends a request to the server's JSON gateway, bypassing the client under test.
+    ///
+    /// An example of `path` is `/v3/kv/range`. Keys and values in `json` are in base64.
     ///
     /// # Panics
-    /// If the server refuses.
+    /// If the request fails.
     pub async fn gateway(&self, path: &str, json: &str) -> String {
         match self.try_gateway(path, json).await {
             Ok(answer) => answer,
@@ -152,13 +154,13 @@ impl Server<Etcd> {
         }
     }
 
-    /// The same of a server that may not be there.
+    /// Like `gateway`, but returns an error instead of panicking.
     ///
     /// # Errors
-    /// If the server is not reached, or refuses.
+    /// Fails if the server is unreachable or rejects the request.
     ///
     /// # Cancel safety
-    /// Once polled, it may have been done.
+    /// After the first poll, the server may execute the request.
     pub async fn try_gateway(&self, path: &str, json: &str) -> io::Result<String> {
         http::request(&self.endpoint(), path, Some(json)).await
     }

@@ -3,8 +3,9 @@ use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Answers the body of a successful HTTP request, and an error for any other status. As HTTP/1.0, so that the answer is
-/// plain bytes up to the end of the connection.
+/// Sends an HTTP request and returns the body of the reply. Any status except 200 is an error.
+///
+/// Uses HTTP/1.0, so the body is not chunked and ends with the connection.
 pub(super) async fn request(endpoint: &str, path: &str, body: Option<&str>) -> io::Result<String> {
     let method = if body.is_some() { "POST" } else { "GET" };
     let body = body.unwrap_or_default();
@@ -16,7 +17,7 @@ pub(super) async fn request(endpoint: &str, path: &str, body: Option<&str>) -> i
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await?;
     let answer = String::from_utf8_lossy(&answer);
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(|| io::Error::other("not an HTTP answer"))?;
+    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(|| io::Error::other("invalid HTTP reply"))?;
     let status = head.lines().next().unwrap_or_default();
     if status.split(' ').nth(1) == Some("200") {
         Ok(body.to_owned())

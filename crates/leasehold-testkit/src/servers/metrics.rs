@@ -1,4 +1,4 @@
-/// A reading of a server's counters, in Prometheus' text format.
+/// A snapshot of a server's metrics, parsed from the Prometheus text format.
 #[derive(Debug, Clone, Default)]
 pub struct Metrics {
     samples: Vec<Sample>,
@@ -12,17 +12,17 @@ struct Sample {
 }
 
 impl Metrics {
-    /// Reads the text of `/metrics`. Lines that are not samples are left out.
+    /// Parses the text of `/metrics`. Ignores lines that are not samples.
     pub fn parse(text: &str) -> Self {
         Self { samples: text.lines().filter_map(sample).collect() }
     }
 
-    /// The sum over all labels of a name; 0 if there is none.
+    /// Returns the sum of all samples of `name`, or 0 if there are none.
     pub fn sum(&self, name: &str) -> f64 {
         self.with(name, &[])
     }
 
-    /// The sum over the samples of a name that have all of these labels; 0 if there is none.
+    /// Returns the sum of the samples of `name` with all of `labels`, or 0 if there are none.
     pub fn with(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
         self.samples
             .iter()
@@ -32,7 +32,7 @@ impl Metrics {
             .sum()
     }
 
-    /// Whether there is a sample of that name.
+    /// Returns `true` if there is a sample of `name`.
     pub fn contains(&self, name: &str) -> bool {
         self.samples.iter().any(|sample| sample.name == name)
     }
@@ -44,7 +44,7 @@ impl Sample {
     }
 }
 
-/// `name{label="value",…} value [timestamp]`
+/// Parses `name{label="value",…} value [timestamp]`.
 fn sample(line: &str) -> Option<Sample> {
     let line = line.trim();
     if line.starts_with('#') {
@@ -60,7 +60,7 @@ fn sample(line: &str) -> Option<Sample> {
     Some(Sample { name: name.to_owned(), labels, value })
 }
 
-/// What stands between the braces, and what follows them.
+/// Parses the labels, and also returns the text after the closing brace.
 fn labels(mut rest: &str) -> Option<(Vec<(String, String)>, &str)> {
     let mut labels = Vec::new();
     loop {

@@ -1,8 +1,9 @@
-//! Real servers for tests: etcd, Redis and ZooKeeper, from the packages of the distribution, and any other [`Program`].
+//! Real servers for tests: the distribution's etcd, Redis and ZooKeeper, or a custom [`Program`].
 //!
-//! Each server has ports of its own and a fresh data directory, and is gone with both when its fixture is dropped,
-//! and also when the test process is killed. Starting one answers when the server itself says that it serves.
-//! A missing binary fails the test and names the package to install; nothing is ever skipped.
+//! Each server has its own ports and a new data directory. The server and its data are removed when
+//! the fixture is dropped or the test process is killed. Starting a server waits until the server
+//! reports being ready. A missing binary fails the test with the name of the package to install;
+//! tests are never skipped.
 //!
 //! ```no_run
 //! # async fn test() {
@@ -15,20 +16,23 @@
 //! # }
 //! ```
 //!
-//! | variable | says | default |
+//! | variable | meaning | default |
 //! |---|---|---|
 //! | `LEASEHOLD_ETCD_BIN` | the etcd binary | `etcd` in `PATH` |
 //! | `LEASEHOLD_REDIS_BIN` | the Redis binary | `redis-server` in `PATH` |
 //! | `LEASEHOLD_JAVA_BIN` | the Java binary | `java` in `PATH` |
 //! | `LEASEHOLD_ZOOKEEPER_CLASSPATH` | ZooKeeper's jars | those of Debian's package |
 //! | `LEASEHOLD_STRACE_BIN` | the strace binary, for [`SyncFault`] | `strace` in `PATH` |
-//! | `LEASEHOLD_DISK_DIR` | where [`Storage::Disk`] is | the first of the temporary directories that is on a disk |
+//! | `LEASEHOLD_DISK_DIR` | directory for [`Storage::Disk`] | first temporary directory on a disk |
 //!
 //! # Cancel safety
 //!
-//! Dropping the future of a start ends what was started. Of [`kill`](Server::kill), [`respawn`](Server::respawn) and
-//! [`restart`](Server::restart) the step that has begun is done all the same and the next one is not: the server may be left killed, or running and
-//! not serving yet. A request to a server that is dropped may be carried out. What only looks or waits changes nothing.
+//! * Cancelling a start stops the servers already started.
+//! * Cancelling [`kill`](Server::kill), [`respawn`](Server::respawn) or
+//!   [`restart`](Server::restart) completes the current step and skips the rest. The server may be
+//!   left killed, or running but not yet ready.
+//! * A cancelled request may still be executed.
+//! * Methods that only read or wait are cancel safe.
 
 mod cluster;
 mod environment;

@@ -8,21 +8,23 @@ use std::time::Duration;
 use super::wall_clock::WallClock;
 use crate::network::Network;
 
-/// Where a server keeps its data.
+/// The storage for a server's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Storage {
-    /// In memory: syncing costs nothing, tests are fast. Where `/dev/shm` is missing or too small for a server, as in
-    /// containers with its default of 64 MB, this is [`Storage::Disk`].
+    /// Memory, which makes syncs fast. Falls back to [`Storage::Disk`] if `/dev/shm` is missing or
+    /// too small, as in containers with the default of 64 MB.
     #[default]
     Tmpfs,
-    /// On a disk, as in production: what benchmarks are about.
+    /// A disk, as in production. Use this for benchmarks.
     Disk,
-    /// In memory, on a disk of its own of so many megabytes that can be [filled](super::Server::fill_disk). It is mounted, which takes root.
-    /// etcd preallocates 64 MB twice: it does not start on less than some 130 MB.
+    /// A private in-memory file system of the given size in megabytes, which a test can
+    /// [fill](super::Server::fill_disk). Mounting needs root.
+    ///
+    /// etcd preallocates 64 MB twice, so it needs about 130 MB to start.
     Small(u32),
 }
 
-/// How to start a server. What a service does not know is ignored by its fixture.
+/// Options for starting a server. Unless noted, a fixture ignores options that do not apply.
 #[derive(Debug, Clone, Default)]
 pub struct ServerOptions {
     pub(crate) storage: Storage,
@@ -37,7 +39,7 @@ pub struct ServerOptions {
     pub(crate) tls: Option<ServerTls>,
 }
 
-/// With what a server secures connections by TLS; everything is PEM.
+/// The TLS configuration of a server. All values are in PEM format.
 #[derive(Debug, Clone)]
 pub struct ServerTls {
     pub(crate) certificate: String,
@@ -47,7 +49,8 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    /// The server's certificate and its key, and the authorities by which it knows the certificates of clients.
+    /// Creates a configuration from the server's certificate and key, and the certificate
+    /// authorities that verify clients.
     pub fn new(
         certificate: impl Into<String>,
         key: impl Into<String>,
@@ -57,14 +60,15 @@ impl ServerTls {
         Self { certificate, key, authorities, client_certificate_required: false }
     }
 
-    /// Clients without a certificate are refused.
+    /// Makes the server refuse clients without a certificate.
     #[must_use]
     pub fn require_client_certificate(mut self) -> Self {
         self.client_certificate_required = true;
         self
     }
 
-    /// Writes the files, readable to their owner alone: certificate, key, authorities, and a file with the first two.
+    /// Writes four files, readable only by their owner: certificate, key, authorities, and key plus
+    /// certificate.
     pub(super) fn write(&self, dir: &Path) -> io::Result<[PathBuf; 4]> {
         let file = |name: &str, text: &str| {
             let path = dir.join(name);
@@ -82,47 +86,49 @@ impl ServerTls {
 }
 
 impl ServerOptions {
-    /// One server with its data in memory, the same as `default()`.
+    /// Returns the default options, which keep the data in memory.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Where the data goes.
+    /// Sets the storage for the server's data.
     #[must_use]
     pub fn storage(mut self, storage: Storage) -> Self {
         self.storage = storage;
         self
     }
 
-    /// The program to run, instead of the one of the environment: `etcd`, `redis-server` or `java`.
+    /// Sets the path of `etcd`, `redis-server` or `java`, overriding the environment.
     #[must_use]
     pub fn program(mut self, program: impl Into<PathBuf>) -> Self {
         self.program = Some(program.into());
         self
     }
 
-    /// One more argument: of etcd, of Redis, or of the Java machine that ZooKeeper runs in. It wins over the fixture's own.
+    /// Adds an argument for etcd, Redis or ZooKeeper's JVM. Overrides the fixture's arguments.
     #[must_use]
     pub fn arg(mut self, arg: impl Into<OsString>) -> Self {
         self.args.push(arg.into());
         self
     }
 
-    /// A variable in the server's environment.
+    /// Sets a variable in the server's environment.
     #[must_use]
     pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.env.push((name.into(), value.into()));
         self
     }
 
-    /// One more line of the configuration of ZooKeeper or a sentinel. It wins over the fixture's own.
+    /// Adds a configuration line for ZooKeeper or a sentinel. Overrides the fixture's lines.
     #[must_use]
     pub fn config_line(mut self, line: impl Into<String>) -> Self {
         self.config_lines.push(line.into());
         self
     }
 
-    /// Runs each member of a cluster in the namespace of the same number: etcd and ZooKeeper. Others are refused with
+    /// Runs each cluster member in the network namespace with the same index.
+    ///
+    /// Services other than etcd and ZooKeeper fail with
     /// [`StartError::Unsupported`](super::StartError::Unsupported).
     #[must_use]
     pub fn network(mut self, network: &Network) -> Self {
@@ -130,39 +136,41 @@ impl ServerOptions {
         self
     }
 
-    /// Lets the server go by this clock: Redis and ZooKeeper. etcd is refused with [`StartError::Unsupported`](super::StartError::Unsupported).
+    /// Makes Redis or ZooKeeper read the time from `clock`.
+    ///
+    /// etcd fails with [`StartError::Unsupported`](super::StartError::Unsupported).
     #[must_use]
     pub fn wall_clock(mut self, clock: &WallClock) -> Self {
         self.wall_clock = Some(clock.clone());
         self
     }
 
-    /// What [`network`](Self::network) has set.
+    /// Returns the network set by [`network`](Self::network).
     pub fn configured_network(&self) -> Option<&Network> {
         self.network.as_ref()
     }
 
-    /// What [`wall_clock`](Self::wall_clock) has set.
+    /// Returns the clock set by [`wall_clock`](Self::wall_clock).
     pub fn configured_wall_clock(&self) -> Option<&WallClock> {
         self.wall_clock.as_ref()
     }
 
-    /// Beside the port that the fixture itself uses, one at which etcd, Redis or ZooKeeper speaks TLS and nothing else; see
-    /// [`Server::tls_endpoint`](super::Server::tls_endpoint).
+    /// Opens an additional, TLS-only port on etcd, Redis or ZooKeeper. The fixture itself uses the
+    /// plain port. See [`Server::tls_endpoint`](super::Server::tls_endpoint).
     #[must_use]
     pub fn tls(mut self, tls: ServerTls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// ZooKeeper's tick; 500 ms unless said otherwise. Sessions expire on multiples of it.
+    /// Sets ZooKeeper's tick (default: 500 ms). Sessions expire at multiples of the tick.
     #[must_use]
     pub fn tick_time(mut self, tick: Duration) -> Self {
         self.tick_time = Some(tick);
         self
     }
 
-    /// How often ZooKeeper looks for empty containers to delete; 60 s unless said otherwise.
+    /// Sets how often ZooKeeper deletes empty container nodes (default: 60 s).
     #[must_use]
     pub fn container_check_interval(mut self, interval: Duration) -> Self {
         self.container_check_interval = Some(interval);

@@ -1,14 +1,17 @@
-//! Ports for servers that are started, killed and started again.
+//! Port reservations that last across server restarts.
 //!
 //! # Implementation
 //!
-//! A server's port must stay its own while the server is down, or a restart fails and a client's reconnect meets
-//! a stranger. Two things take ports: other fixtures, and the kernel, which hands out ports of the ephemeral range to outgoing
-//! connections (even of the client that reconnects: it would talk to itself). So ports come from outside that range,
-//! and a [`Port`] holds an abstract unix socket named after it for as long as it lives: abstract names live in the
-//! network namespace, as ports do, are taken atomically, and are given back by the kernel when the process dies.
-//! Strangers who bind such a port between the look here and the server's start remain: the start is then repeated
-//! with other ports.
+//! A port must stay reserved while its server is down. Otherwise the restart fails, or a client
+//! reconnects to the wrong process. A port can be taken in three ways:
+//!
+//! 1. The kernel assigns ephemeral ports to outgoing connections, so a reconnecting client could
+//!    even connect to itself. Ports are therefore chosen outside the ephemeral range.
+//! 2. Another fixture chooses the same port. To prevent this, a [`Port`] binds an abstract unix
+//!    socket named after the port. Like ports, abstract names belong to the network namespace, are
+//!    bound atomically, and are freed when the process dies.
+//! 3. An unrelated program binds the port between the check and the server's start. The start is
+//!    then retried with different ports.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::RangeInclusive;
@@ -20,13 +23,14 @@ use std::{fs, io};
 
 use super::error::StartError;
 
-/// Below are the ports of well-known services.
+/// The lowest port to use. Lower ports belong to well-known services.
 const LOWEST: u16 = 10_000;
 
-/// The kernel's range, where it cannot be read.
+/// The ephemeral range to assume if the kernel's setting cannot be read.
 const USUAL_EPHEMERAL: RangeInclusive<u16> = 32_768..=60_999;
 
-/// A port that nobody listened on, reserved among fixtures until it is dropped. Its number is free on 127.0.0.1, whichever host it is for.
+/// An unused port, reserved among fixtures until dropped. The port is always checked on 127.0.0.1,
+/// regardless of `host`.
 #[derive(Debug)]
 pub(crate) struct Port {
     host: Ipv4Addr,
@@ -35,12 +39,12 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    /// Reserves one of 127.0.0.1.
+    /// Reserves a port on 127.0.0.1.
     pub(crate) fn reserve() -> Result<Self, StartError> {
         Self::reserve_at(Ipv4Addr::LOCALHOST)
     }
 
-    /// Reserves one of a host, which is this one by one of its names.
+    /// Reserves a port on `host`, which is an address on this machine.
     pub(crate) fn reserve_at(host: Ipv4Addr) -> Result<Self, StartError> {
         static USABLE: LazyLock<Vec<u16>> = LazyLock::new(|| usable(ephemeral()));
         let usable = &*USABLE;
@@ -78,7 +82,7 @@ fn reserve(number: u16) -> io::Result<Port> {
     Ok(Port { host: Ipv4Addr::LOCALHOST, number, _reservation: reservation })
 }
 
-/// Walks the ports from a random start, so that processes which start together rarely meet.
+/// Returns the next index. The start is random, so concurrent processes rarely collide.
 fn next_index(len: usize) -> usize {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     static START: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
@@ -95,7 +99,7 @@ fn ephemeral() -> RangeInclusive<u16> {
     }
 }
 
-/// The ports outside the ephemeral range; all of them where a machine's ephemeral range leaves next to none.
+/// Returns the ports outside the ephemeral range, or all ports if too few are outside.
 fn usable(ephemeral: RangeInclusive<u16>) -> Vec<u16> {
     let outside: Vec<u16> = (LOWEST..=u16::MAX).filter(|port| !ephemeral.contains(port)).collect();
     if outside.len() >= 500 { outside } else { (LOWEST..=u16::MAX).collect() }

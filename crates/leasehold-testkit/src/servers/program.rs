@@ -10,12 +10,14 @@ use super::server::{Package, Server};
 use super::storage;
 use super::watchdog::CommandLine;
 
-/// A server that this crate does not know, for test services of backends that are written elsewhere.
+/// A custom server program, for the test services of third-party backends.
 ///
 /// ```no_run
 /// use std::io;
 /// use std::process::Command;
-/// use leasehold_testkit::servers::{LaunchContext, Program, ProgramServer, ServerOptions, StartError, find_program};
+/// use leasehold_testkit::servers::{
+///     LaunchContext, Program, ProgramServer, ServerOptions, StartError, find_program,
+/// };
 ///
 /// #[derive(Debug)]
 /// struct Mine;
@@ -24,13 +26,15 @@ use super::watchdog::CommandLine;
 ///     const NAME: &'static str = "mine";
 ///
 ///     fn command(context: &LaunchContext) -> Result<Command, StartError> {
-///         let mut command = Command::new(find_program("Mine", "mine-server", "MINE_BIN", "mined")?);
-///         command.arg("--port").arg(context.port().to_string()).arg("--dir").arg(context.data_dir());
+///         let program = find_program("Mine", "mine-server", "MINE_BIN", "mined")?;
+///         let mut command = Command::new(program);
+///         command.arg("--port").arg(context.port().to_string());
+///         command.arg("--dir").arg(context.data_dir());
 ///         Ok(command)
 ///     }
 ///
 ///     async fn is_serving(endpoint: &str) -> bool {
-///         tokio::net::TcpStream::connect(endpoint).await.is_ok() // better: ask it something
+///         tokio::net::TcpStream::connect(endpoint).await.is_ok() // better: send a request
 ///     }
 /// }
 ///
@@ -41,26 +45,30 @@ use super::watchdog::CommandLine;
 /// # }
 /// ```
 pub trait Program: Send + Sync + 'static {
-    /// What the server is called in errors and file names.
+    /// The name of the server in errors and file names.
     const NAME: &'static str;
 
-    /// The signal that ends it as suddenly as may be. One that consists of several processes, of which only the first would be killed,
-    /// may have to be asked: by a signal that it handles itself, since `INT` and `QUIT` are ignored otherwise. If it does not end
-    /// within ten seconds it is killed.
+    /// The signal that stops the server as abruptly as possible.
+    ///
+    /// `KILL` reaches only the first process, so a multi-process server may need another signal.
+    /// The server must handle this signal itself, because `INT` and `QUIT` are otherwise ignored. A
+    /// server that still runs after ten seconds is killed.
     const STOP_SIGNAL: &'static str = "KILL";
 
-    /// Makes its directory ready, and answers what runs the server there in the foreground. It is called once a server; a restart runs the
-    /// same command again over the same data.
+    /// Prepares the server's directory and returns the command that runs the server in the
+    /// foreground.
+    ///
+    /// Called once per server. A restart runs the same command with the same data.
     ///
     /// # Errors
-    /// What the machine refuses; the test ends with it.
+    /// Returns an error if the preparation fails, which fails the start.
     fn command(context: &LaunchContext) -> Result<Command, StartError>;
 
-    /// Whether the server at `host:port` serves clients now.
+    /// Returns `true` if the server at `host:port` is ready to serve clients.
     fn is_serving(endpoint: &str) -> impl Future<Output = bool> + Send;
 }
 
-/// Where a server is to run.
+/// The port and directories assigned to a server.
 #[derive(Debug)]
 pub struct LaunchContext {
     port: u16,
@@ -68,25 +76,26 @@ pub struct LaunchContext {
 }
 
 impl LaunchContext {
-    /// The port of 127.0.0.1 that it shall listen on.
+    /// Returns the port on 127.0.0.1 that the server must listen on.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// A directory of its own, which does not exist yet; it goes with the server.
+    /// Returns the data directory, which does not exist yet. It is removed with the server.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
     }
 
-    /// The directory above it, for what else the server needs. Its standard output and error go there, into `log`.
+    /// Returns the parent of the data directory, for any further files. The file `log` in this
+    /// directory receives the server's standard output and error.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Runs a command that makes the directory ready, to its end.
+    /// Runs a command that prepares the directory, and waits for its exit.
     ///
     /// # Errors
-    /// If it cannot be run or fails, with what it said.
+    /// Fails if the command cannot start or exits with an error. Includes its standard error.
     pub fn prepare(&self, command: &mut Command) -> Result<(), StartError> {
         let what = format!("cannot run {}", command.get_program().display());
         let output = command.output().map_err(StartError::io(what.clone()))?;
@@ -98,10 +107,11 @@ impl LaunchContext {
     }
 }
 
-/// The path of a program: as the environment `variable` says, or `usual`, looked up in `PATH` if it is a name without a slash.
+/// Returns the path of the program named by the environment `variable`, or else by `usual`. A name
+/// without a slash is looked up in `PATH`.
 ///
 /// # Errors
-/// [`StartError::Missing`], which names the package to install; nothing is ever skipped.
+/// Returns [`StartError::Missing`], which names the package to install. Tests are never skipped.
 pub fn find_program(
     what: &'static str,
     package: &'static str,
@@ -111,11 +121,11 @@ pub fn find_program(
     Package { what, package, variable }.program(None, usual)
 }
 
-/// A [`Program`], as a [`Service`](super::Service).
+/// The [`Service`](super::Service) type for a [`Program`].
 #[derive(Debug)]
 pub struct ProgramService<P>(P);
 
-/// One server of somebody else's.
+/// A single server of a custom program.
 pub type ProgramServer<P> = Server<ProgramService<P>>;
 
 impl<P: Program> ServerKind for ProgramService<P> {
@@ -157,7 +167,7 @@ impl<P: Program> ServerKind for ProgramService<P> {
         P::is_serving(endpoint).await
     }
 
-    /// Only what is known to this crate forms clusters.
+    /// Returns `false`, because custom programs do not form clusters.
     async fn is_leader(_endpoint: &str) -> bool {
         false
     }

@@ -15,24 +15,23 @@ use super::{environment, storage};
 pub(super) const PACKAGE: Package =
     Package { what: "Redis", package: "redis-server", variable: "LEASEHOLD_REDIS_BIN" };
 
-/// Redis, as a [`Service`](super::Service).
+/// The [`Service`](super::Service) type for Redis.
 #[derive(Debug, Clone, Copy)]
 pub enum Redis {}
 
-/// What a server speaks that is Redis in one of its forms.
+/// A service that uses the Redis protocol: a server, a cluster node or a sentinel.
 pub trait RedisProtocol: Service {}
 
 impl RedisProtocol for Redis {}
 
-/// One Redis server. It keeps an append-only file and syncs it at every write, so that it loses nothing when it is
-/// killed.
+/// A single Redis server. The append-only file is synced at every write, so a kill loses no data.
 pub type RedisServer = Server<Redis>;
 
 impl ServerKind for Redis {
     const NAME: &'static str = "redis";
     const USES_LIBC_CLOCK: bool = true;
 
-    /// The first member is the primary, the others are its replicas.
+    /// Starts a primary first, and then its Redis replicas.
     async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
         let mut nodes: Vec<Server<Self>> = Vec::with_capacity(members);
         for _ in 0..members {
@@ -46,7 +45,7 @@ impl ServerKind for Redis {
         Ok(nodes)
     }
 
-    /// It serves once it has loaded its data; whoever must say a password first is served too.
+    /// Returns `true` once the data is loaded, or if the server demands a password.
     async fn is_serving(endpoint: &str) -> bool {
         match try_command(endpoint, &["PING"]).await {
             Some(RedisReply::Error(error)) => error.starts_with("NOAUTH"),
@@ -60,7 +59,7 @@ impl ServerKind for Redis {
     }
 }
 
-/// Starts a server on this port that keeps what it is told, with more arguments.
+/// Starts a persistent server on `port`, with the additional arguments `more`.
 pub(super) async fn launch<S: Service>(
     options: &ServerOptions,
     port: Port,
@@ -114,10 +113,10 @@ pub(super) async fn try_command(endpoint: &str, words: &[&str]) -> Option<RedisR
 }
 
 impl<S: RedisProtocol> Server<S> {
-    /// Sends a command over a connection of its own: what an administrator does behind a client's back.
+    /// Sends a command on a new connection, bypassing the client under test.
     ///
     /// # Panics
-    /// If the server refuses.
+    /// If the connection fails or the server replies with an error.
     pub async fn command(&self, words: &[impl AsRef<[u8]>]) -> RedisReply {
         let answer = match RedisClient::connect(&self.endpoint()).await {
             Ok(mut client) => client.command(words).await,
@@ -130,7 +129,7 @@ impl<S: RedisProtocol> Server<S> {
         }
     }
 
-    /// The keys that match a pattern of Redis's.
+    /// Returns the keys that match a Redis glob pattern.
     pub async fn keys(&self, pattern: &str) -> Vec<String> {
         let mut keys = Vec::new();
         let mut cursor = "0".to_owned();
@@ -138,9 +137,11 @@ impl<S: RedisProtocol> Server<S> {
             let RedisReply::List(page) =
                 self.command(&["SCAN", &cursor, "MATCH", pattern, "COUNT", "1000"]).await
             else {
-                panic!("no page of {}", self.description());
+                panic!("invalid SCAN reply from {}", self.description());
             };
-            let [next, found] = page.as_slice() else { panic!("no page of {}", self.description()) };
+            let [next, found] = page.as_slice() else {
+                panic!("invalid SCAN reply from {}", self.description())
+            };
             keys.extend(found.texts());
             cursor = next.text();
             if cursor == "0" {
@@ -151,17 +152,17 @@ impl<S: RedisProtocol> Server<S> {
         }
     }
 
-    /// How often a command was called, those that scripts call included.
+    /// Returns how often a command was called, including calls from scripts.
     pub async fn command_calls(&self, command: &str) -> u64 {
         self.stat(command, "calls").await
     }
 
-    /// How long the server was busy with a command so far; with what a script calls, too.
+    /// Returns the total time that the server spent on a command, including calls from scripts.
     pub async fn command_time(&self, command: &str) -> Duration {
         Duration::from_micros(self.stat(command, "usec").await)
     }
 
-    /// A number that the server keeps of a command; 0 if it was never called.
+    /// Returns a field of the command's statistics, or 0 if the command was never called.
     async fn stat(&self, command: &str, name: &str) -> u64 {
         let stats = self.command(&["INFO", "commandstats"]).await.text();
         let fields = stats.lines().find_map(|line| line.strip_prefix(&format!("cmdstat_{command}:")));

@@ -11,10 +11,10 @@ use crate::test_timeout::TEST_TIMEOUT;
 
 const SLOTS: usize = 16_384;
 
-/// How many primaries a cluster has; each has its share of the slots.
+/// The number of primaries, which share the slots equally.
 const PRIMARIES: usize = 3;
 
-/// A node of a cluster of Redis, as a [`Service`](super::Service).
+/// The [`Service`](super::Service) type for a Redis Cluster node.
 #[derive(Debug, Clone, Copy)]
 pub enum RedisNode {}
 
@@ -23,7 +23,7 @@ impl RedisProtocol for RedisNode {}
 impl ServerKind for RedisNode {
     const NAME: &'static str = "redis-node";
 
-    /// They know nothing of each other.
+    /// Starts nodes that do not form a cluster yet.
     async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
         let mut nodes = Vec::with_capacity(members);
         for _ in 0..members {
@@ -51,18 +51,20 @@ impl ServerKind for RedisNode {
     }
 }
 
-/// A cluster of Redis: three primaries, each with a third of the slots, and some replicas.
+/// A Redis Cluster of three primaries, each with a third of the slots, and optional Redis replicas.
 #[derive(Debug)]
 pub struct RedisCluster {
     nodes: Vec<Server<RedisNode>>,
 }
 
 impl RedisCluster {
-    /// Starts three primaries, and as many replicas (1 to 3) for the first of them, one each. A node is taken for dead
-    /// when it has been silent for 1.5 s. Returns when every node says that the cluster is whole.
+    /// Starts three primaries, and a Redis replica for each of the first `replicas` (0 to 3)
+    /// primaries. Waits until every node reports a healthy cluster.
+    ///
+    /// A node counts as failed after 1.5 s without a reply.
     ///
     /// # Panics
-    /// As [`Server::start`].
+    /// See [`Server::start`].
     pub async fn start(options: ServerOptions, replicas: usize) -> Self {
         let nodes = match start_members(&options, PRIMARIES + replicas).await {
             Ok(nodes) => nodes,
@@ -73,26 +75,25 @@ impl RedisCluster {
         cluster
     }
 
-    /// All nodes: the three that were primaries at first, then their replicas.
+    /// Returns all nodes: the three initial primaries, then their Redis replicas.
     pub fn nodes(&self) -> &[Server<RedisNode>] {
         &self.nodes
     }
 
-    /// The nodes, each on its own.
+    /// Consumes the cluster and returns its nodes.
     pub fn into_nodes(self) -> Vec<Server<RedisNode>> {
         self.nodes
     }
 
-    /// Where they are.
+    /// Returns the addresses of the nodes.
     pub fn endpoints(&self) -> Vec<String> {
         self.nodes.iter().map(Server::endpoint).collect()
     }
 
-    /// The node that serves the keys with this hash tag, by the word of all the others that run; waits while they
-    /// disagree.
+    /// Waits until all running nodes agree on the primary for `hash_tag`, and returns the primary.
     ///
     /// # Panics
-    /// After two minutes.
+    /// If the nodes do not agree within two minutes.
     pub async fn primary_of(&self, hash_tag: &str) -> &Server<RedisNode> {
         let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
@@ -107,19 +108,22 @@ impl RedisCluster {
             {
                 return node;
             }
-            assert!(Instant::now() < deadline, "no primary after {TEST_TIMEOUT:?}, but {reported:?}");
+            assert!(Instant::now() < deadline, "no primary after {TEST_TIMEOUT:?}; reported: {reported:?}");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Moves the slot of these keys to another node, key by key, as `redis-cli --cluster reshard` does. `between` is
-    /// awaited when half of the keys are there and half are not, and again when all are, before the slot is.
+    /// Moves the slot of `hash_tag` and its keys to another node, like
+    /// `redis-cli --cluster reshard`.
+    ///
+    /// `between` is awaited after half of the keys have moved, and again after all keys have moved.
+    /// Then the slot is reassigned.
     ///
     /// # Panics
-    /// If a node refuses.
+    /// If a node rejects a command.
     ///
     /// # Cancel safety
-    /// Dropped, it may leave the slot half moved.
+    /// Cancelling may leave the slot partly moved.
     pub async fn move_slot(&self, hash_tag: &str, to: &Server<RedisNode>, mut between: impl AsyncFnMut()) {
         let from = self.primary_of(hash_tag).await;
         let slot = from.command(&["CLUSTER", "KEYSLOT", &format!("{{{hash_tag}}}")]).await.text();
@@ -186,7 +190,11 @@ impl RedisCluster {
                 if reached(&info) {
                     break;
                 }
-                assert!(Instant::now() < deadline, "{} knows no whole cluster: {info}", node.description());
+                assert!(
+                    Instant::now() < deadline,
+                    "{} reports an incomplete cluster: {info}",
+                    node.description()
+                );
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -197,7 +205,7 @@ async fn id(node: &Server<RedisNode>) -> String {
     node.command(&["CLUSTER", "MYID"]).await.text()
 }
 
-/// Who serves the slot, as this node knows it.
+/// Returns the address of the slot's primary, according to `node`.
 async fn slot_owner(node: &Server<RedisNode>, hash_tag: &str) -> Option<String> {
     let endpoint = node.endpoint();
     let slot = try_command(&endpoint, &["CLUSTER", "KEYSLOT", &format!("{{{hash_tag}}}")]).await?;

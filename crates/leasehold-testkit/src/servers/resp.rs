@@ -3,49 +3,49 @@ use std::io;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-/// A client of Redis that knows nothing but the protocol: what an administrator's tool is.
+/// A minimal Redis client for administrative commands in tests.
 #[derive(Debug)]
 pub struct RedisClient {
     stream: BufReader<TcpStream>,
 }
 
-/// What Redis answers.
+/// A reply from Redis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RedisReply {
-    /// Nothing is there.
+    /// A null reply.
     None,
     /// A status or a value.
     Value(Vec<u8>),
     /// A number.
     Number(i64),
-    /// Several answers.
+    /// An array of replies.
     List(Vec<RedisReply>),
-    /// It was refused.
+    /// An error message.
     Error(String),
 }
 
 impl RedisReply {
-    /// The value as text, a number in digits; nothing as the empty text.
+    /// Returns a value or number as text. A null reply becomes an empty string.
     ///
     /// # Panics
-    /// If it is an error or a list.
+    /// If the reply is an error or a list.
     pub fn text(&self) -> String {
         match self {
             RedisReply::None => String::new(),
             RedisReply::Value(value) => String::from_utf8_lossy(value).into_owned(),
             RedisReply::Number(number) => number.to_string(),
-            RedisReply::List(_) | RedisReply::Error(_) => panic!("{self:?} is no text"),
+            RedisReply::List(_) | RedisReply::Error(_) => panic!("{self:?} is not text"),
         }
     }
 
-    /// The answers of a list as texts.
+    /// Returns the elements of a list as text.
     ///
     /// # Panics
-    /// If it is none.
+    /// If the reply is not a list.
     pub fn texts(&self) -> Vec<String> {
         match self {
             RedisReply::List(list) => list.iter().map(RedisReply::text).collect(),
-            _ => panic!("{self:?} is no list"),
+            _ => panic!("{self:?} is not a list"),
         }
     }
 }
@@ -54,7 +54,7 @@ impl RedisClient {
     /// Connects to `host:port`.
     ///
     /// # Errors
-    /// As the connection fails.
+    /// Fails if the connection cannot be established.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.
@@ -62,13 +62,14 @@ impl RedisClient {
         Ok(Self { stream: BufReader::new(TcpStream::connect(endpoint).await?) })
     }
 
-    /// Sends a command and reads the answer. An answer that is an error is `Ok` here.
+    /// Sends a command and reads the reply. An error reply is returned as `Ok`.
     ///
     /// # Errors
-    /// As the connection fails, or if the server does not speak the protocol.
+    /// Fails if the connection breaks or the reply is malformed.
     ///
     /// # Cancel safety
-    /// Dropped, it may be carried out, and its answer is still to come: the connection is of no use any more.
+    /// A cancelled command may still be executed. Its reply stays unread, so the connection must
+    /// not be used again.
     pub async fn command(&mut self, words: &[impl AsRef<[u8]>]) -> io::Result<RedisReply> {
         let mut request = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
@@ -114,5 +115,5 @@ impl RedisClient {
 }
 
 fn unreadable() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "not an answer of Redis")
+    io::Error::new(io::ErrorKind::InvalidData, "invalid Redis reply")
 }

@@ -12,10 +12,10 @@ use super::storage;
 use super::watchdog::CommandLine;
 use crate::test_timeout::TEST_TIMEOUT;
 
-/// How many sentinels there are, of which the greater part agrees on a failover.
+/// The number of sentinels. A majority must agree on a failover.
 const SENTINELS: usize = 3;
 
-/// A sentinel of Redis, as a [`Service`](super::Service).
+/// The [`Service`](super::Service) type for a Redis sentinel.
 #[derive(Debug, Clone, Copy)]
 pub enum Sentinel {}
 
@@ -24,7 +24,7 @@ impl RedisProtocol for Sentinel {}
 impl ServerKind for Sentinel {
     const NAME: &'static str = "redis-sentinel";
 
-    /// What they watch, the lines of the options say.
+    /// Starts sentinels that monitor the primary named in the configuration lines of `options`.
     async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
         let program = PACKAGE.program(options.program.as_deref(), "redis-server")?;
         let mut sentinels = Vec::with_capacity(members);
@@ -37,7 +37,7 @@ impl ServerKind for Sentinel {
                 format!("dir {}", placed.0.display()),
             ];
             lines.extend(options.config_lines.iter().cloned());
-            // It writes what it learns into its configuration.
+            // A sentinel needs a configuration file to save its state in.
             let config = placed.0.join("sentinel.conf");
             fs::write(&config, lines.join("\n") + "\n")
                 .map_err(StartError::io(format!("cannot write {}", config.display())))?;
@@ -61,13 +61,13 @@ impl ServerKind for Sentinel {
         Redis::is_serving(endpoint).await
     }
 
-    /// None leads by itself: for each failover they choose one.
+    /// Returns `false`, because sentinels elect a leader only for a failover.
     async fn is_leader(_endpoint: &str) -> bool {
         false
     }
 }
 
-/// A primary, two replicas, and three sentinels that watch them by the name [`NAME`](Self::NAME).
+/// A primary, two Redis replicas, and three sentinels that monitor them as [`NAME`](Self::NAME).
 #[derive(Debug)]
 pub struct RedisSentinels {
     servers: Cluster<Redis>,
@@ -75,14 +75,16 @@ pub struct RedisSentinels {
 }
 
 impl RedisSentinels {
-    /// The name by which the primary is watched.
+    /// The name under which the sentinels monitor the primary.
     pub const NAME: &'static str = "mymaster";
 
-    /// Starts the servers with these options, and sentinels that take a primary for dead when it has been silent for
-    /// 700 ms. Returns when all know each other, so that a failover can begin at any time.
+    /// Starts the servers with `options`, and then the sentinels. Waits until the sentinels have
+    /// discovered the servers and each other, so that a failover is possible.
+    ///
+    /// The primary counts as failed after 700 ms without a reply.
     ///
     /// # Panics
-    /// As [`Server::start`].
+    /// See [`Server::start`].
     pub async fn start(options: ServerOptions) -> Self {
         let servers = Cluster::start(options.clone()).await;
         let (primary, name) = (servers.node(servers.leader().await).endpoint(), Self::NAME);
@@ -104,25 +106,25 @@ impl RedisSentinels {
         started
     }
 
-    /// The servers; whichever is the primary.
+    /// Returns the Redis servers. Any of them may be the primary.
     pub fn servers(&self) -> &[RedisServer] {
         self.servers.nodes()
     }
 
-    /// The sentinels.
+    /// Returns the sentinels.
     pub fn sentinels(&self) -> &[Server<Sentinel>] {
         &self.sentinels
     }
 
-    /// Where the sentinels are.
+    /// Returns the addresses of the sentinels.
     pub fn endpoints(&self) -> Vec<String> {
         self.sentinels.iter().map(Server::endpoint).collect()
     }
 
-    /// The server that most sentinels take for the primary, which is one; waits while there is none.
+    /// Returns the primary, once a majority of the sentinels and the server itself agree.
     ///
     /// # Panics
-    /// After two minutes.
+    /// If they do not agree within two minutes.
     pub async fn primary(&self) -> &RedisServer {
         let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
@@ -141,7 +143,7 @@ impl RedisSentinels {
                     return server;
                 }
             }
-            assert!(Instant::now() < deadline, "no primary after {TEST_TIMEOUT:?}, but {reported:?}");
+            assert!(Instant::now() < deadline, "no primary after {TEST_TIMEOUT:?}; reported: {reported:?}");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

@@ -18,20 +18,20 @@ use super::watchdog::{CommandLine, Watchdog};
 use crate::signals;
 use crate::test_timeout::TEST_TIMEOUT;
 
-/// Between two questions whether it serves.
+/// The interval between readiness checks.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A stopped server accepts connections and never answers.
+/// The timeout of a check. A paused server accepts connections but never replies.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many sets of ports are tried before giving up.
+/// The number of port sets to try before giving up.
 const PORT_ATTEMPTS: usize = 5;
 
-/// How many of the last log lines an error shows.
+/// The number of log lines included in an error.
 const LOG_LINES: usize = 20;
 
-/// A kind of server: [`Etcd`](super::Etcd), [`Redis`](super::Redis), [`ZooKeeper`](super::ZooKeeper), or a
-/// [`Program`](super::Program).
+/// A kind of server: [`Etcd`](super::Etcd), [`Redis`](super::Redis),
+/// [`ZooKeeper`](super::ZooKeeper), or a [`Program`](super::Program).
 pub trait Service: kind::ServerKind {}
 
 impl<S: kind::ServerKind> Service for S {}
@@ -41,59 +41,62 @@ pub(super) mod kind {
 
     use super::{Server, ServerOptions, StartError};
 
-    /// What tells one kind of server from another.
+    /// The operations that differ between kinds of server.
     pub trait ServerKind: Sized + Send + Sync + 'static {
-        /// What the server is called in errors and file names.
+        /// The name of the server in errors and file names.
         const NAME: &'static str;
 
-        /// Whether its members can run in a [`Network`](crate::network::Network).
+        /// `true` if the servers can run in a [`Network`](crate::network::Network).
         const SUPPORTS_NETWORK_NAMESPACES: bool = false;
 
-        /// Whether it asks libc for the time, where a [`WallClock`](crate::servers::WallClock) stands.
+        /// `true` if the server reads the time through libc, as a
+        /// [`WallClock`](crate::servers::WallClock) requires.
         const USES_LIBC_CLOCK: bool = false;
 
-        /// Starts the processes of so many members of one cluster on fresh ports; waits for nothing.
+        /// Starts a cluster of `members` processes on new ports, without waiting for readiness.
         fn launch(
             options: &ServerOptions,
             members: usize,
         ) -> impl Future<Output = Result<Vec<Server<Self>>, StartError>> + Send;
 
-        /// Whether the server at this address serves clients now.
+        /// Returns `true` if the server at `endpoint` is ready to serve clients.
         fn is_serving(endpoint: &str) -> impl Future<Output = bool> + Send;
 
-        /// Whether it takes itself for the leader of its cluster.
+        /// Returns `true` if the server reports being the leader of its cluster.
         fn is_leader(endpoint: &str) -> impl Future<Output = bool> + Send;
     }
 }
 
-/// One server process with its data directory; both are gone when this is dropped, or when the test process dies.
+/// A server process and its data directory. Both are removed when this value is dropped or the test
+/// process dies.
 ///
-/// Its methods panic when the machine fails them: they are steps of a test. What dropping their futures does, see
-/// [the module](super#cancel-safety).
+/// The methods are test steps, so they panic on I/O errors. For their cancel safety, see [the
+/// module](super#cancel-safety).
 #[derive(Debug)]
 pub struct Server<S> {
     watchdog: Arc<Watchdog>,
     dir: PathBuf,
     storage: Storage,
     client_port: Port,
-    /// Between servers; held so that they stay reserved.
+    /// The ports for traffic between servers, kept here to stay reserved.
     peer_ports: Vec<Port>,
     tls_port: Option<Port>,
-    /// Where the log of the current run begins.
+    /// The offset in the log file at which the current run begins.
     log_start: AtomicU64,
     service: PhantomData<S>,
 }
 
 impl<S: Service> Server<S> {
-    /// Starts a server and waits until it serves.
+    /// Starts a server and waits until it is ready.
     ///
     /// # Panics
-    /// If the service is not installed, naming the package, or does not serve within two minutes, with its last log lines.
+    /// If the service is not installed, or is not ready within two minutes. The message includes
+    /// the package name or the last log lines.
     pub async fn start(options: ServerOptions) -> Self {
         Self::try_start(options).await.unwrap_or_else(|error| error.panic())
     }
 
-    /// As [`start`](Self::start), without panicking.
+    /// Like [`start`](Self::start), but returns an error instead of panicking.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -102,7 +105,7 @@ impl<S: Service> Server<S> {
         Ok(servers.remove(0))
     }
 
-    /// Starts a process and does not wait for it to serve.
+    /// Starts the process without waiting for readiness.
     pub(super) async fn launch(
         line: CommandLine,
         (dir, storage): (PathBuf, Storage),
@@ -127,15 +130,17 @@ impl<S: Service> Server<S> {
         Ok(server)
     }
 
-    /// Where clients connect: `127.0.0.1:<port>`, in a [`Network`](crate::network::Network) the member's address. It stays the same over restarts.
+    /// Returns the address for clients, `127.0.0.1:<port>`. In a
+    /// [`Network`](crate::network::Network), the host is the member's address. Restarts do not
+    /// change the address.
     pub fn endpoint(&self) -> String {
         self.client_port.endpoint()
     }
 
-    /// Where clients connect by TLS, if the server was started with that.
+    /// Returns the address for TLS clients.
     ///
     /// # Panics
-    /// If it was not.
+    /// If the server was started without TLS.
     pub fn tls_endpoint(&self) -> String {
         self.tls_port
             .as_ref()
@@ -147,7 +152,7 @@ impl<S: Service> Server<S> {
         Self { tls_port, ..self }
     }
 
-    /// The first of the ports between servers; 0 if there is none.
+    /// Returns the first peer port, or 0 if there is none.
     pub(super) fn peer_port(&self) -> u16 {
         self.peer_ports.first().map_or(0, Port::number)
     }
@@ -156,62 +161,65 @@ impl<S: Service> Server<S> {
         &self.client_port
     }
 
-    /// Where the data really is: see [`Storage::Tmpfs`].
+    /// Returns the storage actually used. See [`Storage::Tmpfs`] for the fallback.
     pub fn storage(&self) -> Storage {
         self.storage
     }
 
-    /// The server's directory: `data`, `log` and, for ZooKeeper, the configuration.
+    /// Returns the directory with the server's `data`, `log` and, for ZooKeeper, configuration.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The process id, unless the server was killed.
+    /// Returns the process id, or `None` if the server was killed.
     pub fn pid(&self) -> Option<u32> {
         self.watchdog.server_pid()
     }
 
-    /// Whether the process exists; a stopped one does.
+    /// Returns `true` if the process is running or paused.
     pub fn is_running(&self) -> bool {
         self.pid().is_some_and(signals::is_running)
     }
 
-    /// Kills the process with SIGKILL, or what comes nearest to it ([`Program::STOP_SIGNAL`](super::Program::STOP_SIGNAL)); returns when it is gone and its
-    /// port refuses connections. The data stays.
+    /// Kills the process with SIGKILL, or with
+    /// [`Program::STOP_SIGNAL`](super::Program::STOP_SIGNAL). Waits until the process has exited
+    /// and its port refuses connections. The data is kept.
     pub async fn kill(&self) {
         if let Err(error) = self.watchdog.kill().await {
             panic!("cannot kill {}: {error}", self.description());
         }
     }
 
-    /// Starts the server again over its data and on its port, after killing it if it runs; returns when it serves.
+    /// Restarts the server with the same data and port, and waits until it is ready. A running
+    /// server is killed first.
     ///
-    /// A member of a cluster serves only with a quorum: without one, [`respawn`](Self::respawn) the others first.
+    /// A cluster member is ready only with a quorum. If there is no quorum,
+    /// [`respawn`](Self::respawn) the other members first.
     pub async fn restart(&self) {
         self.respawn().await;
         self.ready().await;
     }
 
-    /// As [`restart`](Self::restart), but returns at once when the process runs.
+    /// Like [`restart`](Self::restart), but does not wait until the server is ready.
     pub async fn respawn(&self) {
         self.respawn_with("").await;
     }
 
-    /// The same with one more argument.
+    /// Like `respawn`, with an additional argument.
     pub(super) async fn respawn_with(&self, argument: &'static str) {
         if let Err(error) = self.try_respawn(argument).await {
             error.panic();
         }
     }
 
-    /// Returns when the server serves.
+    /// Waits until the server is ready to serve clients.
     pub async fn ready(&self) {
         if let Err(error) = self.try_ready().await {
             error.panic();
         }
     }
 
-    /// Returns when the server serves, or has ended; whether it serves.
+    /// Waits until the server is ready (`true`) or has exited (`false`).
     pub async fn ready_or_exited(&self) -> bool {
         match self.try_ready().await {
             Ok(()) => true,
@@ -220,7 +228,7 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Stops the process with SIGSTOP; returns when it has stopped. Its connections stay open and silent.
+    /// Sends SIGSTOP and waits until the process has stopped. Connections stay open but silent.
     pub fn pause(&self) {
         let pid = self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to pause", self.description()));
         if let Err(error) = signals::stop(pid) {
@@ -228,7 +236,7 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Lets a stopped process run again.
+    /// Resumes a paused process.
     pub fn resume(&self) {
         let pid =
             self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to resume", self.description()));
@@ -237,7 +245,7 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// What the server has logged since it was started last.
+    /// Returns the server's log since its latest start.
     pub fn log(&self) -> String {
         let log = fs::read(self.dir.join("log")).unwrap_or_default();
         let start = usize::try_from(self.log_start.load(Ordering::Relaxed)).unwrap_or(usize::MAX);
@@ -263,7 +271,7 @@ impl<S: Service> Server<S> {
     async fn try_ready(&self) -> Result<(), StartError> {
         let deadline = Instant::now() + TEST_TIMEOUT;
         while !self.is_serving().await {
-            // In this order: a process that is found gone has written all of its log.
+            // Check the process first: if it has exited, the log read afterwards is complete.
             let running = self.is_running();
             let log = self.log();
             if log.to_lowercase().contains("address already in use") {
@@ -288,7 +296,7 @@ impl<S: Service> Server<S> {
         Ok(())
     }
 
-    /// At all its ports: ZooKeeper opens that for TLS after the other.
+    /// Checks all client ports, because ZooKeeper opens the TLS port after the plain port.
     async fn is_serving(&self) -> bool {
         let secured = async || match &self.tls_port {
             Some(port) => TcpStream::connect(port.endpoint()).await.is_ok(),
@@ -307,7 +315,7 @@ fn tail(log: &str) -> String {
     lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
 }
 
-/// Starts servers and waits until they serve; again, on other ports, if a stranger took one before they did.
+/// Starts servers and waits until they are ready. Retries with new ports if a port was taken.
 pub(super) async fn start_members<S: Service>(
     options: &ServerOptions,
     members: usize,
@@ -326,16 +334,13 @@ pub(super) async fn start_members<S: Service>(
     }
 }
 
-/// A fault that never comes would make a test say what it has not seen.
+/// Rejects options for faults that cannot be injected, because the test would prove nothing.
 fn reject_unsupported_options<S: Service>(options: &ServerOptions) -> Result<(), StartError> {
     if options.network.is_some() && !S::SUPPORTS_NETWORK_NAMESPACES {
-        return Err(StartError::Unsupported {
-            what: S::NAME,
-            why: "its fixture starts it on 127.0.0.1 only",
-        });
+        return Err(StartError::Unsupported { what: S::NAME, why: "the fixture supports only 127.0.0.1" });
     }
     if options.wall_clock.is_some() && !S::USES_LIBC_CLOCK {
-        let why = "it asks the kernel for the time by itself, so nothing can stand between";
+        let why = "the server reads the time directly from the kernel, so its clock cannot be changed";
         return Err(StartError::Unsupported { what: S::NAME, why });
     }
     Ok(())
@@ -352,7 +357,7 @@ async fn start_members_once<S: Service>(
     Ok(servers)
 }
 
-/// What can be missing on a machine, and what to do about it.
+/// A required program, with the package to install and the variable that overrides its path.
 pub(super) struct Package {
     pub(super) what: &'static str,
     pub(super) package: &'static str,
@@ -360,7 +365,8 @@ pub(super) struct Package {
 }
 
 impl Package {
-    /// The program: `chosen`, or as the environment says, or by its usual name; a name without a slash is looked up in `PATH`.
+    /// Returns the path of the program: `chosen`, else the environment variable, else `usual`. A
+    /// name without a slash is looked up in `PATH`.
     pub(super) fn program(&self, chosen: Option<&Path>, usual: &str) -> Result<PathBuf, StartError> {
         let wanted = match chosen {
             Some(path) => path.to_owned(),

@@ -1,10 +1,11 @@
-//! A server's own small disk, which can be full.
+//! A small private disk for a server, which a test can fill.
 //!
 //! # Implementation
 //!
-//! A tmpfs that is mounted at the server's `data`. Whoever ends the server unmounts it: the watchdog, which knows by the file `small`
-//! beside it. Its name among the mounts carries the process's id, and whoever mounts one first unmounts those of processes that are gone with
-//! their watchdogs.
+//! 1. The disk is a tmpfs mounted at the server's `data` directory.
+//! 2. The marker file `small` next to `data` makes the watchdog unmount the disk at the end.
+//! 3. The mount's name contains the process id. Before mounting, a process unmounts the disks of
+//!    processes that died together with their watchdogs.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,10 +17,10 @@ use super::server::{Server, Service};
 
 const NAME: &str = "leasehold-small-";
 
-/// What takes the room.
+/// The file that fills the disk.
 const FILLER: &str = "filler";
 
-/// Mounts one at `data` in a server's directory.
+/// Mounts a tmpfs at `data` in a server's directory.
 pub(super) fn mount(dir: &Path, megabytes: u32) -> Result<(), StartError> {
     unmount_stale();
     let data = dir.join("data");
@@ -37,7 +38,7 @@ pub(super) fn mount(dir: &Path, megabytes: u32) -> Result<(), StartError> {
     File::create(dir.join("small")).map(drop).map_err(what())
 }
 
-/// Unmounts it, if there is one.
+/// Unmounts the server's small disk, if any.
 pub(super) fn unmount(dir: &Path) {
     if dir.join("small").exists() {
         let _ = Command::new("umount").arg("-l").arg(dir.join("data")).status();
@@ -59,14 +60,14 @@ fn unmount_stale() {
     }
 }
 
-/// Leaves no room on the [small disk](super::Storage::Small) of the server in this directory, until [`free_disk`].
+/// Fills the [small disk](super::Storage::Small) in `server_dir` until [`free_disk`] is called.
 ///
 /// # Panics
-/// If the server has no disk of its own.
+/// If the server has no small disk.
 pub fn fill_disk(server_dir: &Path) {
-    assert!(server_dir.join("small").exists(), "{} is no disk of a server", server_dir.display());
+    assert!(server_dir.join("small").exists(), "{} has no small disk", server_dir.display());
     let filled = File::create(server_dir.join("data").join(FILLER)).and_then(|mut filler| {
-        // By pages at the end: the room that is left over is less than one.
+        // Finish with single pages, so that less than a page stays free.
         for piece in [1 << 20, 4096].map(|size| vec![0; size]) {
             loop {
                 match filler.write_all(&piece) {
@@ -83,10 +84,10 @@ pub fn fill_disk(server_dir: &Path) {
     }
 }
 
-/// Gives back what [`fill_disk`] took.
+/// Frees the space taken by [`fill_disk`].
 ///
 /// # Panics
-/// If there is nothing to give back.
+/// If the disk was not filled.
 pub fn free_disk(server_dir: &Path) {
     if let Err(error) = fs::remove_file(server_dir.join("data").join(FILLER)) {
         panic!("cannot free {}: {error}", server_dir.display());
@@ -97,15 +98,15 @@ impl<S: Service> Server<S> {
     /// [Fills](fill_disk) the server's disk.
     ///
     /// # Panics
-    /// Unless its storage is [`Storage::Small`](super::Storage::Small).
+    /// If the storage is not [`Storage::Small`](super::Storage::Small).
     pub fn fill_disk(&self) {
         fill_disk(self.dir());
     }
 
-    /// [Frees](free_disk) it again.
+    /// [Frees](free_disk) the server's disk.
     ///
     /// # Panics
-    /// If it is not full.
+    /// If the disk was not filled.
     pub fn free_disk(&self) {
         free_disk(self.dir());
     }

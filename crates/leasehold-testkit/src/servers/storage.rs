@@ -6,15 +6,15 @@ use super::error::StartError;
 use super::options::Storage;
 use super::small_disk;
 
-/// What a server may need: etcd preallocates two segments of 64 MB.
+/// The space that a server may need. etcd preallocates two segments of 64 MB.
 const MIN_FREE_BYTES: u64 = 256 << 20;
 
 const SHARED_MEMORY: &str = "/dev/shm";
 
-/// The type that `statfs` answers for a tmpfs.
+/// The file system type that `statfs` returns for a tmpfs.
 const TMPFS_MAGIC: u64 = 0x0102_1994;
 
-/// Creates an empty directory for one server and says which storage it is on.
+/// Creates an empty directory for a server. Also returns the storage actually used.
 pub(super) fn fresh_dir(storage: Storage, what: &str) -> Result<(PathBuf, Storage), StartError> {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let (base, found) = base_dir(storage)?;
@@ -27,7 +27,7 @@ pub(super) fn fresh_dir(storage: Storage, what: &str) -> Result<(PathBuf, Storag
                 small_disk::mount(&dir, megabytes)?;
                 return Ok((dir, storage));
             }
-            // Another process namespace with the same process id shares the directory.
+            // A process in another PID namespace has the same id and the same base directory.
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => continue,
             Err(error) => return Err(StartError::io(format!("cannot create {}", dir.display()))(error)),
         }

@@ -1,14 +1,16 @@
-//! A server whose syncs to its disk are slow, or fail.
+//! Slow or failing disk syncs in a running server.
 //!
 //! # Implementation
 //!
-//! strace is attached to the running server, all its threads, and tampers with `fsync` and `fdatasync`. Every other call stops for it as well, so
-//! that the server is slower in all it does. It writes down each call that it tampered with, which is how a test knows that the fault
-//! took place; also if the server ended of that call before all of its threads were attached to.
-//!
-//! It detaches when this is dropped, and ends by itself when the server does, which a watchdog sees to. When both
-//! happen at once it may wait for ever: told to detach, it waits for the process, which is not over before the threads are
-//! that it has not waited for yet (strace 6.1). Nothing is left to detach from then, and it is killed.
+//! 1. strace attaches to all threads of the server and injects the fault into `fsync` and
+//!    `fdatasync`. strace intercepts all other system calls too, so the whole server slows down.
+//! 2. strace logs each injection, so a test can confirm the fault. This works even if the fault
+//!    ended the server before strace had attached to all threads.
+//! 3. strace detaches when the fault is dropped, and exits when the server exits. The watchdog
+//!    guarantees that the server exits.
+//! 4. If both happen at once, strace 6.1 may hang. It waits for the process, which cannot finish
+//!    until strace has reaped the remaining threads. There is nothing left to detach from, so
+//!    `drop` kills strace.
 
 use std::fs;
 use std::io::{self, Read};
@@ -25,12 +27,12 @@ use crate::signals;
 
 const STRACE: Package = Package { what: "strace", package: "strace", variable: "LEASEHOLD_STRACE_BIN" };
 
-/// How long it may take to attach to all threads of a busy server.
+/// The time allowed for attaching to all threads of a busy server.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Syncs are tampered with until this is dropped, or the server ends.
+/// A fault in a server's disk syncs. Lasts until dropped, or until the server exits.
 #[derive(Debug)]
-#[must_use = "dropped, it ends"]
+#[must_use = "the fault ends when this is dropped"]
 pub struct SyncFault {
     target: u32,
     strace: Child,
@@ -38,21 +40,21 @@ pub struct SyncFault {
 }
 
 impl SyncFault {
-    /// Each sync to the disk by this process takes so much longer from now on. Returns when it is in force.
+    /// Delays each further disk sync of the process by `by`. Waits until the fault is in effect.
     ///
     /// # Panics
-    /// If strace is not installed or may not attach, and if the process does not run.
+    /// If strace is not installed or may not attach, or if the process is not running.
     pub async fn slow(pid: u32, by: Duration) -> Self {
         Self::attach(pid, &format!("delay_enter={}", by.as_micros()))
             .await
             .unwrap_or_else(|error| error.panic())
     }
 
-    /// Each sync to the disk by this process fails from now on, with EIO, and does nothing. Returns when it is in force, or has ended the
-    /// process.
+    /// Makes each further disk sync of the process fail with EIO, without syncing. Waits until the
+    /// fault is in effect or has ended the process.
     ///
     /// # Panics
-    /// As [`slow`](Self::slow).
+    /// See [`slow`](Self::slow).
     pub async fn failing(pid: u32) -> Self {
         Self::attach(pid, "error=EIO").await.unwrap_or_else(|error| error.panic())
     }
@@ -95,7 +97,7 @@ impl SyncFault {
         Ok(fault)
     }
 
-    /// How many syncs it has tampered with so far.
+    /// Returns the number of syncs delayed or failed so far.
     pub fn hits(&self) -> usize {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         log.lines().filter(|line| line.contains("(DELAYED)") || line.contains("(INJECTED)")).count()
@@ -103,18 +105,18 @@ impl SyncFault {
 }
 
 impl<S: Service> Server<S> {
-    /// Each sync to the disk takes so much longer from now on.
+    /// Delays each further disk sync by `by`.
     ///
     /// # Panics
-    /// As [`SyncFault::slow`].
+    /// See [`SyncFault::slow`].
     pub async fn slow_syncs(&self, by: Duration) -> SyncFault {
         SyncFault::slow(self.expect_pid(), by).await
     }
 
-    /// Each sync to the disk fails from now on, with EIO.
+    /// Makes each further disk sync fail with EIO.
     ///
     /// # Panics
-    /// As [`SyncFault::slow`].
+    /// See [`SyncFault::slow`].
     pub async fn failing_syncs(&self) -> SyncFault {
         SyncFault::failing(self.expect_pid()).await
     }
@@ -124,7 +126,7 @@ impl<S: Service> Server<S> {
     }
 }
 
-/// Whether all threads of a process are traced by another.
+/// Returns `true` if the process `by` traces all threads of `pid`.
 fn is_traced(pid: u32, by: u32) -> bool {
     let line = format!("TracerPid:\t{by}");
     let tasks = fs::read_dir(Path::new("/proc").join(pid.to_string()).join("task"));
@@ -138,7 +140,7 @@ fn is_traced(pid: u32, by: u32) -> bool {
 
 impl Drop for SyncFault {
     fn drop(&mut self) {
-        // Once it was waited for, its id may be another's.
+        // Once strace is reaped, its process id may be reused.
         if let Ok(None) = self.strace.try_wait() {
             let _ = signals::send(self.strace.id(), Signal::TERM);
         }

@@ -1,7 +1,8 @@
-/* Stands between a program and the system's wall clock: adds the microseconds that the first eight bytes of the file
- * named by WALL_CLOCK_OFFSET hold, whoever writes them there meanwhile. Other clocks are left alone.
+/* Shifts a program's wall clock. The offset, in microseconds, is the first eight bytes of the file
+ * named by WALL_CLOCK_OFFSET, and may change at any time. Other clocks are not affected.
  *
- * It asks the kernel itself and allocates nothing: Redis's allocator asks for the time while it is being set up. */
+ * This code calls the kernel directly and never allocates, because Redis's allocator reads the
+ * time during its own initialisation. */
 
 #define _GNU_SOURCE
 #include <fcntl.h>

@@ -1,10 +1,12 @@
-//! A wall clock that is set while servers run by it, and nobody else's.
+//! An adjustable wall clock that affects only selected servers.
 //!
 //! # Implementation
 //!
-//! `wall_clock.c` is loaded into the server before its own libraries; what it adds to the time stands in a file that the server has mapped. It
-//! is compiled when it is first wanted, by `cc`. (What is packaged for this, libfaketime, asks for the time before it is ready when Redis's
-//! allocator starts, and Redis does not start then.)
+//! `wall_clock.c` is compiled on demand with `cc` and preloaded into the server. The library adds
+//! an offset from a memory-mapped file to the time.
+//!
+//! libfaketime does not work here: Redis's allocator reads the time before libfaketime is
+//! initialised, and Redis then fails to start.
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -17,36 +19,39 @@ use std::time::Duration;
 
 use super::error::StartError;
 
-/// A wall clock, right at first. Cheap to clone; its files go with the last handle, of which the options of the servers that go by it have one.
+/// An adjustable wall clock, which starts at the real time. Cheap to clone.
 ///
-/// Redis and ZooKeeper can go by it. etcd, like other programs in Go, asks the kernel for the time by itself, past every library: neither
-/// this nor libfaketime does anything to it.
+/// Dropping the last handle deletes the clock's files. Server options that use the clock keep a
+/// handle.
+///
+/// Redis and ZooKeeper support this clock. etcd, like other Go programs, reads the time directly
+/// from the kernel, so neither this clock nor libfaketime affects etcd.
 #[derive(Debug, Clone)]
 pub struct WallClock {
     dir: Arc<Dir>,
 }
 
-/// Which way a clock is set.
+/// The offset of a clock from the real time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockOffset {
-    /// Later than it is.
+    /// Ahead of the real time.
     Forward(Duration),
-    /// Earlier than it is.
+    /// Behind the real time.
     Back(Duration),
-    /// As it is.
+    /// Equal to the real time.
     Zero,
 }
 
 impl WallClock {
-    /// Makes a clock.
+    /// Creates a clock.
     ///
     /// # Panics
-    /// If there is no C compiler, or no room for its files.
+    /// If there is no C compiler, or the clock's files cannot be written.
     pub fn start() -> Self {
         Self::try_start().unwrap_or_else(|error| error.panic())
     }
 
-    /// As [`start`](Self::start), without panicking.
+    /// Like [`start`](Self::start), but returns an error instead of panicking.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -71,10 +76,10 @@ impl WallClock {
         Err(StartError::io("`cc` does not compile wall_clock.c")(io::Error::other(output_text)))
     }
 
-    /// Sets it, compared with the right time.
+    /// Sets the offset from the real time.
     ///
     /// # Panics
-    /// If its file is gone.
+    /// If the clock's offset file was deleted.
     pub fn set(&self, to: ClockOffset) {
         let micros = |by: Duration| i64::try_from(by.as_micros()).unwrap_or(i64::MAX);
         let offset = match to {
@@ -82,7 +87,7 @@ impl WallClock {
             ClockOffset::Back(by) => -micros(by),
             ClockOffset::Zero => 0,
         };
-        // In place: the servers have the file mapped.
+        // Write in place, because the servers have mapped the file.
         let file = OpenOptions::new().write(true).open(self.offset());
         if let Err(error) = file.and_then(|mut file| file.write_all(&offset.to_ne_bytes())) {
             panic!("cannot set a wall clock: {error}");

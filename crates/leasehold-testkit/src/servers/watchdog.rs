@@ -1,22 +1,26 @@
-//! A server process that does not outlive its test.
+//! A watchdog shell that prevents a server from outliving its test.
 //!
 //! # Implementation
 //!
-//! A shell in a process group of its own stands between the test process and the server. It reads commands from a pipe whose
-//! only other end is held here: `start` runs the server, with one more argument if there is one, and answers its process id; `kill` kills it and
-//! answers once it was collected. At the pipe's end, it kills the server, removes the data directory and exits. The end comes with
-//! [`Watchdog`]'s drop, which waits for the shell, and as well when the test process dies of anything, SIGKILL included:
-//! the kernel closes the pipe. The standard library opens pipes close-on-exec, so that no other child of the test process
-//! keeps it open. The parent-death signal of Linux would not do: it follows the thread that spawned the child.
+//! 1. A shell in its own process group runs the server and reads commands from a pipe. `start` runs
+//!    the server, with an optional extra argument, and replies with the process id. `kill` kills
+//!    the server and replies after reaping it.
+//! 2. When the pipe closes, the shell kills the server, removes the data directory and exits.
+//! 3. Dropping the [`Watchdog`] closes the pipe and waits for the shell. If the test process dies,
+//!    even by SIGKILL, the kernel closes the pipe. No other child keeps the pipe open, because the
+//!    standard library opens pipes with close-on-exec.
+//! 4. The process group shields the shell and the server from terminal signals (Ctrl-C), so they
+//!    end only after the test process. At this point the kernel sends SIGHUP to the group if the
+//!    server is stopped. Both processes therefore ignore SIGHUP.
+//! 5. A crashed server stays a zombie until the shell reaps it. So its id is not reused before
+//!    `kill` or the next `start`.
 //!
-//! The group keeps terminal signals (Ctrl-C) from the shell and the server: they end when the test process has ended. Then the kernel sends
-//! SIGHUP to the group if a server in it is stopped, so the shell and the server ignore that signal.
+//! Two alternatives do not work:
 //!
-//! A session of its own would keep the signals away, too. But where `sched_autogroup_enabled` is set, Linux divides the processors between
-//! sessions before it does between threads: on a busy machine the test process would get no more time than each of its servers.
-//!
-//! A server that dies by itself stays a zombie until the shell collects it, so its id means no other process until
-//! `kill` or the next `start`.
+//! * Linux's parent-death signal is tied to the spawning thread, not to the process.
+//! * A separate Unix session would also block terminal signals. But with `sched_autogroup_enabled`,
+//!   Linux divides CPU time between sessions first. On a busy machine, the whole test process would
+//!   get no more time than each server.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Write};
@@ -29,8 +33,10 @@ use leasehold_core::sync::Mutex;
 
 use crate::network::Network;
 
-/// Arguments: the data directory, the signal that ends the server, then its command line. A server that was stopped hears of no signal but
-/// KILL before it goes on, and one that does not end at another signal is killed after ten seconds.
+/// The watchdog script. Arguments: the server's directory, stop signal and command line.
+///
+/// A stopped server handles no signal except KILL, so the script also sends CONT. A server that
+/// survives the stop signal is killed after ten seconds.
 const SCRIPT: &str = r#"
 trap '' HUP
 dir=$1
@@ -67,17 +73,18 @@ end
 rm -rf "$dir"
 "#;
 
-/// What to run.
+/// The command line and environment of a server.
 #[derive(Debug, Clone)]
 pub(super) struct CommandLine {
     pub(super) program: PathBuf,
     pub(super) args: Vec<OsString>,
     pub(super) env: Vec<(OsString, OsString)>,
-    /// Variables that would change the server's settings begin so; they are kept from it.
+    /// The prefix of inherited variables to remove, because they would change the server's
+    /// settings.
     pub(super) foreign_env_prefix: Option<&'static str>,
-    /// What ends it: a signal's name.
+    /// The name of the signal that stops the server.
     pub(super) stop_signal: &'static str,
-    /// The network that it runs in, if that is not the host's.
+    /// The server's network, or `None` for the host's network.
     pub(super) network: Option<Network>,
 }
 
@@ -86,7 +93,7 @@ pub(super) struct Watchdog {
     shell: Child,
     /// `None` once dropped.
     pipes: Option<Mutex<Pipes>>,
-    /// Outlives the server.
+    /// Keeps the network alive until the server has exited.
     _network: Option<Network>,
 }
 
@@ -98,7 +105,7 @@ struct Pipes {
 }
 
 impl Watchdog {
-    /// Takes charge of `dir`; nothing runs yet.
+    /// Starts the shell, which takes ownership of `dir`. Does not start the server.
     pub(super) fn new(dir: &Path, line: CommandLine) -> io::Result<Self> {
         let mut command = Command::new("sh");
         command.process_group(0);
@@ -117,7 +124,7 @@ impl Watchdog {
         Ok(Self { shell, pipes, _network: line.network })
     }
 
-    /// Starts the server, after killing one that runs. `argument` follows those of its command line, unless it is empty.
+    /// Starts the server, after killing a running instance. Appends `argument` unless it is empty.
     pub(super) async fn start(self: &Arc<Self>, argument: &'static str) -> io::Result<()> {
         self.blocking(move |pipes| {
             pipes.server_pid = None;
@@ -128,7 +135,7 @@ impl Watchdog {
         .await
     }
 
-    /// Ends the server with its signal, SIGKILL as a rule, and returns when it is gone.
+    /// Sends the stop signal, usually SIGKILL, and waits until the server has exited.
     pub(super) async fn kill(self: &Arc<Self>) -> io::Result<()> {
         self.blocking(|pipes| {
             pipes.server_pid = None;
@@ -137,13 +144,14 @@ impl Watchdog {
         .await
     }
 
-    /// The server's process id, unless it was killed.
+    /// Returns the server's process id, or `None` if the server was killed.
     pub(super) fn server_pid(&self) -> Option<u32> {
         let pipes = self.pipes.as_ref()?;
         pipes.lock().server_pid
     }
 
-    /// The shell answers in milliseconds, but for the kernel's time to take a process apart.
+    /// Runs `job` on a blocking thread. The shell replies within milliseconds, plus the time that
+    /// the kernel needs to tear down a process.
     async fn blocking(
         self: &Arc<Self>,
         job: impl FnOnce(&mut Pipes) -> io::Result<()> + Send + 'static,
@@ -162,7 +170,7 @@ impl Pipes {
         self.commands.write_all(format!("{command}\n").as_bytes())?;
         let mut answer = String::new();
         if self.responses.read_line(&mut answer)? == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server's watchdog is gone"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server's watchdog has exited"));
         }
         Ok(answer.trim().to_owned())
     }
@@ -171,7 +179,7 @@ impl Pipes {
 impl Drop for Watchdog {
     fn drop(&mut self) {
         self.pipes = None;
-        // Nobody could be told of a failure, and there is none but having been collected before.
+        // This can fail only if the shell was already reaped.
         let _ = self.shell.wait();
     }
 }

@@ -22,27 +22,27 @@ const JAVA: Package =
 const PACKAGE: Package =
     Package { what: "ZooKeeper", package: "zookeeper", variable: "LEASEHOLD_ZOOKEEPER_CLASSPATH" };
 
-/// Debian's jar; its manifest names the jars that it needs.
+/// Debian's jar. Its manifest lists the dependencies.
 const JAR: &str = "/usr/share/java/zookeeper.jar";
 
-/// Jars of `libnetty-java` that the manifest forgets, without which the server does not speak TLS.
+/// Jars from `libnetty-java` that TLS needs but the manifest omits.
 const NETTY_JARS: &str = "/usr/share/java/netty-codec.jar:/usr/share/java/netty-resolver.jar";
 
-/// Makes the server log to its standard error; comes with a package that ZooKeeper's depends on.
+/// The jar that makes the server log to standard error. Installed as a dependency of ZooKeeper.
 const LOGGING_JAR: &str = "/usr/share/java/slf4j-simple.jar";
 
 const MAIN: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
 
 const TICK: Duration = Duration::from_millis(500);
 
-/// ZooKeeper, as a [`Service`](super::Service).
+/// The [`Service`](super::Service) type for ZooKeeper.
 #[derive(Debug, Clone, Copy)]
 pub enum ZooKeeper {}
 
-/// One ZooKeeper server.
+/// A single ZooKeeper server.
 pub type ZooKeeperServer = Server<ZooKeeper>;
 
-/// Three ZooKeeper servers.
+/// A cluster of three ZooKeeper servers.
 pub type ZooKeeperCluster = Cluster<ZooKeeper>;
 
 impl ServerKind for ZooKeeper {
@@ -62,7 +62,7 @@ impl ServerKind for ZooKeeper {
                 election: Port::reserve_at(host)?,
             });
         }
-        // A server without members serves alone.
+        // Without a member list, the server runs standalone.
         let cluster = if members == 1 { String::new() } else { cluster_lines(&ports) };
         let mut nodes = Vec::with_capacity(members);
         for (index, ports) in ports.into_iter().enumerate() {
@@ -93,7 +93,7 @@ impl ServerKind for ZooKeeper {
         Ok(nodes)
     }
 
-    /// The mode is answered by a server that serves: alone, or with a quorum.
+    /// Checks for a mode, which a server reports only when serving: standalone, or with a quorum.
     async fn is_serving(endpoint: &str) -> bool {
         four_letter(endpoint, "srvr").await.is_ok_and(|answer| mode(&answer).is_some())
     }
@@ -116,19 +116,19 @@ async fn four_letter(endpoint: &str, word: &str) -> io::Result<String> {
 }
 
 impl Server<ZooKeeper> {
-    /// Asks an administrator's question: `mntr`, `srvr`, `wchs`, `dump`, …
+    /// Sends a four-letter command, such as `mntr`, `srvr`, `wchs` or `dump`, and returns the
+    /// reply.
     ///
     /// # Panics
-    /// If the server does not answer.
+    /// If the server does not reply.
     pub async fn four_letter(&self, word: &str) -> String {
         match four_letter(&self.endpoint(), word).await {
             Ok(answer) => answer,
-            Err(error) => panic!("no answer of {} to {word}: {error}", self.description()),
+            Err(error) => panic!("no reply from {} to {word}: {error}", self.description()),
         }
     }
 }
 
-/// The ports of one server.
 struct Ports {
     client: Port,
     quorum: Port,
@@ -154,7 +154,7 @@ fn cluster_lines(ports: &[Ports]) -> String {
     })
 }
 
-/// What has a server speak TLS at one more port.
+/// Writes the certificates and returns the configuration lines for an additional TLS port.
 fn tls_lines(tls: &ServerTls, port: &Port, dir: &Path) -> io::Result<String> {
     let [_, _, authorities, both] = tls.write(dir)?;
     let clients = if tls.client_certificate_required { "need" } else { "none" };
@@ -174,7 +174,7 @@ fn tls_lines(tls: &ServerTls, port: &Port, dir: &Path) -> io::Result<String> {
     ))
 }
 
-/// Writes the configuration of one server. Of a line that occurs twice, ZooKeeper takes the last.
+/// Writes a server's configuration. If a setting occurs twice, ZooKeeper uses the last value.
 fn configure(
     dir: &Path,
     id: usize,
@@ -215,7 +215,7 @@ fn arguments(classpath: &OsString, config: PathBuf, options: &ServerOptions) -> 
         "-Xmx96m",
         "-XX:+UseSerialGC",
         "-XX:-UsePerfData",
-        // A server of a test lives for seconds: compiling it well costs more processor than it saves.
+        // A test server lives for seconds, so the optimising compiler costs more CPU than it saves.
         "-XX:TieredStopAtLevel=1",
         "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
         "-Dorg.slf4j.simpleLogger.showDateTime=true",

@@ -1,4 +1,4 @@
-//! The test service of etcd.
+//! The test service for etcd.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::servers::{EtcdServer, ServerOptions};
 
 static POOL: ServerPool<EtcdServer> = ServerPool::new();
 
-/// An etcd server of its own, behind a proxy.
+/// A test service with its own etcd server behind a proxy.
 pub struct EtcdTestService {
     server: PooledServer<EtcdServer>,
     proxy: Proxy,
@@ -23,8 +23,8 @@ pub struct EtcdTestService {
 }
 
 impl EtcdTestService {
-    /// Reuses a server that an earlier test service of this process has left, after emptying it. If there is none, starts one.
-    /// `connect` makes the backend for a server at `host:port`.
+    /// Resets and reuses a server from an earlier test service of this process, or starts a new
+    /// server. `connect` creates the backend for a server at `host:port`.
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
         let server = POOL.reuse_or_start(reset_server, EtcdServer::start(ServerOptions::default())).await;
         let proxy = Proxy::start(&server.endpoint()).await;
@@ -43,11 +43,12 @@ async fn reset_server(server: &EtcdServer) -> io::Result<()> {
     for lease in leases.split(r#""ID":""#).skip(1).filter_map(|rest| rest.split_once('"')) {
         server.try_gateway("/v3/lease/revoke", &format!(r#"{{"ID":"{}"}}"#, lease.0)).await?;
     }
-    // From the first key to the last.
+    // This range covers all keys.
     server.try_gateway("/v3/kv/deleterange", r#"{"key":"AA==","range_end":"AA=="}"#).await.map(drop)
 }
 
-/// The range of the keys that begin with `prefix`, as members of a JSON object. The prefix is no run of 0xff bytes.
+/// Returns the JSON fields for the range of keys that begin with `prefix`. The prefix must not end
+/// in 0xff.
 fn range(prefix: &str) -> String {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
@@ -76,7 +77,7 @@ impl TestService for EtcdTestService {
     }
 
     async fn expire_session(&self, id: &str) {
-        let id = i64::from_str_radix(id, 16).unwrap_or_else(|_| panic!("{id:?} is no lease's"));
+        let id = i64::from_str_radix(id, 16).unwrap_or_else(|_| panic!("{id:?} is not a lease id"));
         self.server.gateway("/v3/kv/lease/revoke", &format!(r#"{{"ID":"{id}"}}"#)).await;
     }
 
@@ -112,7 +113,7 @@ impl TestService for EtcdTestService {
         self.proxy.heal();
     }
 
-    /// Whoever connects anew hears as little.
+    /// Drops replies on both existing and new connections.
     async fn cut_replies(&self) {
         self.proxy.cut_after_reply_bytes(0);
         self.proxy.drop_replies();
@@ -123,7 +124,7 @@ impl TestService for EtcdTestService {
         self.server.restart().await;
     }
 
-    /// Up to the newest revision.
+    /// Compacts up to the newest revision.
     async fn compact(&self) {
         let query = format!(r#"{{{},"count_only":true}}"#, range("x"));
         let answer = self.server.gateway("/v3/kv/range", &query).await;

@@ -1,9 +1,10 @@
-//! A test service whose queues lie where another program has them, in that program's layout.
+//! A test service that stores its queues in another client's layout.
 //!
 //! # Implementation
 //!
-//! What is asked of a queue of the namespace goes to a queue of the service's at `laid-out/<path>`, in the layout; everything else goes to
-//! the test service as it is. So the cases, which know names and no paths, run over the layout unchanged.
+//! Each queue is redirected to `laid-out/<path>`, in the client layout. All other operations go
+//! unchanged to the inner test service. The cases use lock names, not paths, so they need no
+//! changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +17,17 @@ use leasehold_core::{
 use crate::contract::TestService;
 use crate::hooks::{BackendHooks, HookedBackend};
 
-/// Above the paths of all queues.
+/// The parent of all redirected queues.
 const PATH_PREFIX: &str = "laid-out";
 
-/// A test service, seen through another client's layout.
+/// A wrapper that stores the queues of a test service in another client's layout.
 pub struct ForeignLayoutService {
     inner: Arc<dyn TestService>,
     layout: ClientLayout,
 }
 
 impl ForeignLayoutService {
-    /// Of a test service whose backends support the client layout.
+    /// Wraps `service`. Its backends must support `layout`.
     pub fn new(service: Arc<dyn TestService>, layout: ClientLayout) -> Self {
         Self { inner: service, layout }
     }
@@ -36,11 +37,11 @@ impl ForeignLayoutService {
     }
 }
 
-/// Where the queue lies, as a path of ours.
+/// Returns the location of the redirected queue, as a leasehold path.
 fn prefixed_path(path: &KeyPath) -> KeyPath {
     let (namespace, kind, segment) = parts(path);
-    let namespace = Namespace::parse(&format!("{PATH_PREFIX}/{namespace}")).expect("a sound namespace");
-    KeyPath::from_listing(&namespace, kind, segment).expect("a sound name")
+    let namespace = Namespace::parse(&format!("{PATH_PREFIX}/{namespace}")).expect("a valid namespace");
+    KeyPath::from_listing(&namespace, kind, segment).expect("a valid name")
 }
 
 fn parts(path: &KeyPath) -> (&str, Kind, &str) {
@@ -113,11 +114,11 @@ impl TestService for ForeignLayoutService {
 impl BackendHooks for ClientLayout {
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
         let (namespace, kind, _) = parts(path);
-        let namespace = Namespace::parse(namespace).expect("a namespace of ours");
-        // Only the prefix of etcd's layout may do without the slash.
+        let namespace = Namespace::parse(namespace).expect("a valid namespace");
+        // Only the etcd layout allows a path without a leading slash.
         let slash = if *self == Self::EtcdV3 { "" } else { "/" };
         let there = format!("{slash}{}", prefixed_path(path));
         let layout = ForeignQueueLayout::new(*self, kind);
-        session.queue(&KeyPath::verbatim(&namespace, layout, &there).expect("a sound path"))
+        session.queue(&KeyPath::verbatim(&namespace, layout, &there).expect("a valid path"))
     }
 }

@@ -1,8 +1,9 @@
-//! [Test services](crate::contract::TestService) around real servers.
+//! [Test services](crate::contract::TestService) that use real servers.
 //!
-//! Each takes a function that makes the backend for an endpoint, so that this crate needs none of them.
+//! Each test service takes a function that creates the backend for an endpoint, so this crate does
+//! not depend on the backend crates.
 //!
-//! Dropping the future of a start ends the server.
+//! Cancelling a start stops the server.
 
 mod etcd;
 mod foreign_layout;

@@ -1,4 +1,4 @@
-//! The test services of Redis.
+//! The test services for Redis and Redis Cluster.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io;
@@ -18,7 +18,7 @@ use crate::servers::{
 };
 use crate::test_timeout::TEST_TIMEOUT;
 
-/// Removes what begins with a queue's name, as an administrator might: without telling anybody.
+/// A script that deletes all entries of a queue without notifications, as an administrator might.
 const REMOVE_QUEUE: &str = r"
 local members = redis.call('ZRANGEBYLEX', KEYS[1], '[' .. ARGV[1] .. '/', '(' .. ARGV[1] .. '0')
 for _, member in ipairs(members) do
@@ -32,31 +32,31 @@ for _, member in ipairs(members) do
 end
 ";
 
-/// Where a server is, as `host:port`.
+/// The addresses of a server, each as `host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisAddress {
-    /// As the servers tell it.
+    /// The address that the servers advertise.
     pub advertised: String,
-    /// Where it is reached.
+    /// The address to connect to.
     pub actual: String,
 }
 
-/// Makes a backend for servers.
+/// A function that creates a backend for the given servers.
 type Connect = Box<dyn Fn(&[RedisAddress]) -> Arc<dyn LockBackend> + Send + Sync>;
 
 static CLUSTER_POOL: ServerPool<Vec<Server<RedisNode>>> = ServerPool::new();
 
-/// One Redis server of its own, or a cluster, behind proxies.
+/// A test service with its own Redis server or cluster behind proxies.
 pub struct RedisTestService<S: RedisProtocol> {
     servers: PooledServer<Vec<Server<S>>>,
     proxies: Vec<Proxy>,
     connect: Connect,
-    /// Which server had the keys that were asked for last.
+    /// The index of the server that owned the keys of the previous command.
     last_server_index: AtomicUsize,
 }
 
 impl RedisTestService<Redis> {
-    /// Starts a server. `connect` makes the backend for one at `host:port`.
+    /// Starts a server. `connect` creates the backend for a server at `host:port`.
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
         let server = RedisServer::start(ServerOptions::default()).await;
         Self::with_proxies(vec![server].into(), Box::new(move |servers| connect(&servers[0].actual))).await
@@ -64,8 +64,8 @@ impl RedisTestService<Redis> {
 }
 
 impl RedisTestService<RedisNode> {
-    /// Reuses a cluster of three primaries that an earlier test service of this process has left, after emptying it. If there is none, starts one.
-    /// `connect` makes the backend for its nodes.
+    /// Resets and reuses a cluster from an earlier test service of this process, or starts a new
+    /// cluster of three primaries. `connect` creates the backend for the nodes.
     pub async fn start_cluster(connect: fn(&[RedisAddress]) -> Arc<dyn LockBackend>) -> Self {
         let start = async { RedisCluster::start(ServerOptions::default(), 0).await.into_nodes() };
         let nodes = CLUSTER_POOL.reuse_or_start(async |nodes| reset_cluster(nodes).await, start).await;
@@ -91,7 +91,7 @@ impl<S: RedisProtocol> RedisTestService<S> {
                 RedisReply::Error(told) => refusal = told,
                 reply => return reply,
             }
-            // Nodes that were restarted serve nobody until they have agreed.
+            // Restarted nodes refuse commands until they agree on the cluster state.
             assert!(refusal.starts_with("CLUSTERDOWN"), "refused: {refusal}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -101,7 +101,12 @@ impl<S: RedisProtocol> RedisTestService<S> {
     async fn try_command(&self, words: &[impl AsRef<[u8]>]) -> RedisReply {
         let known = self.last_server_index.load(Ordering::Relaxed);
         for (at, server) in self.servers.iter().enumerate().cycle().skip(known).take(self.servers.len()) {
-            match RedisClient::connect(&server.endpoint()).await.expect("it runs").command(words).await {
+            match RedisClient::connect(&server.endpoint())
+                .await
+                .expect("the server is running")
+                .command(words)
+                .await
+            {
                 Ok(RedisReply::Error(refusal)) if refusal.starts_with("MOVED") => continue,
                 reply => {
                     self.last_server_index.store(at, Ordering::Relaxed);
@@ -109,10 +114,10 @@ impl<S: RedisProtocol> RedisTestService<S> {
                 }
             }
         }
-        panic!("nobody has these keys");
+        panic!("no server owns these keys");
     }
 
-    /// The keys of all servers that match a pattern of Redis's.
+    /// Returns the keys on all servers that match a Redis glob pattern.
     async fn keys(&self, pattern: &str) -> Vec<String> {
         let mut keys = Vec::new();
         for server in self.servers.iter() {
@@ -121,9 +126,8 @@ impl<S: RedisProtocol> RedisTestService<S> {
         keys
     }
 
-    /// What stands in a namespace, as paths: an entry, whatever there is of it, is one line;
-    /// tombstones have a `!`. What belongs to the sessions themselves is left out, as it is for services that keep it
-    /// elsewhere.
+    /// Lists the contents of a namespace as paths, with a single path per entry. Tombstones contain
+    /// `!`. Session data is omitted, to match services that store sessions elsewhere.
     async fn entries(&self, namespace: &str) -> Vec<String> {
         let key = |name: &str| key_of(namespace, name);
         let mut members = self.command(&["ZRANGE", &key("index"), "0", "-1"]).await.texts();
@@ -139,7 +143,7 @@ impl<S: RedisProtocol> RedisTestService<S> {
             match (is_tombstone, is_queued) {
                 (true, _) => Some(format!("{namespace}/!{}", attempt(member))),
                 (_, true) => Some(format!("{namespace}/{member}")),
-                // A trace of an entry that is listed, or of one that is not whole.
+                // Further data of an entry. Listed only if the entry itself is missing.
                 _ => (!queued.contains(&attempt(member))).then(|| format!("{namespace}/traces/{member}")),
             }
         });
@@ -147,7 +151,7 @@ impl<S: RedisProtocol> RedisTestService<S> {
     }
 }
 
-/// Deletes all keys, once the cluster is whole: a test service may have restarted its nodes.
+/// Waits until the cluster is healthy, because its nodes may have restarted. Then deletes all keys.
 async fn reset_cluster(nodes: &[Server<RedisNode>]) -> io::Result<()> {
     let deadline = Instant::now() + TEST_TIMEOUT;
     for node in nodes {
@@ -174,7 +178,7 @@ fn key_of(namespace: &str, name: &str) -> String {
     format!("{{{namespace}}}:{name}")
 }
 
-/// The namespace of a path, and what is below it.
+/// Splits a path into the namespace and the rest.
 fn split(path: &KeyPath) -> (&str, &str) {
     let (kind, _) = path.as_str().rsplit_once('/').expect("a path has a name");
     let (namespace, _) = kind.rsplit_once('/').expect("a path has a kind");
@@ -292,7 +296,7 @@ impl<S: RedisProtocol> TestService for RedisTestService<S> {
         self.proxies.iter().for_each(Proxy::heal);
     }
 
-    /// Whoever connects anew hears as little.
+    /// Drops replies on both existing and new connections.
     async fn cut_replies(&self) {
         for proxy in &self.proxies {
             proxy.cut_after_reply_bytes(0);
@@ -312,6 +316,7 @@ impl<S: RedisProtocol> TestService for RedisTestService<S> {
         }
     }
 
-    /// There is no history: after a gap in the messages the present state is read again.
+    /// Does nothing. Redis has no history: after missed messages, the backend reads the state
+    /// again.
     async fn compact(&self) {}
 }

@@ -1,8 +1,12 @@
-//! Servers that serve one test service after the other.
+//! Reuse of servers across test services.
 //!
-//! Servers that take long to start would take most of a suite's time. So a test service leaves its servers here, and the next one empties them: of what is
-//! written there, and of the sessions, whose clients are gone. For that they are here only when the runtime of the previous test service has ended, and with it
-//! whatever that left running. Servers that cannot be emptied are not used again. Those that are here at the end are killed with the process, as all are.
+//! Starting new servers for each case would take most of a suite's time. Instead:
+//!
+//! 1. A test service returns its servers to the pool, but only after its runtime has ended. So none
+//!    of its clients are still running.
+//! 2. The next test service resets the servers by deleting all data and ending all sessions.
+//!    Servers are discarded if the reset fails.
+//! 3. Servers left in the pool are killed when the process exits.
 
 use std::future::pending;
 use std::ops::Deref;
@@ -10,37 +14,43 @@ use std::ops::Deref;
 use leasehold_core::sync::Mutex;
 use tokio::runtime::Handle;
 
-/// What test services have left for the next ones of the same process: servers, which take long to start.
+/// A pool of slow-starting servers, shared by the test services of a process.
 ///
 /// ```
 /// use leasehold_testkit::services::{PooledServer, ServerPool};
 ///
 /// # #[derive(Debug)] struct Server;
-/// # impl Server { async fn start() -> Self { Server } async fn reset(&self) -> std::io::Result<()> { Ok(()) } }
+/// # impl Server {
+/// #     async fn start() -> Self { Server }
+/// #     async fn reset(&self) -> std::io::Result<()> { Ok(()) }
+/// # }
 /// static POOL: ServerPool<Server> = ServerPool::new();
 ///
 /// struct MyTestService {
-///     server: PooledServer<Server>, // as if it were its own
+///     server: PooledServer<Server>, // dereferences to `Server`
 /// }
 ///
 /// # futures::executor::block_on(async {
-/// let service = MyTestService { server: POOL.reuse_or_start(Server::reset, Server::start()).await };
+/// let server = POOL.reuse_or_start(Server::reset, Server::start()).await;
+/// let service = MyTestService { server };
 /// # drop(service) });
 /// ```
 #[derive(Debug)]
 pub struct ServerPool<T: 'static>(Mutex<Vec<T>>);
 
 impl<T: Send> ServerPool<T> {
-    /// For a `static`.
+    /// Creates an empty pool, for use in a `static`.
     pub const fn new() -> Self {
         Self(Mutex::new(Vec::new()))
     }
 
-    /// Servers that were left here, once `reset` has removed what the previous test service has written and has ended its sessions; those where that fails are
-    /// dropped. If there are none, what `start` makes.
+    /// Takes servers from the pool and resets them, or awaits `start` if the pool is empty.
+    ///
+    /// `reset` must delete the data and end the sessions of the previous test service. If `reset`
+    /// fails, the servers are dropped and the next servers are tried.
     ///
     /// # Cancel safety
-    /// Servers that are being emptied are dropped.
+    /// Cancelling drops the servers that are being reset.
     pub async fn reuse_or_start<E>(
         &'static self,
         reset: impl AsyncFn(&T) -> Result<(), E>,
@@ -58,7 +68,7 @@ impl<T: Send> ServerPool<T> {
         self.0.lock().pop()
     }
 
-    /// Leaves servers here once the present runtime has ended, at once if there is none.
+    /// Returns servers to the pool when the current runtime ends, or immediately without a runtime.
     fn return_after_runtime_ends(&'static self, servers: T) {
         let leaving = ReturnOnDrop { servers: Some(servers), pool: self };
         if let Ok(runtime) = Handle::try_current() {
@@ -76,11 +86,14 @@ impl<T: Send> Default for ServerPool<T> {
     }
 }
 
-/// Servers of a test service. When it is dropped, they are left where they were [taken from](ServerPool::reuse_or_start), unless the test service's case has panicked: what that has done
-/// to them nobody knows. Made from a value, they are the test service's own.
+/// The servers of a test service, which return to their [pool](ServerPool::reuse_or_start) when
+/// dropped.
+///
+/// If the case panicked, the servers are discarded, because their state is unknown. A value created
+/// with `From` belongs to no pool.
 #[derive(Debug)]
 pub struct PooledServer<T: Send + 'static> {
-    /// `None` while this is dropped.
+    /// `None` only during `drop`.
     servers: Option<T>,
     pool: Option<&'static ServerPool<T>>,
 }
@@ -95,7 +108,7 @@ impl<T: Send> Deref for PooledServer<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        self.servers.as_ref().expect("they go when this does")
+        self.servers.as_ref().expect("the servers are taken only on drop")
     }
 }
 
@@ -126,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// What the next test service gets; of those that were there before, only those with this name can be emptied.
+    /// Takes servers from the pool. The reset succeeds only for the name `sound`.
     async fn next(pool: &'static ServerPool<String>, sound: &str) -> PooledServer<String> {
         let reset = async |name: &String| if name == sound { Ok(()) } else { Err(()) };
         pool.reuse_or_start(reset, async { "new".to_owned() }).await
@@ -140,7 +153,7 @@ mod tests {
         assert_eq!(POOL.take(), None);
         drop(runtime);
         assert_eq!(block_on(next(&POOL, "servers")).as_str(), "servers");
-        assert_eq!(POOL.take().as_deref(), Some("servers"), "they come back");
+        assert_eq!(POOL.take().as_deref(), Some("servers"), "the servers return to the pool");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A holder that is asked to give up.
+//! Cases for asking a holder to release.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(service:
     assert!(!guard.is_asked_to_release());
     let who = "ops: deployment & more = %\n";
     assert!(admin.mutex("one").ask_to_release(who).await.expect("asked"));
-    assert_eq!(soon("the holder hears it", guard.asked_to_release()).await, who);
+    assert_eq!(soon("the request arrives", guard.asked_to_release()).await, who);
     assert!(guard.is_asked_to_release() && guard.is_held() && !guard.cancellation_token().is_cancelled());
     assert!(admin.mutex("one").ask_to_release("somebody else").await.expect("asked"));
     let listed = admin.mutex("one").contenders().await.expect("listed");
     let asked = listed[0].details.as_ref().and_then(|details| details.asked_to_release.as_deref());
-    assert_eq!(asked, Some(who), "the first one stays");
-    assert_eq!(guard.while_held(async { 7 }).await.expect("it may go on"), 7);
+    assert_eq!(asked, Some(who), "the first requester is kept");
+    assert_eq!(guard.while_held(async { 7 }).await.expect("the holder may continue"), 7);
     assert!(!waiting.is_finished());
-    guard.release().await.expect("and release as ever");
+    guard.release().await.expect("released");
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
-    assert!(next.is_held() && !next.is_asked_to_release(), "it was not asked");
+    assert!(next.is_held() && !next.is_asked_to_release(), "the next holder was not asked");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -41,7 +41,7 @@ pub(super) async fn release_request_right_after_the_grant_is_delivered(service: 
     for round in 0..5 {
         let guard = node.mutex("one").lock().await.expect("locked");
         assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"), "{round}");
-        assert_eq!(soon("it is heard", guard.asked_to_release()).await, "a test");
+        assert_eq!(soon("the request arrives", guard.asked_to_release()).await, "a test");
         guard.release().await.expect("released");
         let guard = node.mutex("one").lock().await.expect("locked");
         let admin = admin.admin().grace(TEST_TIMEOUT);
@@ -50,7 +50,7 @@ pub(super) async fn release_request_right_after_the_grant_is_delivered(service: 
             guard.asked_to_release().await;
             guard.release().await
         };
-        let (broken, released) = soon("it is heard", async { futures::join!(asking, hearing) }).await;
+        let (broken, released) = soon("the request arrives", async { futures::join!(asking, hearing) }).await;
         released.expect("released");
         assert_eq!(broken.expect("answered"), Released::ByHolder, "{round}");
     }
@@ -66,16 +66,16 @@ pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(ser
     let waiter = ids(&admin, "one").await[1];
     let asked = admin.admin().ask_entry_to_release(Recipe::Mutex, "one", waiter, "a test").await;
     assert!(asked.expect("asked"));
-    assert!(!guard.is_asked_to_release(), "it was the other that was asked");
+    assert!(!guard.is_asked_to_release(), "only the waiter was asked");
     guard.release().await.expect("released");
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
-    assert_eq!(soon("and hears it now", next.asked_to_release()).await, "a test");
+    assert_eq!(soon("the new holder receives the request", next.asked_to_release()).await, "a test");
     assert!(next.is_held());
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-/// Somebody else writes into the entry all the while, by compare-and-set as its holder does.
+/// Another client keeps updating the entry by compare-and-set, as a holder does.
 pub(super) async fn release_request_merges_with_concurrent_entry_updates(service: Arc<dyn TestService>) {
     const ROUNDS: usize = 6;
     const WRITES: usize = 8;
@@ -84,8 +84,8 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(service
     let queue = observer.queue("one");
     for round in 0..ROUNDS {
         let guard = node.mutex("one").lock().await.expect("locked");
-        let attempt = queue.entries().await.expect("listed").first().expect("it is there").attempt;
-        let read = async || queue.entry(attempt).await.expect("read").expect("it is there");
+        let attempt = queue.entries().await.expect("listed").first().expect("the entry exists").attempt;
+        let read = async || queue.entry(attempt).await.expect("read").expect("the entry exists");
         let writing = async {
             for number in 0..WRITES {
                 loop {
@@ -103,7 +103,8 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(service
             }
         };
         let asking = async { admin.mutex("one").ask_to_release("a test").await };
-        let ((), asked) = soon("both get through", async { futures::join!(writing, asking) }).await;
+        let ((), asked) =
+            soon("the updates and the request complete", async { futures::join!(writing, asking) }).await;
         assert!(asked.expect("asked"));
         let value = read().await.value;
         let text = std::str::from_utf8(&value).expect("text");
@@ -112,7 +113,7 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(service
             assert!(fields.contains(&format!("w{number}=x")), "round {round}: {text}");
         }
         assert!(fields.contains("asked=a%20test"), "round {round}: {text}");
-        assert_eq!(soon("the holder hears it", guard.asked_to_release()).await, "a test");
+        assert_eq!(soon("the request arrives", guard.asked_to_release()).await, "a test");
         assert!(guard.is_held());
         guard.release().await.expect("released");
     }
@@ -124,14 +125,16 @@ pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(servic
     let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
     assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"));
-    soon("the holder hears it", guard.asked_to_release()).await;
+    soon("the request arrives", guard.asked_to_release()).await;
     let before = fixture.list_keys().await;
     admin.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
-    assert_eq!(fixture.list_keys().await, before, "it does not go with the asker's session");
+    assert_eq!(fixture.list_keys().await, before, "the entry outlives the requester's session");
     let lost = tokio::time::timeout(fixture.longer_than_the_ttl(), guard.lost()).await;
     assert!(lost.is_err(), "{lost:?}");
     fixture.expire(&node).await;
-    let next = soon("it goes with its owner's", other.mutex("one").lock()).await.expect("locked");
+    let next = soon("the entry is deleted with its owner's session", other.mutex("one").lock())
+        .await
+        .expect("locked");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -166,7 +169,7 @@ pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(service: 
     ];
     assert_eq!(errors.map(|error| error.kind()), [ErrorKind::InvalidArgument; 2]);
     assert!(node.mutex("held").ask_to_release(&long[1..]).await.expect("asked"));
-    assert_eq!(soon("all of it", guard.asked_to_release()).await, long[1..]);
+    assert_eq!(soon("the full requester name arrives", guard.asked_to_release()).await, long[1..]);
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

@@ -1,4 +1,4 @@
-//! A lock that is taken away.
+//! Cases for releasing a lock by force.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
 pub(super) async fn an_asked_holder_ends_its_work(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (node, other) = (fixture.node().await, fixture.node().await);
-    // All the time that a loaded machine may need.
+    // Allow enough time for a busy machine.
     let admin = fixture.node().await.admin().grace(TEST_TIMEOUT);
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
@@ -21,11 +21,11 @@ pub(super) async fn an_asked_holder_ends_its_work(service: Arc<dyn TestService>)
     let working = async {
         assert_eq!(guard.asked_to_release().await, "a test");
         tokio::time::sleep(Duration::from_millis(20)).await;
-        assert!(guard.is_held() && !waiting.is_finished(), "it may end its work");
+        assert!(guard.is_held() && !waiting.is_finished(), "the holder may finish its work");
         guard.release().await.expect("released");
     };
     let asking = admin.force_release(Recipe::Mutex, "one", "a test");
-    let (released, ()) = soon("it is released", async { futures::join!(asking, working) }).await;
+    let (released, ()) = soon("the lock is released", async { futures::join!(asking, working) }).await;
     assert_eq!(released.expect("released"), Released::ByHolder);
     assert_eq!(held.lost().await, LossReason::Released);
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
@@ -33,7 +33,8 @@ pub(super) async fn an_asked_holder_ends_its_work(service: Arc<dyn TestService>)
     fixture.wait_until_empty().await;
 }
 
-/// Whether a holder was told so when its lock was taken. A holder on a slow machine finds its entry removed before it has read the mark.
+/// Returns `true` if a forced release can cause `reason`. A slow holder may find its entry removed
+/// before reading the mark of the forced release.
 fn is_forced_loss(reason: LossReason) -> bool {
     matches!(reason, LossReason::ForceReleased | LossReason::EntryRemoved)
 }
@@ -50,7 +51,7 @@ pub(super) async fn a_live_holder_is_released_by_force(service: Arc<dyn TestServ
     let broken = admin.force_release(Recipe::Mutex, "one", "a test").await;
     assert_eq!(broken.expect("broken"), Released::ByForce);
     let (worked, guard) = soon("the work is dropped", working).await.expect("no panic");
-    let reason = soon("it is told", held.lost()).await;
+    let reason = soon("the loss is reported", held.lost()).await;
     assert!(is_forced_loss(reason), "{reason}");
     assert_eq!(worked.expect_err("lost").loss_reason(), Some(reason));
     assert!(!held.is_held());
@@ -75,14 +76,14 @@ pub(super) async fn a_dead_holder_is_released_by_force(service: Arc<dyn TestServ
     fixture.observer().await.wait_for_len("one", 2).await;
     let entry = ids(&admin, "one").await[0];
     killable.kill();
-    // The TTL is long, so it is not the service that frees it.
+    // The TTL is long, so expiry cannot free the lock.
     let admin = admin.admin().grace(Duration::from_millis(50));
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
     assert!(next.fencing_token() > guard.fencing_token());
     let again = admin.force_release_entry(Recipe::Mutex, "one", entry, "a test").await.expect("answered");
-    assert_eq!(again, Released::WasFree, "its entry, not the next one's");
+    assert_eq!(again, Released::WasFree, "only the dead holder's entry is targeted");
     assert!(next.is_held());
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -98,17 +99,14 @@ pub(super) async fn a_cut_holder_is_released_by_force(service: Arc<dyn TestServi
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
     let next = soon("the next is granted", node.mutex("one").lock()).await.expect("locked");
-    assert!(
-        next.fencing_token() > guard.fencing_token(),
-        "which is what rejects the one that does not know yet"
-    );
+    assert!(next.fencing_token() > guard.fencing_token(), "the higher token fences off the old holder");
     service.heal().await;
-    let reason = soon("it is told", guard.lost()).await;
+    let reason = soon("the loss is reported", guard.lost()).await;
     assert_ne!(reason, LossReason::Released);
     assert!(guard.release().await.expect_err("lost").is_lost());
-    assert!(next.is_held(), "its late release is not the next one's");
+    assert!(next.is_held(), "the stale release does not affect the new holder");
     next.release().await.expect("released");
-    let again = soon("it goes on", cut.mutex("one").lock()).await.expect("locked");
+    let again = soon("the old holder can lock again", cut.mutex("one").lock()).await.expect("locked");
     again.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -127,7 +125,7 @@ pub(super) async fn force_races_the_release(service: Arc<dyn TestService>) {
         });
         observer.wait_for_len("one", 2).await;
         let entry = ids(&node, "one").await[0];
-        // Now one, now the other has a start.
+        // The release and the forced release take turns in starting first.
         let head_start = Duration::from_micros(100 * round as u64);
         let is_asked = round % 4 < 2;
         let admin = admin.clone().grace(if is_asked { TEST_TIMEOUT } else { Duration::ZERO });
@@ -157,10 +155,10 @@ pub(super) async fn force_races_the_release(service: Arc<dyn TestService>) {
         let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
         assert!(next.fencing_token() > token);
         let listed = other.mutex("one").contenders().await.expect("listed");
-        let details = listed[0].details.as_ref().expect("of our making");
+        let details = listed[0].details.as_ref().expect("created by leasehold");
         assert_eq!((listed.len(), &details.released_by_force), (1, &None), "round {round}");
-        assert!(next.is_held(), "round {round}: the next one is not touched");
-        next.release().await.expect("still its own to release");
+        assert!(next.is_held(), "round {round}: the next holder is not affected");
+        next.release().await.expect("the lock is still held");
     }
     fixture.wait_until_empty().await;
 }
@@ -180,7 +178,7 @@ pub(super) async fn a_waiter_is_removed_and_queues_again(service: Arc<dyn TestSe
     let removed = before[1];
     let released = node.admin().force_release_entry(Recipe::Mutex, "one", removed, "a test").await;
     assert_eq!(released.expect("removed"), Released::ByForce);
-    let after = soon("it queues again", async {
+    let after = soon("the waiter enqueues again", async {
         loop {
             let now = ids(&node, "one").await;
             if now.len() == 3 {
@@ -191,14 +189,14 @@ pub(super) async fn a_waiter_is_removed_and_queues_again(service: Arc<dyn TestSe
     })
     .await;
     assert_eq!(after[..2], [before[0], before[2]], "the others stay in their places");
-    assert!(!before.contains(&after[2]), "as a new entry, at the end");
+    assert!(!before.contains(&after[2]), "the waiter has a new entry at the end");
     assert!(held.is_held());
     held.release().await.expect("released");
     let [first, second] = <[_; 2]>::try_from(waiting).expect("two");
-    let next = soon("the other is next", second).await.expect("no panic").expect("locked");
+    let next = soon("the second waiter is granted", second).await.expect("no panic").expect("locked");
     assert!(!first.is_finished());
     next.release().await.expect("released");
-    let last = soon("then the one that was removed", first).await.expect("no panic").expect("locked");
+    let last = soon("the removed waiter is granted last", first).await.expect("no panic").expect("locked");
     last.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

@@ -1,4 +1,4 @@
-//! What is shown of a lock, and what of it is followed.
+//! Cases for listing and observing locks.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -32,20 +32,24 @@ pub(super) async fn contenders_are_listed_with_their_details(service: Arc<dyn Te
     assert_eq!(first.token, guard.fencing_token());
     assert!(second.token > first.token && second.entry != first.entry);
     for (contender, purpose) in [(first, "first & = %"), (second, "")] {
-        let details = contender.details.as_ref().expect("of our making");
+        let details = contender.details.as_ref().expect("created by leasehold");
         assert_eq!(details.holder, HolderInfo::this_process().with_purpose(purpose));
         assert!(details.since >= begin && details.since <= SystemTime::now(), "{details:?}");
         assert!(details.age < TEST_TIMEOUT, "{details:?}");
         assert_eq!((&details.asked_to_release, &details.released_by_force), (&None, &None));
         assert!(details.payload.is_empty());
     }
-    assert_eq!(holder.mutex("one").contenders().await.expect("listed").len(), 2, "whoever looks");
+    assert_eq!(
+        holder.mutex("one").contenders().await.expect("listed").len(),
+        2,
+        "the holder sees the same list"
+    );
 
     guard.release().await.expect("released");
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
     let listed = admin.mutex("one").contenders().await.expect("listed");
     assert_eq!((listed.len(), listed[0].entry, listed[0].state), (1, second.entry, ContenderState::Holding));
-    assert_eq!(listed[0].token, next.fencing_token(), "the one that it had while it waited");
+    assert_eq!(listed[0].token, next.fencing_token(), "the grant does not change the token");
     next.release().await.expect("released");
     assert_eq!(admin.mutex("one").contenders().await.expect("listed"), []);
     fixture.wait_until_empty().await;
@@ -72,26 +76,30 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(service: Arc<dyn
     let (shared, exclusive) = (Mode::Shared, Mode::Exclusive);
     let (holds, waits) = (ContenderState::Holding, ContenderState::Waiting);
     assert_eq!(standings, [(shared, holds), (shared, holds), (exclusive, waits), (shared, waits)]);
-    assert_eq!(admin.contenders(Recipe::Mutex, "one").await.expect("listed"), [], "another recipe's");
+    assert_eq!(
+        admin.contenders(Recipe::Mutex, "one").await.expect("listed"),
+        [],
+        "the mutex of the same name is separate"
+    );
 
     assert_eq!(admin.ask_to_release(Recipe::RwLock, "one", "a test").await.expect("asked"), 2);
     for reader in &readers {
-        assert_eq!(soon("both readers hear", reader.asked_to_release()).await, "a test");
+        assert_eq!(soon("both readers receive the request", reader.asked_to_release()).await, "a test");
     }
     let broken = admin.grace(Duration::ZERO).force_release(Recipe::RwLock, "one", "a test").await;
     assert_eq!(broken.expect("broken"), Released::ByForce);
     for reader in &readers {
-        assert_ne!(soon("both readers are told", reader.lost()).await, LossReason::Released);
+        assert_ne!(soon("the loss is reported to both readers", reader.lost()).await, LossReason::Released);
     }
     let writer = soon("the writer is next", writing).await.expect("no panic").expect("locked");
     assert!(writer.is_held() && !writer.is_asked_to_release() && !reading.is_finished());
     writer.release().await.expect("released");
-    let last = soon("and the last reader", reading).await.expect("no panic").expect("locked");
+    let last = soon("the last reader is granted", reading).await.expect("no panic").expect("locked");
     last.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-/// Waits until the stream shows a queue that is such.
+/// Waits until the stream yields a queue that satisfies `predicate`.
 async fn wait_for_queue(
     stream: &mut QueueStream,
     what: &str,
@@ -116,31 +124,32 @@ pub(super) async fn observe_streams_queue_changes(service: Arc<dyn TestService>)
     assert_eq!(refused.kind(), ErrorKind::InvalidName);
     let mut stream = admin.observe(Recipe::Mutex, "one").expect("a good name");
     assert_eq!(stream.name(), "one");
-    wait_for_queue(&mut stream, "nobody is there", <[_]>::is_empty).await;
+    wait_for_queue(&mut stream, "the queue is empty", <[_]>::is_empty).await;
 
     let guard = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn({
         let mutex = other.mutex("one");
         async move { mutex.lock().await }
     });
-    let seen = wait_for_queue(&mut stream, "one holds and one waits", |queue| queue.len() == 2).await;
+    let seen =
+        wait_for_queue(&mut stream, "a holder and a waiter are listed", |queue| queue.len() == 2).await;
     assert_eq!((seen[0].state, seen[1].state), (ContenderState::Holding, ContenderState::Waiting));
     assert_eq!(seen[0].token, guard.fencing_token());
-    assert!(seen.iter().all(|contender| contender.details.is_some()), "of our making");
+    assert!(seen.iter().all(|contender| contender.details.is_some()), "created by leasehold");
     admin.ask_to_release(Recipe::Mutex, "one", "a test").await.expect("asked");
     let asked = |queue: &[ContenderInfo]| {
         let details = queue.first().and_then(|first| first.details.as_ref());
         details.is_some_and(|details| details.asked_to_release.as_deref() == Some("a test"))
     };
-    wait_for_queue(&mut stream, "what is changed in an entry is seen", asked).await;
+    wait_for_queue(&mut stream, "the update of the entry is visible", asked).await;
 
     let second = seen[1].entry;
     guard.release().await.expect("released");
     let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
     let alone = |queue: &[ContenderInfo]| matches!(queue, [one] if one.entry == second && one.state == ContenderState::Holding);
-    wait_for_queue(&mut stream, "the next one holds", alone).await;
+    wait_for_queue(&mut stream, "the waiter becomes the holder", alone).await;
     next.release().await.expect("released");
-    wait_for_queue(&mut stream, "nobody is there any more", <[_]>::is_empty).await;
+    wait_for_queue(&mut stream, "the queue is empty again", <[_]>::is_empty).await;
 
     looking.shutdown(TEST_TIMEOUT).await.expect("shut down");
     soon("the stream ends", async { while stream.next().await.is_some() {} }).await;
@@ -177,7 +186,7 @@ pub(super) async fn names_are_listed_by_recipe_and_prefix(service: Arc<dyn TestS
 pub(super) async fn foreign_entries_are_listed_as_foreign(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (node, observer) = (fixture.node().await, fixture.observer().await);
-    // Beside the entries, and in the form of one.
+    // Insert foreign data next to the entries, and an entry with a foreign value.
     service.insert_foreign_data(&fixture.path("one")).await;
     let foreign = fixture.list_keys().await;
     let attempt = AttemptIds::new().expect("randomness").next();
@@ -197,12 +206,13 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(service: Arc<dyn TestS
     );
     assert!(foreign_client.to_string().contains("not in leasehold's format"), "{foreign_client}");
     assert!(ours.details.is_some() && ours.state == ContenderState::Waiting);
-    let error = node.mutex("one").ask_to_release("a test").await.expect_err("nobody would hear");
+    let error =
+        node.mutex("one").ask_to_release("a test").await.expect_err("a foreign holder cannot be notified");
     assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("one")), "{error}");
     assert_eq!(node.mutex("one").contenders().await.expect("listed").len(), 2, "nothing was changed");
     let released = node.mutex("one").force_release("a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
     let guard = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
     guard.release().await.expect("released");
-    assert_eq!(fixture.list_keys().await, foreign, "what is no entry is left alone");
+    assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
 }

@@ -1,22 +1,23 @@
-//! The conformance suite of administration: listing, asking for a release, breaking a lock.
+//! The conformance suite of administration: listing, release requests and forced releases.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `contenders_are_listed_with_their_details` | order, standing, token, holder, time |
-//! | `admin_treats_all_granted_readers_as_holders` | standing by the recipe's own rule; all holders of a lock are asked and broken |
-//! | `observe_streams_queue_changes` | every change comes to be seen, also within an entry; the stream ends with the coordinator |
-//! | `names_are_listed_by_recipe_and_prefix` | hostile names too |
-//! | `foreign_entries_are_listed_as_foreign` | neither dropped nor a crash, and can be broken |
-//! | `an_asked_holder_is_notified_once_and_keeps_the_lock` | asking is a request and no more |
-//! | `release_request_right_after_the_grant_is_delivered`, `release_request_to_a_waiter_is_delivered_after_the_grant` | not missed before the watch of the entry is armed |
-//! | `release_request_merges_with_concurrent_entry_updates` | compare-and-set merge: nobody's write is lost |
-//! | `release_request_keeps_the_entry_in_its_owners_session` | the entry stays tied to its owner's session |
-//! | `admin_reports_free_locks_and_rejects_bad_arguments` | bad names and arguments; nobody there |
-//! | `an_asked_holder_ends_its_work` | a release by force takes nothing from a holder that releases within the grace |
-//! | `a_live_holder_is_released_by_force` | the holder hears why, and withdraws its entry itself |
-//! | `a_dead_holder_is_released_by_force`, `a_cut_holder_is_released_by_force` | the entry is removed; the old holder harms nobody |
-//! | `force_races_the_release` | the next holder's entry is never touched |
-//! | `a_waiter_is_removed_and_queues_again` | at the end |
+//! The cases prove:
+//!
+//! * Listings show each contender's order, state, fencing token, holder and time. Names are listed
+//!   by recipe and prefix, including unusual names.
+//! * Each recipe's own rule decides which contenders hold. Release requests and forced releases
+//!   reach all holders.
+//! * An observer sees every change, including changes within an entry. Its stream ends with the
+//!   coordinator.
+//! * Foreign entries are listed and can be released by force.
+//! * A release request does not take the lock away. The request is delivered even if it arrives
+//!   before the holder watches its entry.
+//! * A release request loses no concurrent update, and the entry stays in its owner's session.
+//! * Free locks are reported as free. Invalid names and arguments are refused.
+//! * A holder that releases within the grace period is not forced. Otherwise a live holder learns
+//!   the reason and withdraws its own entry.
+//! * The entry of a dead or disconnected holder is removed. Neither the old holder nor a racing
+//!   forced release affects the next holder.
+//! * A removed waiter enqueues again at the end.
 
 mod ask_to_release;
 mod force_release;
@@ -62,7 +63,7 @@ table! {
     a_waiter_is_removed_and_queues_again
 }
 
-/// The entries of a lock, first to last.
+/// Returns the entry ids of a lock, in queue order.
 async fn ids(node: &Coordinator, name: &str) -> Vec<EntryId> {
     let contenders = node.mutex(name).contenders().await.expect("listed");
     contenders.iter().map(|contender| contender.entry).collect()

@@ -1,4 +1,4 @@
-//! Members that leave, at whatever moment.
+//! Cases for cancellation and timeouts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,13 +34,13 @@ pub(super) async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
     .await;
 }
 
-/// A task leaves while the lock is passed on to it, and another one waits behind it.
+/// Cancels a task while the lock is handed to it, with another task waiting behind.
 pub(super) async fn handovers_dropped_at_every_poll(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let node = fixture.node().await;
     let mutex = node.mutex("one").cohort(unlimited_cohort());
     for round in 0..300 {
-        let guard = soon("the round before left it", mutex.lock()).await.expect("locked");
+        let guard = soon("the previous round has released the lock", mutex.lock()).await.expect("locked");
         let leaving = spawn({
             let mutex = mutex.clone();
             async move { drop(poll_times(mutex.lock(), 1 + round % 3, Duration::from_micros(50)).await) }
@@ -54,14 +54,14 @@ pub(super) async fn handovers_dropped_at_every_poll(service: Arc<dyn TestService
         });
         match round % 5 {
             0 => guard.release().await.expect("released"),
-            // From a thread without a runtime.
+            // Drop on a thread without a runtime.
             1 => std::thread::spawn(|| drop(guard)).join().expect("no panic"),
             _ => drop(guard),
         }
-        soon("it leaves", leaving).await.expect("no panic");
-        soon("who is behind has his turn", behind).await.expect("no panic").expect("released");
+        soon("the cancelled task ends", leaving).await.expect("no panic");
+        soon("the next task gets its turn", behind).await.expect("no panic").expect("released");
     }
-    assert_eq!(mutex.mutex().stats().acquisitions(), 1, "all of that on one entry");
+    assert_eq!(mutex.mutex().stats().acquisitions(), 1, "all turns used the same entry");
     drop(mutex);
     fixture.wait_until_empty().await;
 }
@@ -90,6 +90,6 @@ pub(super) async fn nothing_is_left_behind(service: Arc<dyn TestService>) {
     soon("all have ended", workers.join_all()).await;
     fixture.wait_until_empty().await;
     let mutex = fixture.node().await.mutex("one");
-    soon("it is free", mutex.lock()).await.expect("locked").release().await.expect("released");
+    soon("the lock is free", mutex.lock()).await.expect("locked").release().await.expect("released");
     fixture.wait_until_empty().await;
 }

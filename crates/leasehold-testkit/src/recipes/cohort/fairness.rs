@@ -1,4 +1,4 @@
-//! Who else wants the lock.
+//! Cases for fairness towards contenders outside the cohort.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,8 @@ use crate::contract::TestService;
 use crate::fixture::{Fixture, soon, spawn};
 use crate::recipes::common::ForeignEntry;
 
-/// Counted are the turns that begin between the answer to somebody else's enqueue and the moment when nobody is ahead of him.
+/// Counts the turns that begin after an outside contender's enqueue returns and before its entry
+/// reaches the head.
 pub(super) async fn other_contenders_wait_at_most_max_turns(service: Arc<dyn TestService>) {
     const MAX_TURNS: u32 = 5;
     let fixture = Fixture::new(&service);
@@ -22,7 +23,7 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(service: Arc<dyn Tes
     for linger in [Duration::ZERO, LONG] {
         let mutex =
             node.mutex("one").cohort(Cohort::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
-        // One that comes back at once, so that the lock also rests at times, or several that always wait.
+        // With a single task, the lock sometimes lingers. With four, a task is always waiting.
         for tasks in [1, 4] {
             let ((turns, mut told), enough) = (watch::channel(0_u32), Arc::new(AtomicBool::new(false)));
             let mut workers = JoinSet::new();
@@ -38,19 +39,19 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(service: Arc<dyn Tes
                 });
             }
             for _ in 0..10 {
-                // He comes while they take turns, not before.
+                // Enqueue the outside contender only once the cohort is taking turns.
                 told.mark_unchanged();
-                soon("a turn begins", told.changed()).await.expect("there is more to come");
+                soon("a turn begins", told.changed()).await.expect("the sender is alive");
                 let other =
                     ForeignEntry::enqueue(observer.queue_of(Kind::Lock, "one"), Mode::Exclusive).await;
                 let before = *told.borrow();
-                soon("his turn comes", other.wait_until_first()).await;
+                soon("the outside contender reaches the head", other.wait_until_first()).await;
                 let waited = *told.borrow() - before;
                 assert!(waited <= MAX_TURNS, "waited for {waited} turns");
                 other.remove().await;
             }
             enough.store(true, Ordering::SeqCst);
-            soon("they end", workers.join_all()).await;
+            soon("the workers end", workers.join_all()).await;
         }
     }
     fixture.wait_until_empty().await;
@@ -66,16 +67,16 @@ pub(super) async fn lingering_ends_when_another_contender_enqueues(service: Arc<
         assert!(last < Some(guard.fencing_token()));
         guard.release().await.expect("released");
         if round % 2 == 0 {
-            // It has lingered for a while, or only just begun to.
+            // In every second round, let the lock linger for a while first.
             sleep(Duration::from_millis(100)).await;
         }
-        let guard = soon("it is given up", plain.lock()).await.expect("locked");
+        let guard = soon("the cohort releases", plain.lock()).await.expect("locked");
         last = Some(guard.fencing_token());
         guard.release().await.expect("released");
     }
-    // A task of the same process that is no member is somebody else too.
+    // A task of the same process outside the cohort also ends the lingering.
     drop(mutex.lock().await.expect("locked"));
-    soon("it is given up", node.mutex("one").lock())
+    soon("the cohort releases", node.mutex("one").lock())
         .await
         .expect("locked")
         .release()
@@ -91,14 +92,15 @@ pub(super) async fn lingering_ends_on_a_release_request(service: Arc<dyn TestSer
     drop(mutex.lock().await.expect("locked"));
     assert!(plain.ask_to_release("a test").await.expect("answered"));
     fixture.wait_until_empty().await;
-    // Whose turn it is hears of it, and it ends with that turn, whoever waits.
+    // The task with the turn receives the request. The hold ends with this turn, even if tasks
+    // wait.
     let guard = mutex.lock().await.expect("locked");
     let waiting = spawn({
         let mutex = mutex.clone();
         async move { mutex.lock().await }
     });
     assert!(plain.ask_to_release("a test").await.expect("answered"));
-    assert_eq!(soon("the holder hears of it", guard.asked_to_release()).await, "a test");
+    assert_eq!(soon("the holder receives the request", guard.asked_to_release()).await, "a test");
     assert!(guard.is_held() && guard.is_asked_to_release());
     let asked = guard.fencing_token();
     guard.release().await.expect("released");
@@ -119,13 +121,14 @@ pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(service: Arc<d
             sleep(MAX_TIME * 2).await;
             let after = mutex.lock().await.expect("locked").fencing_token();
             assert!(after > before);
-            // A service that answers too late has it given up, which is sound too.
+            // If the service replies too late, the cohort correctly releases the lock. Try again
+            // then.
             if after.order() == before.order() {
                 return;
             }
         }
     };
-    soon("the service is asked whether somebody else is there, and answers in time", lingers).await;
+    soon("the check for other contenders returns in time", lingers).await;
     drop(mutex);
     fixture.wait_until_empty().await;
 }

@@ -1,4 +1,4 @@
-//! Entries that are lost or given up while members want them.
+//! Cases in which the cohort loses or releases its entry while tasks need the lock.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,13 +33,13 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(service: Ar
             }
             false => service.remove_queue(&fixture.path("one")).await,
         }
-        let reason = soon("the loss is told", second.lost()).await;
+        let reason = soon("the loss is reported", second.lost()).await;
         assert!(matches!(reason, LossReason::EntryRemoved | LossReason::ForceReleased), "{reason}");
-        assert_eq!(soon("the first was over before", first.lost()).await, LossReason::Released);
-        // Who waits does not wait for the guard of something that is lost.
+        assert_eq!(soon("the first turn ended before the loss", first.lost()).await, LossReason::Released);
+        // A waiting task does not wait for the guard of a lost hold.
         let third = soon("the wait goes on", waiting).await.expect("no panic").expect("locked");
         assert!(third.fencing_token().order() > second.fencing_token().order());
-        // Nor does that guard end anything of the next.
+        // Releasing the lost guard does not affect the next hold.
         let error = second.release().await.expect_err("lost");
         assert!(error.is_lost() && error.error().loss_reason() == Some(reason), "{error}");
         assert!(third.is_held() && mutex.try_lock().await.expect("answered").is_none());
@@ -57,12 +57,12 @@ pub(super) async fn waiting_tasks_outlive_a_lost_session(service: Arc<dyn TestSe
     for _ in 0..3 {
         let guard = soon("granted", mutex.lock()).await.expect("locked");
         checker.hold_briefly(&guard).await;
-        // They come in the order in which their threads run.
+        // The order of the tasks depends on thread scheduling.
         let mut waiting: FuturesUnordered<_> = (0..5).map(|_| spawn_lock(&mutex)).collect();
         fixture.expire(&node).await;
-        soon("the loss is told", guard.lost()).await;
+        soon("the loss is reported", guard.lost()).await;
         while !waiting.is_empty() {
-            let next = soon("the wait went on", waiting.next()).await.expect("somebody waits");
+            let next = soon("the wait went on", waiting.next()).await.expect("a task is waiting");
             checker.hold_briefly(&next.expect("no panic").expect("locked")).await;
         }
         assert!(guard.release().await.expect_err("lost").is_lost());
@@ -75,7 +75,7 @@ pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(service: Arc
     let fixture = Fixture::new(&service);
     let node = fixture.node().await;
     let (mutex, register) = (node.mutex("one").cohort(unlimited_cohort()), node.register("one"));
-    // What is known to be written keeps nothing back.
+    // A confirmed write does not prevent a handover within the cohort.
     let guard = mutex.lock().await.expect("locked");
     register.write_held(&guard, "done").await.expect("written");
     let done = guard.fencing_token();
@@ -87,22 +87,25 @@ pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(service: Arc
         let held = guard.held();
         let mut writing = pin!(register.write_held(&held, "late"));
         if poll!(&mut writing).is_ready() {
-            // Answered within one poll.
+            // The write completed in the first poll, so it is not pending.
             continue;
         }
         open += 1;
         guard.release().await.expect("released");
         let next = soon("granted by the service", mutex.lock()).await.expect("locked");
-        assert!(next.fencing_token().order() > held.fencing_token().order(), "passed on");
+        assert!(
+            next.fencing_token().order() > held.fencing_token().order(),
+            "handed over despite a pending write"
+        );
         register.write_held(&next, "next").await.expect("written");
-        // Whatever was to be written earlier was written before that, or never.
-        let outcome = soon("it is decided", writing).await;
+        // The pending write was applied before the write above, or never.
+        let outcome = soon("the pending write ends", writing).await;
         assert!(
             outcome.as_ref().map_or_else(|error| error.kind() == ErrorKind::Lost, |_| true),
             "{outcome:?}"
         );
         let value = register.read().await.expect("read").expect("written").value;
-        assert_eq!(value, "next", "written under a lock that somebody else had");
+        assert_eq!(value, "next", "the pending write was applied in another task's turn");
         drop(next);
     }
     let late = mutex.lock().await.expect("locked").held();
@@ -125,7 +128,7 @@ pub(super) async fn a_shutdown_ends_the_lingering(service: Arc<dyn TestService>)
     });
     let refused = soon("the wait is ended", waiting).await.expect("no panic").expect_err("shut down");
     assert_eq!(refused.kind(), ErrorKind::Closed);
-    assert!(guard.is_held(), "the work may be brought to its end");
+    assert!(guard.is_held(), "the holder may finish its work");
     drop(guard);
     soon("the shutdown ends", shutdown).await.expect("no panic").expect("nothing is left");
     for name in ["one", "two"] {

@@ -1,16 +1,16 @@
-//! The conformance suite of cohorts. The mutex's own suite runs over a cohort too, one for each call.
+//! The conformance suite of cohorts. The mutex suite also runs with a new cohort for each call.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `many_tasks_of_two_nodes_one_holder` | one holder at a time with rising tokens, within a cohort and beyond it |
-//! | `other_contenders_wait_at_most_max_turns` | whoever else waits, waits for `max_turns` turns at most |
-//! | `a_lock_that_lingers_takes_no_request` | turns make no requests, with somebody waiting and without |
-//! | `lingering_ends_when_another_contender_enqueues`, `lingering_ends_on_a_release_request` | nobody waits for a lock that nobody has |
-//! | `an_uncontended_cohort_lingers_beyond_max_time` | while nobody else is there, the time of a cohort is no limit |
-//! | `a_loss_is_reported_to_the_task_that_has_the_turn`, `waiting_tasks_outlive_a_lost_session` | a hold that is over grants nothing; the others go on |
-//! | `a_pending_write_is_not_applied_in_the_next_turn` | a guarded write is not carried out in somebody else's turn |
-//! | `handovers_dropped_at_every_poll`, `dropped_at_every_poll` | no wake-up is lost, whoever leaves |
-//! | `nothing_is_left_behind`, `a_shutdown_ends_the_lingering` | no entry outlives its members |
+//! The cases prove:
+//!
+//! * Holds are exclusive and fencing tokens increase, both within and between cohorts.
+//! * An outside contender waits for at most `max_turns` turns.
+//! * Turns need no requests, with or without waiting tasks.
+//! * Lingering ends when another contender enqueues or requests a release.
+//! * `max_time` does not end the lingering while there is no outside contender.
+//! * A lost hold grants no more turns, and waiting tasks continue with a new hold.
+//! * A guarded write is never applied during another task's turn.
+//! * Cancelling a task loses no wake-up.
+//! * No entry outlives the cohort's members or a shutdown.
 
 mod cancel;
 mod fairness;
@@ -52,7 +52,6 @@ table! {
 /// Longer than any case.
 const LONG: Duration = Duration::from_secs(3600);
 
-/// One whose limits are out of reach.
 fn unlimited_cohort() -> Cohort {
     Cohort::new().max_turns(u32::MAX).max_time(LONG).linger(LONG)
 }

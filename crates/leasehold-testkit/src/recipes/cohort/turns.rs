@@ -1,4 +1,4 @@
-//! Turns within a cohort, and what they ask of the service.
+//! Cases for turns within a cohort, and the requests they need.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,13 +34,13 @@ pub(super) async fn many_tasks_of_two_nodes_one_holder(service: Arc<dyn TestServ
         }
         mutexes.push(mutex);
     }
-    soon("all have held", workers.join_all()).await;
+    soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 2 * TASKS * ROUNDS);
     for mutex in mutexes {
         let (turns, entries) = (mutex.stats(), mutex.mutex().stats());
         assert_eq!(turns.acquisitions(), (TASKS * ROUNDS) as u64);
         assert_eq!(turns.holds.count(), turns.acquisitions(), "each turn is counted once");
-        assert!(entries.acquisitions() < turns.acquisitions(), "nothing was passed on");
+        assert!(entries.acquisitions() < turns.acquisitions(), "no handover happened within the cohort");
     }
     fixture.wait_until_empty().await;
 }
@@ -63,9 +63,9 @@ pub(super) async fn a_lock_that_lingers_takes_no_request(service: Arc<dyn TestSe
             }
         });
     }
-    soon("all have held", workers.join_all()).await;
+    soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 1000);
-    assert_eq!((counts.enqueues(), counts.withdrawals()), (1, 0), "one entry for all");
+    assert_eq!((counts.enqueues(), counts.withdrawals()), (1, 0), "all turns used the same entry");
     drop(mutex);
     fixture.wait_until_empty().await;
 }

@@ -1,4 +1,4 @@
-//! Parties that die, give up, or lose their session.
+//! Cases for parties that die, give up or lose their session.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,10 @@ use crate::contract::TestService;
 use crate::fixture::{Fixture, TEST_TIMEOUT, soon};
 use crate::polls::poll_times;
 
-/// The parties that wait, one a coordinator, do so knowing of so many: who has never seen another one does not miss it.
+/// Waits until each waiting party (one per coordinator) has seen `parties` entries. A party cannot
+/// report the loss of a peer that it never saw.
 async fn wait_until_parties_seen<const N: usize>(waiting: [&Arc<CallCounter>; N], parties: usize) {
-    soon("those that wait have seen each other", async {
+    soon("the waiting parties have seen each other", async {
         while waiting.iter().any(|party| party.watched_queue_len() != parties) {
             sleep(Duration::from_millis(5)).await;
         }
@@ -32,8 +33,8 @@ pub(super) async fn a_party_that_dies_inside(service: Arc<dyn TestService>) {
     let [a, b, dead] = enter_all([&node, &other, &killable.coordinator]).await;
     let early = spawn_leave(a);
     killable.kill();
-    assert_peer_lost(join_party("the one that waits to be out", early).await);
-    assert_peer_lost(join_party("and the one that works on", spawn_leave(b)).await);
+    assert_peer_lost(join_party("the leaving party is notified", early).await);
+    assert_peer_lost(join_party("the working party is notified when leaving", spawn_leave(b)).await);
     assert!(!dead.is_held());
     drop(dead);
     let parties = enter_all([&node, &other, &node]).await;
@@ -53,17 +54,18 @@ pub(super) async fn a_party_that_dies_while_it_waits(service: Arc<dyn TestServic
     wait_until_parties_seen([&here, &there], 3).await;
     killable.kill();
     for party in waiting {
-        assert_peer_lost(join_party("those that wait are told", party).await);
+        assert_peer_lost(join_party("the waiting parties are notified", party).await);
     }
     assert_eq!(dead.await.expect("no panic").expect_err("its driver is gone").kind(), ErrorKind::DriverGone);
     a_party_dies_before_its_round(&fixture).await;
-    // All of them at once, while the entries of before may still be there.
+    // All parties enter at once, while the earlier entries may still exist.
     let parties = enter_all([&node, &other, &node, &other]).await;
     leave_all(parties).await;
     wait_until_empty(&fixture).await;
 }
 
-/// It waits for the end of a round that it is not in; the one beside it must not wait for it afterwards.
+/// Kills a party that waits for the next round. Its peer must not wait for the dead party when the
+/// current round ends.
 async fn a_party_dies_before_its_round(fixture: &Fixture) {
     let ((node, here), other) = (fixture.counting_node().await, fixture.node().await);
     let observer = fixture.observer().await;
@@ -79,7 +81,7 @@ async fn a_party_dies_before_its_round(fixture: &Fixture) {
     observer.wait_for_len_of(KIND, "one", 3).await;
     assert!(!waits.is_finished(), "the round before is not over");
     leave_all([a, b]).await;
-    assert_peer_lost(join_party("it is told", waits).await);
+    assert_peer_lost(join_party("the waiting party is notified", waits).await);
     assert_eq!(dead.await.expect("no panic").expect_err("its driver is gone").kind(), ErrorKind::DriverGone);
     observer.wait_for_len_of(KIND, "one", 0).await;
 }
@@ -88,22 +90,22 @@ pub(super) async fn a_party_that_gives_up(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     for _ in 0..3 {
-        // Anew, so that it has seen nobody yet.
+        // Use a new counter, which has seen no parties yet.
         let (other, there) = fixture.counting_node().await;
         let (impatient, waits) = (spawn_enter(&node, 3), spawn_enter(&other, 3));
         observer.wait_for_len_of(KIND, "one", 2).await;
         wait_until_parties_seen([&there], 2).await;
         abort_party(impatient);
-        assert_peer_lost(join_party("the one that waits is told", waits).await);
+        assert_peer_lost(join_party("the waiting party is notified", waits).await);
         observer.wait_for_len_of(KIND, "one", 0).await;
-        // Out without a word.
+        // Drop the guard without calling `leave`.
         let [a, b] = enter_all([&node, &other]).await;
         drop(a);
-        assert_peer_lost(join_party("the one that leaves is told", spawn_leave(b)).await);
-        // Out with a word, whoever waits for the answer.
+        assert_peer_lost(join_party("the leaving party is notified", spawn_leave(b)).await);
+        // Call `leave`, but drop its future.
         let [a, b] = enter_all([&node, &other]).await;
-        assert!(poll_times(a.leave(), 1, Duration::ZERO).await.is_none(), "not before the other one");
-        join_party("all are out", spawn_leave(b)).await.expect("the other one has left");
+        assert!(poll_times(a.leave(), 1, Duration::ZERO).await.is_none(), "leaving waits for the peer");
+        join_party("all are out", spawn_leave(b)).await.expect("the peer has left");
         observer.wait_for_len_of(KIND, "one", 0).await;
     }
     wait_until_empty(&fixture).await;
@@ -116,7 +118,7 @@ pub(super) async fn the_barrier_is_usable_after_all_parties_die_inside(service: 
     let parties = enter_all([&first.coordinator, &second.coordinator]).await;
     first.kill();
     second.kill();
-    // While the service still believes in the dead, and afterwards.
+    // Start entering while the sessions of the dead parties still exist.
     let [a, b] = enter_all([&node, &node]).await;
     assert!(a.round() > parties[0].round());
     leave_all([a, b]).await;
@@ -130,22 +132,22 @@ pub(super) async fn a_lost_session_is_reported_to_the_party_and_its_peers(servic
     let observer = fixture.observer().await;
     let (lost, waits) = (spawn_enter(&node, 3), spawn_enter(&other, 3));
     observer.wait_for_len_of(KIND, "one", 2).await;
-    // Whoever loses a session before that comes again, as after any wait.
+    // A party that loses its session before this point enqueues again, like any waiter.
     wait_until_parties_seen([&here, &there], 2).await;
     fixture.expire(&node).await;
-    let error = join_party("the loss is told", lost).await.expect_err("lost");
+    let error = join_party("the loss is reported", lost).await.expect_err("lost");
     assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
     assert!(error.loss_reason().is_some());
-    assert_peer_lost(join_party("and to the other", waits).await);
-    // Their entries count three parties as long as they are there.
+    assert_peer_lost(join_party("the peer is notified", waits).await);
+    // Wait for the old entries to disappear, because they specify three parties.
     observer.wait_for_len_of(KIND, "one", 0).await;
     let [a, b] = enter_all([&node, &other]).await;
     let held = a.held();
     fixture.expire(&node).await;
-    soon("the one inside is told", held.lost()).await;
+    soon("the party inside is notified", held.lost()).await;
     let error = join_party("an answer", spawn_leave(a)).await.expect_err("lost");
     assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
-    assert_peer_lost(join_party("and the other", spawn_leave(b)).await);
+    assert_peer_lost(join_party("the peer is notified", spawn_leave(b)).await);
     let parties = enter_all([&node, &other]).await;
     leave_all(parties).await;
     // A shutdown ends the wait.

@@ -1,19 +1,19 @@
 //! The conformance suite of the double barrier.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `parties_enter_and_leave_together_in_every_round` | nobody is let in before all have come, nobody is out before all leave; a quick party leaves a slow one nothing to miss |
-//! | `a_restart_while_waiting` | server crash |
-//! | `extra_parties_wait_for_the_next_round` | exactly n pass, in order, the others in the next round |
-//! | `a_party_that_dies_inside` | told to those that leave |
-//! | `a_party_that_dies_while_it_waits` | told to those that wait, and who enters again is not disturbed by it |
-//! | `a_party_that_gives_up` | dropping the way in, or what is inside, is as dying; leaving goes on |
-//! | `the_barrier_is_usable_after_all_parties_die_inside` | the next parties find the barrier usable |
-//! | `a_lost_session_is_reported_to_the_party_and_its_peers` | a party whose session ends is told so, on both ways, and the others as well |
-//! | `foreign_data_and_spurious_wake_ups_let_no_party_pass` | spurious wake-ups, foreign data |
-//! | `foreign_round_data_is_reported_as_corrupt` | hostile data in the register of the rounds: `Corrupt`, on both ways |
-//! | `invalid_or_differing_party_counts_are_refused` | other numbers are refused, none at all too |
-//! | `dropped_at_every_poll` | what is left behind, and that the barrier can be used afterwards |
+//! The cases prove:
+//!
+//! * No party passes before all have entered, and no party is out before all are leaving. A slow
+//!   party misses no round.
+//! * Exactly n parties pass, in order. Extra parties wait for the next round.
+//! * No party hangs after a server crash.
+//! * The death of a party is reported to its waiting or leaving peers. The barrier stays usable,
+//!   even if all parties die.
+//! * Dropping `enter` or the guard counts as dying. A dropped `leave` continues.
+//! * A lost session is reported to the party and its peers, both when entering and when leaving.
+//! * Spurious wake-ups and foreign data let no party pass. Foreign data in the round register
+//!   causes `Corrupt`, both when entering and when leaving.
+//! * A party count of zero and mismatched counts are refused.
+//! * Cancellation at any poll leaves no entry, and the barrier stays usable.
 
 mod foreign_data;
 mod loss;
@@ -64,7 +64,8 @@ fn spawn_leave(inside: DoubleBarrierGuard) -> JoinHandle<Result<(), Error>> {
     spawn(inside.leave())
 }
 
-/// Ends a party, whether it still waits or is inside by now: that stays in the handle of a task until it is dropped.
+/// Ends a party that is waiting or inside. Consumes the handle, because the handle of a finished
+/// task keeps the guard alive.
 fn abort_party(party: JoinHandle<Result<DoubleBarrierGuard, Error>>) {
     party.abort();
 }
@@ -73,7 +74,7 @@ async fn join_party<T: Send>(what: &str, task: JoinHandle<Result<T, Error>>) -> 
     soon(what, task).await.expect("no panic")
 }
 
-/// The parties of a round, let in.
+/// Enters with a party for each node, and returns the guards.
 async fn enter_all<const N: usize>(nodes: [&Coordinator; N]) -> [DoubleBarrierGuard; N] {
     let tasks = nodes.map(|node| spawn_enter(node, N as u32));
     let mut inside = Vec::new();
@@ -81,7 +82,7 @@ async fn enter_all<const N: usize>(nodes: [&Coordinator; N]) -> [DoubleBarrierGu
         inside.push(join_party("all are let in", task).await.expect("let in"));
     }
     assert!(inside.iter().all(|party| party.round() == inside[0].round() && party.is_held()));
-    inside.try_into().expect("as many as came")
+    inside.try_into().expect("a guard for each party")
 }
 
 async fn leave_all<const N: usize>(parties: [DoubleBarrierGuard; N]) {
@@ -90,7 +91,7 @@ async fn leave_all<const N: usize>(parties: [DoubleBarrierGuard; N]) {
     }
 }
 
-/// What is in the register of the rounds stays; the entries do not.
+/// Waits until all entries are deleted. The round register stays.
 async fn wait_until_empty(fixture: &Fixture) {
     fixture.wait_until_empty().await;
 }

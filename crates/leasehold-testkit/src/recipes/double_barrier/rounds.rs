@@ -1,4 +1,4 @@
-//! Parties that come and leave, round after round.
+//! Cases for entering and leaving over several rounds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ pub(super) async fn parties_enter_and_leave_together_in_every_round(service: Arc
     let (come, out) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let parties: Vec<_> = (0..PARTIES)
         .map(|party| {
-            // Two of them share a session.
+            // Two of the parties share a session.
             let barrier = nodes[party % 2].double_barrier("one", PARTIES as u32);
             let (come, out) = (come.clone(), out.clone());
             spawn(async move {
@@ -52,7 +52,7 @@ pub(super) async fn a_restart_while_waiting(service: Arc<dyn TestService>) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let mut passed = 0;
     for round in 0..2 {
-        // The session of an observer may be lost to a restart as well.
+        // Use a new observer, because the restart may also end its session.
         let observer = fixture.observer().await;
         let first = spawn_enter(&node, 2);
         observer.wait_for_len_of(KIND, "one", 1).await;
@@ -60,7 +60,7 @@ pub(super) async fn a_restart_while_waiting(service: Arc<dyn TestService>) {
             service.restart().await;
         }
         let mut second = spawn_enter(&other, 2);
-        // The sessions may be lost to the restart: then the round is broken, and nobody hangs.
+        // The restart may end the sessions. The round then fails, but no party may hang.
         let told_of_loss = |error: Error| {
             let lost = [ErrorKind::Lost, ErrorKind::PeerLost].contains(&error.kind());
             assert!(round == 0 && lost, "{error}");
@@ -71,26 +71,27 @@ pub(super) async fn a_restart_while_waiting(service: Arc<dyn TestService>) {
                 if round == 0 {
                     service.restart().await;
                 }
-                // If the second one's session was lost with an entry that it knew nothing of, the first one is inside with that, and
-                // hears of its end; the second one came again, for the next round. If it was lost before the second one heard that it
-                // was let in, both hear of that.
+                // The second party may lose its session at two points:
+                // 1. Before its enqueue returns. The first party passes with the orphaned entry and
+                //    is notified of its loss. The second party enqueues for the next round.
+                // 2. Before learning that it has passed. Both parties are notified.
                 let second_in = async {
-                    let nobody_else = |left: Result<Result<(), Error>, _>| {
-                        told_of_loss(left.expect("no panic").expect_err("nobody else was inside"));
+                    let assert_left_alone = |left: Result<Result<(), Error>, _>| {
+                        told_of_loss(left.expect("no panic").expect_err("the peer is lost"));
                     };
                     tokio::select! {
                         second = &mut second => match second.expect("no panic") {
                             Ok(second) => return Some(second),
                             Err(error) => {
                                 told_of_loss(error);
-                                nobody_else((&mut leaving_first).await);
+                                assert_left_alone((&mut leaving_first).await);
                             }
                         },
-                        left = &mut leaving_first => nobody_else(left),
+                        left = &mut leaving_first => assert_left_alone(left),
                     }
                     None
                 };
-                match soon("the other is in, or gone", second_in).await {
+                match soon("the second party passes or is lost", second_in).await {
                     Some(second) => {
                         let outcomes = [
                             join_party("out", spawn_leave(second)).await,
@@ -104,7 +105,7 @@ pub(super) async fn a_restart_while_waiting(service: Arc<dyn TestService>) {
             }
             Err(error) => {
                 told_of_loss(error);
-                // The other one waits alone now, or was told.
+                // The second party now waits alone, or has failed too.
                 abort_party(second);
             }
         }
@@ -121,7 +122,7 @@ pub(super) async fn extra_parties_wait_for_the_next_round(service: Arc<dyn TestS
     let second = spawn_enter(&other, 2);
     let [first, second] =
         [join_party("in", first).await, join_party("in", second).await].map(|party| party.expect("let in"));
-    // Three more, while the first two are inside.
+    // Three more parties arrive while the first two are inside.
     let third = spawn_enter(&node, 2);
     observer.wait_for_len_of(KIND, "one", 3).await;
     let fourth = spawn_enter(&other, 2);
@@ -133,13 +134,13 @@ pub(super) async fn extra_parties_wait_for_the_next_round(service: Arc<dyn TestS
     let round = first.round();
     let out = spawn_leave(first);
     sleep(service.ttl() / 8).await;
-    assert!(!out.is_finished() && !third.is_finished(), "one is still inside");
+    assert!(!out.is_finished() && !third.is_finished(), "a party is still inside");
     join_party("out", spawn_leave(second)).await.expect("left");
     join_party("out", out).await.expect("left");
     let [third, fourth] =
         [join_party("in", third).await, join_party("in", fourth).await].map(|party| party.expect("let in"));
     assert!(third.round() == fourth.round() && third.round() > round);
-    assert!(!fifth.is_finished(), "the last one is a round's first");
+    assert!(!fifth.is_finished(), "the fifth party waits for the next round");
     leave_all([third, fourth]).await;
     observer.wait_for_len_of(KIND, "one", 1).await;
     let sixth = spawn_enter(&other, 2);
@@ -166,6 +167,6 @@ pub(super) async fn extra_parties_wait_for_the_next_round(service: Arc<dyn TestS
     rounds.sort_unstable();
     assert!(rounds.chunks(2).all(|pair| pair[0] == pair[1]), "{rounds:?}");
     rounds.dedup();
-    assert_eq!(rounds.len(), 4, "exactly two a round");
+    assert_eq!(rounds.len(), 4, "exactly two parties per round");
     wait_until_empty(&fixture).await;
 }

@@ -1,4 +1,4 @@
-//! Candidacies, and how leaderships end.
+//! Cases for campaigns and the end of a leadership.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +37,8 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_resignation(servi
     leaders.record(&expires);
     fixture.expire(&second).await;
     let resigns = wait_until_elected(third_stands).await;
-    // Ended from outside and not by its deadline, so it has to be told, and that takes its time.
-    let reason = soon("the loss is told", expires.lost()).await;
+    // The session was ended externally, not by its deadline, so the notification takes some time.
+    let reason = soon("the loss is reported", expires.lost()).await;
     leaders.record(&resigns);
     let reasons = [LossReason::SessionEnded, LossReason::EntryRemoved, LossReason::DeadlinePassed];
     assert!(reasons.contains(&reason), "{reason:?}");
@@ -107,7 +107,7 @@ pub(super) async fn a_campaign_that_fails_leaves_nothing(service: Arc<dyn TestSe
     fixture.wait_until_empty().await;
 }
 
-/// For each of the [`poll_counts`]: the future is dropped after so many polls, paced so that the polls fall into every stage of it.
+/// Drops the future after each of the [`poll_counts`]. The short poll interval reaches every stage.
 pub(super) async fn campaigns_dropped_at_every_poll(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (node, other) = (fixture.node().await, fixture.node().await);
@@ -146,12 +146,12 @@ pub(super) async fn resign_succeeds_after_a_failed_proclamation(service: Arc<dyn
     assert!(leads.is_held());
     service.cut().await;
     let hung = tokio::time::timeout(service.ttl() / 8, leads.proclaim("unheard")).await;
-    assert!(hung.is_err(), "nobody answers, and the leadership lasts: {hung:?}");
+    assert!(hung.is_err(), "the proclamation stays pending during the cut: {hung:?}");
     service.heal().await;
-    assert!(leads.is_held(), "shorter than the TTL");
-    let leader = election(&other).leader().await.expect("answered").expect("somebody leads");
+    assert!(leads.is_held(), "the cut is shorter than the TTL");
+    let leader = election(&other).leader().await.expect("answered").expect("a leader exists");
     assert_eq!(leader.fencing_token(), leads.fencing_token());
-    leads.resign().await.expect("it knows what it resigns");
+    leads.resign().await.expect("resigning succeeds after the errors");
     wait_until_elected(next).await.resign().await.expect("resigned");
     fixture.wait_until_empty().await;
 }
@@ -164,14 +164,14 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(service: Arc<dyn
     for _ in 0..3 {
         wait_for_candidates(&fixture.observer().await, 1).await;
         service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
-        assert_eq!(soon("the loss is told", before.lost()).await, LossReason::EntryRemoved);
+        assert_eq!(soon("the loss is reported", before.lost()).await, LossReason::EntryRemoved);
         assert!(!before.is_held());
         let error = before.proclaim("x").await.expect_err("lost");
         assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
         let again = become_leader(&node, "again").await;
         assert!(again.fencing_token() > before.fencing_token());
         assert!(before.resign().await.expect_err("lost").is_lost());
-        assert!(again.is_held(), "the stale resignation is not its own");
+        assert!(again.is_held(), "the stale resignation does not affect the new leader");
         before = again;
     }
     assert_eq!(node.status().borrow().session, session, "all on one session");
@@ -179,8 +179,10 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(service: Arc<dyn
     fixture.wait_until_empty().await;
 }
 
-/// Candidates on both sides of a network that is cut for shorter and for longer than the TTL, while leaders resign, each of
-/// them at its own pace. (Who is ended by an administrator, not by its own deadline, has to be told; that is no case of these.)
+/// Runs candidates on both sides of cuts that are shorter and longer than the TTL. Leaders resign
+/// at different intervals.
+///
+/// No session is ended by an administrator, because such a leader learns of the loss only later.
 pub(super) async fn never_two_leaders_at_once_across_cuts(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_expiry();
     let (leaders, stop) = (LeaderHistory::default(), CancellationToken::new());
@@ -196,7 +198,7 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(service: Arc<dyn TestS
                     () = stop.cancelled() => break,
                 };
                 leaders.record(&leadership);
-                // Some are lost, some resigned, some dropped.
+                // Leaderships end by loss, resignation or drop.
                 let tenure = Duration::from_millis(40 + 90 * u64::from(nth));
                 tokio::select! {
                     _ = leadership.lost() => {}
@@ -227,6 +229,6 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(service: Arc<dyn TestS
         let node = soon("the candidate ends", candidate).await.expect("no two leaders");
         node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
-    assert!(leaders.count() > 6, "{} leaders are no test", leaders.count());
+    assert!(leaders.count() > 6, "too few leaders for a meaningful test: {}", leaders.count());
     fixture.wait_until_empty().await;
 }

@@ -1,4 +1,4 @@
-//! The loop around a leader's work.
+//! Cases for `lead`, the loop that campaigns and runs the leader's work.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(service: Arc<dyn TestServi
                 let begun = begun.clone();
                 async move {
                     begun.send(held.clone()).expect("the case listens");
-                    // Returns in the moment of a loss as well; that is not the end of the work.
+                    // The work also returns after a loss, but `lead` must then campaign again.
                     held.cancellation_token().cancelled().await;
                     held.fencing_token()
                 }
@@ -37,7 +37,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(service: Arc<dyn TestServi
             assert!(!last.is_held() && held.fencing_token() > last.fencing_token());
         }
         wait_for_candidates(&fixture.observer().await, 1).await;
-        let leader = election(&node).leader().await.expect("answered").expect("it leads");
+        let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
         assert_eq!(leader.value(), b"leader");
         match nth {
             0 => service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await,
@@ -52,7 +52,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(service: Arc<dyn TestServi
         let reason = soon("the term ends", held.lost()).await;
         assert_eq!(reason == LossReason::Released, nth == 3, "{reason:?} in term {nth}");
     }
-    let output = soon("it ends", leading).await.expect("no panic").expect("led");
+    let output = soon("`lead` ends", leading).await.expect("no panic").expect("led");
     assert_eq!(output, last.map(|last| last.fencing_token()), "the output of the last term");
     assert!(terms.recv().await.is_none(), "no further term was begun");
     fixture.wait_until_empty().await;
@@ -61,7 +61,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(service: Arc<dyn TestServi
 pub(super) async fn lead_waits_for_the_work_at_its_shutdown(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
-    // By the future that is given, and by the coordinator's shutdown.
+    // Stop first through the shutdown future, then through the coordinator's shutdown.
     for by_coordinator in [false, true] {
         let stop = CancellationToken::new();
         let (begun, beginning) = oneshot::channel();
@@ -92,14 +92,14 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(service: Arc<dyn Tes
         if !by_coordinator {
             stop.cancel();
         }
-        soon("the work is told", held.cancellation_token().cancelled()).await;
-        // At the shutdown, the session goes on to be renewed.
+        soon("the work is asked to stop", held.cancellation_token().cancelled()).await;
+        // The session is still renewed during the shutdown.
         let time = if by_coordinator { fixture.longer_than_the_ttl() } else { QUIET_PERIOD };
         let lost = tokio::time::timeout(time, held.lost()).await;
         assert!(lost.is_err(), "the leadership is kept until the work has ended: {lost:?}");
         assert!(!leading.is_finished() && !next.is_finished());
         finish.send(()).expect("the work goes on");
-        let output = soon("it ends", leading).await.expect("no panic").expect("led");
+        let output = soon("`lead` ends", leading).await.expect("no panic").expect("led");
         assert_eq!(output, Some(true), "held to the end of the work");
         wait_until_elected(next).await.resign().await.expect("resigned");
         if let Some(shutdown) = shutdown {
@@ -113,12 +113,12 @@ pub(super) async fn lead_ends_with_the_work_or_an_error(service: Arc<dyn TestSer
     let fixture = Fixture::new(&service);
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let never = std::future::pending::<()>;
-    // By the work itself.
+    // The work returns.
     let output = soon("done", election(&node).lead(never(), async |_held| 42)).await.expect("led");
     assert_eq!(output, Some(42));
     fixture.wait_until_empty().await;
-    // Shut down before it began, and while it stands.
-    let work = async |_held: Held| panic!("nobody elected it");
+    // The shutdown comes before the campaign, and then during the campaign.
+    let work = async |_held: Held| panic!("the work ran without a leadership");
     assert!(election(&node).lead(std::future::ready(()), work).await.expect("no error").is_none());
     let leads = become_leader(&other, "leader").await;
     let stop = CancellationToken::new();
@@ -128,14 +128,14 @@ pub(super) async fn lead_ends_with_the_work_or_an_error(service: Arc<dyn TestSer
     });
     wait_for_candidates(&observer, 2).await;
     stop.cancel();
-    assert!(soon("it ends", standing).await.expect("no panic").expect("no error").is_none());
+    assert!(soon("`lead` ends", standing).await.expect("no panic").expect("no error").is_none());
     wait_for_candidates(&observer, 1).await;
     leads.resign().await.expect("resigned");
-    // Refused.
+    // The value is refused.
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
     let refused = election(&node).proclaiming(too_large).lead(never(), async |_held| ()).await;
     assert_eq!(refused.expect_err("too large").kind(), ErrorKind::TooLarge);
-    // Lost while the work is being ended.
+    // The leadership is lost while the work is stopping.
     let (stop, begun) = (CancellationToken::new(), CancellationToken::new());
     let leading = spawn({
         let (election, stop, begun) = (election(&node), stop.clone(), begun.clone());
@@ -151,9 +151,9 @@ pub(super) async fn lead_ends_with_the_work_or_an_error(service: Arc<dyn TestSer
     stop.cancel();
     wait_for_candidates(&observer, 1).await;
     service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
-    let error = soon("it ends", leading).await.expect("no panic").expect_err("lost");
+    let error = soon("`lead` ends", leading).await.expect("no panic").expect_err("lost");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
-    // Dropped.
+    // The future is dropped.
     let (begun, beginning) = oneshot::channel();
     let mut begun = Some(begun);
     let dropped = spawn({

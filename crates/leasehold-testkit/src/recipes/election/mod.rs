@@ -1,23 +1,20 @@
 //! The conformance suite of the election.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `next_candidate_leads_after_crash_expiry_or_resignation` | failover |
-//! | `observers_tolerate_a_compaction` | observing across a compaction of the service's history |
-//! | `observers_tolerate_the_loss_of_their_session`, `a_candidates_lost_session_grants_no_leadership` | the session starts anew |
-//! | `a_campaign_that_fails_leaves_nothing`, `campaigns_dropped_at_every_poll` | nothing is left of a campaign that failed or was cancelled |
-//! | `resign_succeeds_after_a_failed_proclamation` | an error does not make a leader forget its leadership |
-//! | `a_leader_removed_by_hand_can_campaign_again` | the entry is deleted, and the next campaign is on the same session |
-//! | `never_two_leaders_at_once_across_cuts` | suspended and reconnected |
-//! | `candidates_that_vanish_while_they_are_read` | between listing and reading |
-//! | `a_resignation_during_a_cut_is_not_missed` | the watched entry is deleted during a reconnection |
-//! | `an_election_without_candidates_has_no_leader` | an election without candidates |
+//! The cases prove:
 //!
-//! Beyond those of the table: proclamations (`a_proclamation_keeps_leadership_and_token`, `proclamations_are_ordered`,
-//! `proclamations_tolerate_cuts_and_lost_replies`, `a_proclamation_does_not_keep_a_resignation_waiting`,
-//! `proclamations_and_resignations_dropped_at_every_poll`), observers (`the_newest_of_a_burst_is_delivered`,
-//! `observers_tolerate_a_restart_of_the_service`, `a_stream_ends_with_its_coordinator`), and the loop around a leader's work
-//! (`lead_campaigns_again_after_a_loss`, `lead_waits_for_the_work_at_its_shutdown`, `lead_ends_with_the_work_or_an_error`).
+//! * The next candidate leads after a crash, an expiry or a resignation.
+//! * There are never two leaders at once, even across cuts.
+//! * A failed or cancelled campaign leaves no entry.
+//! * A leader can resign after an error, and can campaign again in the same session after its entry
+//!   is deleted.
+//! * Candidates and observers continue after a lost session, and miss no resignation during a cut.
+//! * Observers receive the newest state after bursts, compactions and restarts. Their streams end
+//!   with the coordinator.
+//! * Reads succeed without candidates, and if candidates disappear between listing and reading.
+//! * Proclamations are ordered and keep the leadership and its fencing token. They tolerate cuts,
+//!   lost replies and cancellation, and do not delay a resignation.
+//! * `lead` campaigns again after a loss, waits for the work at shutdown, and ends with the work or
+//!   an error.
 
 mod campaigning;
 mod leading;
@@ -63,19 +60,17 @@ table! {
     lead_ends_with_the_work_or_an_error
 }
 
-/// The election of all cases.
+/// The name of the election in all cases.
 const NAME: &str = "one";
 
 fn election(node: &Coordinator) -> Election {
     node.election(NAME)
 }
 
-/// A coordinator that the test service's cuts do not concern.
 async fn become_leader(node: &Coordinator, value: &'static str) -> Leadership {
-    soon("it leads", election(node).campaign(value)).await.expect("elected")
+    soon("the candidate is elected", election(node).campaign(value)).await.expect("elected")
 }
 
-/// Stands behind whoever leads, until it leads.
 fn spawn_campaign(node: &Coordinator, value: &'static str) -> JoinHandle<Result<Leadership, Error>> {
     let election = election(node);
     spawn(async move { election.campaign(value).await })
@@ -89,12 +84,12 @@ async fn wait_for_candidates(observer: &Observer, count: usize) {
     observer.wait_for_len_of(Kind::Election, NAME, count).await;
 }
 
-/// The next state of a stream that goes on.
+/// Returns the next state. Panics if the stream has ended.
 async fn next(stream: &mut LeaderStream) -> Option<Leader> {
     soon("a state is delivered", stream.next()).await.expect("the stream goes on")
 }
 
-/// Waits until the stream shows a leader with that value, or nobody.
+/// Waits until the stream yields a leader with `value`, or no leader if `value` is `None`.
 async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) -> Option<Leader> {
     soon(&format!("{value:?} is shown"), async {
         loop {
@@ -107,8 +102,10 @@ async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) -> Opti
     .await
 }
 
-/// Everybody who has been elected, in order. A belief begins with a grant and never again, so if nobody of before
-/// believes at any grant, no two ever believe at once.
+/// All leaderships so far, in order.
+///
+/// A leadership becomes held only at its grant. So if no earlier leadership is held at any grant,
+/// two leaderships are never held at once.
 #[derive(Clone, Default)]
 struct LeaderHistory(Arc<SyncMutex<Vec<Held>>>);
 
@@ -116,7 +113,7 @@ impl LeaderHistory {
     fn record(&self, leadership: &Leadership) {
         let mut before = self.0.lock();
         for (nth, held) in before.iter().enumerate() {
-            assert!(!held.is_held(), "leader {nth} of {} still believes", before.len());
+            assert!(!held.is_held(), "leadership {nth} of {} is still held", before.len());
             assert!(leadership.fencing_token() > held.fencing_token(), "tokens rise");
         }
         before.push(leadership.held());

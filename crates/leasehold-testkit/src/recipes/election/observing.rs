@@ -1,4 +1,4 @@
-//! Who is seen to lead.
+//! Cases for observing the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,13 +16,13 @@ pub(super) async fn an_election_without_candidates_has_no_leader(service: Arc<dy
     let (node, other) = (fixture.node().await, fixture.node().await);
     assert!(election(&node).leader().await.expect("answered").is_none());
     assert!(election(&node).candidates().await.expect("answered").is_empty());
-    let mut stream = election(&node).observe().expect("a sound name");
-    assert!(next(&mut stream).await.is_none(), "it begins with nobody");
+    let mut stream = election(&node).observe().expect("a valid name");
+    assert!(next(&mut stream).await.is_none(), "the first state has no leader");
     let quiet = tokio::time::timeout(service.ttl() / 8, stream.next()).await;
     assert!(quiet.is_err(), "nothing has changed: {quiet:?}");
     fixture.wait_until_empty().await;
     let leads = become_leader(&other, "somebody").await;
-    let seen = next(&mut stream).await.expect("somebody leads");
+    let seen = next(&mut stream).await.expect("a leader exists");
     assert_eq!((seen.value(), seen.fencing_token()), (&b"somebody"[..], leads.fencing_token()));
     assert_eq!(election(&other).leader().await.expect("answered"), Some(seen));
     leads.resign().await.expect("resigned");
@@ -36,8 +36,8 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(service: Arc<dyn TestServ
     const BURST: usize = 30;
     let fixture = Fixture::new(&service);
     let (node, watcher) = (fixture.node().await, fixture.node().await);
-    let mut lazy = election(&watcher).observe().expect("a sound name");
-    let mut eager = election(&watcher).observe().expect("a sound name");
+    let mut lazy = election(&watcher).observe().expect("a valid name");
+    let mut eager = election(&watcher).observe().expect("a valid name");
     let following = spawn(async move {
         let mut tokens: Vec<FencingToken> = Vec::new();
         let mut last = None;
@@ -60,11 +60,11 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(service: Arc<dyn TestServ
         }
     }
     let tokens = soon("the newest is seen", following).await.expect("no panic");
-    assert!(tokens.is_sorted(), "no leader of before comes again: {tokens:?}");
+    assert!(tokens.is_sorted(), "no earlier leader reappears: {tokens:?}");
     let seen = wait_for_leader(&mut lazy, Some("newest")).await;
-    let leads = last.expect("the last one leads");
+    let leads = last.expect("the last candidate leads");
     assert_eq!(seen.map(|leader| leader.fencing_token()), Some(leads.fencing_token()));
-    // What a dropped future would have answered is the next one's.
+    // A dropped future loses no state: the next call returns the state.
     leads.proclaim("one more").await.expect("proclaimed");
     let mut polls = 0;
     let seen = loop {
@@ -73,7 +73,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(service: Arc<dyn TestServ
             break seen.expect("the stream goes on");
         }
     };
-    assert_eq!(seen.expect("it leads").value(), b"one more");
+    assert_eq!(seen.expect("a leader exists").value(), b"one more");
     leads.resign().await.expect("resigned");
     fixture.wait_until_empty().await;
 }
@@ -82,9 +82,9 @@ pub(super) async fn observers_tolerate_a_compaction(service: Arc<dyn TestService
     let fixture = Fixture::new(&service).with_cuts();
     let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
     let session = watcher.status().borrow().session.clone();
-    let mut stream = election(&watcher).observe().expect("a sound name");
+    let mut stream = election(&watcher).observe().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
-    // Compacted under a watch that is open, and under one that is cut off and lags behind.
+    // Compact first with a connected watch, then with a watch that is cut off and lags behind.
     become_leader(&leader, "gone").await.resign().await.expect("resigned");
     service.compact().await;
     let mut leads = become_leader(&leader, "first").await;
@@ -99,7 +99,7 @@ pub(super) async fn observers_tolerate_a_compaction(service: Arc<dyn TestService
     service.heal().await;
     wait_for_leader(&mut stream, Some("newest")).await;
     assert!(!waits.is_finished());
-    // And once more with another leader.
+    // Repeat with a change of leader during the cut.
     waits.abort();
     wait_for_candidates(&fixture.observer().await, 1).await;
     service.cut().await;
@@ -107,7 +107,7 @@ pub(super) async fn observers_tolerate_a_compaction(service: Arc<dyn TestService
     leads = become_leader(&leader, "another").await;
     service.compact().await;
     service.heal().await;
-    let seen = wait_for_leader(&mut stream, Some("another")).await.expect("somebody leads");
+    let seen = wait_for_leader(&mut stream, Some("another")).await.expect("a leader exists");
     assert_eq!(seen.fencing_token(), leads.fencing_token());
     assert_eq!(watcher.status().borrow().session, session, "on one session");
     leads.resign().await.expect("resigned");
@@ -119,19 +119,19 @@ pub(super) async fn observers_tolerate_a_compaction(service: Arc<dyn TestService
 pub(super) async fn observers_tolerate_the_loss_of_their_session(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_expiry();
     let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
-    let mut stream = election(&watcher).observe().expect("a sound name");
+    let mut stream = election(&watcher).observe().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
     fixture.expire(&watcher).await;
     let leads = become_leader(&leader, "first").await;
     wait_for_leader(&mut stream, Some("first")).await;
-    // Longer than the TTL.
+    // Cut for longer than the TTL.
     let mut status = watcher.status();
     service.cut().await;
-    soon("lost", status.wait_for(|s| s.session.is_none())).await.expect("told");
+    soon("lost", status.wait_for(|s| s.session.is_none())).await.expect("reported");
     leads.proclaim("second").await.expect("proclaimed");
     service.heal().await;
     wait_for_leader(&mut stream, Some("second")).await;
-    // The leader's session ends: nobody leads, and then it does again.
+    // End the leader's session. There is no leader until the node campaigns again.
     fixture.expire(&leader).await;
     wait_for_leader(&mut stream, None).await;
     drop(leads);
@@ -145,11 +145,11 @@ pub(super) async fn observers_tolerate_the_loss_of_their_session(service: Arc<dy
 pub(super) async fn observers_tolerate_a_restart_of_the_service(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_cuts();
     let (watcher, leader) = (fixture.node().await, fixture.node().await);
-    let mut stream = election(&watcher).observe().expect("a sound name");
+    let mut stream = election(&watcher).observe().expect("a valid name");
     let leads = become_leader(&leader, "before").await;
     wait_for_leader(&mut stream, Some("before")).await;
     service.restart().await;
-    // The leadership may be lost to the restart; the stream is not.
+    // The restart may end the leadership, but not the stream.
     drop(leads);
     let leads = become_leader(&leader, "after").await;
     wait_for_leader(&mut stream, Some("after")).await;
@@ -166,7 +166,7 @@ pub(super) async fn a_resignation_during_a_cut_is_not_missed(service: Arc<dyn Te
     let fixture = Fixture::new(&service).with_cuts();
     let (cut_off, leader) = (fixture.node().await, fixture.direct_node().await);
     let session = cut_off.status().borrow().session.clone();
-    let mut stream = election(&cut_off).observe().expect("a sound name");
+    let mut stream = election(&cut_off).observe().expect("a valid name");
     let leaders = LeaderHistory::default();
     for _ in 0..3 {
         let leads = become_leader(&leader, "goes").await;
@@ -183,7 +183,7 @@ pub(super) async fn a_resignation_during_a_cut_is_not_missed(service: Arc<dyn Te
         next.resign().await.expect("resigned");
         wait_for_leader(&mut stream, None).await;
     }
-    assert_eq!(cut_off.status().borrow().session, session, "shorter than the TTL");
+    assert_eq!(cut_off.status().borrow().session, session, "the cut is shorter than the TTL");
     drop(stream);
     fixture.wait_until_empty().await;
 }
@@ -198,10 +198,10 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(service: Arc<dyn 
         async move {
             let mut tokens = Vec::new();
             while !done.load(Ordering::SeqCst) {
-                let leader = election.leader().await.expect("who vanishes is no error");
+                let leader = election.leader().await.expect("a vanished candidate is no error");
                 seen.fetch_or(leader.is_some(), Ordering::SeqCst);
                 tokens.extend(leader.map(|leader| leader.fencing_token()));
-                let candidates = election.candidates().await.expect("who vanishes is no error");
+                let candidates = election.candidates().await.expect("a vanished candidate is no error");
                 let order: Vec<_> = candidates.iter().map(|c| c.fencing_token()).collect();
                 assert!(order.is_sorted(), "{order:?}");
             }
@@ -213,7 +213,7 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(service: Arc<dyn 
         while rounds < LEAST_ROUNDS || !(seen.load(Ordering::SeqCst) || reading.is_finished()) {
             rounds += 1;
             let leading = become_leader(node, "comes and goes").await;
-            // Where nothing has to be waited for, nobody else would come to look.
+            // Let the reader run, even if the backend never yields.
             tokio::task::yield_now().await;
             leading.resign().await.expect("resigned");
         }
@@ -221,7 +221,7 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(service: Arc<dyn 
     tokio::join!(come_and_go(&node), come_and_go(&other));
     done.store(true, Ordering::SeqCst);
     let tokens = soon("the reader ends", reading).await.expect("no panic");
-    assert!(tokens.is_sorted(), "no leader of before comes again: {tokens:?}");
+    assert!(tokens.is_sorted(), "no earlier leader reappears: {tokens:?}");
     assert!(!tokens.is_empty(), "nothing was seen");
     assert!(election(&reader).leader().await.is_ok());
     fixture.wait_until_empty().await;
@@ -230,10 +230,10 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(service: Arc<dyn 
 pub(super) async fn a_stream_ends_with_its_coordinator(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let node = fixture.node().await;
-    let mut stream = election(&node).observe().expect("a sound name");
+    let mut stream = election(&node).observe().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
-    let mut unread = election(&node).observe().expect("a sound name");
-    // The stream alone keeps the session.
+    let mut unread = election(&node).observe().expect("a valid name");
+    // The stream keeps the session alive.
     let mut status = node.status();
     let handle = node.clone();
     drop(node);
@@ -242,10 +242,10 @@ pub(super) async fn a_stream_ends_with_its_coordinator(service: Arc<dyn TestServ
     assert!(status.borrow_and_update().is_healthy() && !waiting.is_finished());
     handle.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     let (end, mut stream) = soon("the stream ends", waiting).await.expect("no panic");
-    assert!(end.is_none() && stream.next().await.is_none(), "for good");
-    soon("also one that was not read", async { while unread.next().await.is_some() {} }).await;
-    let mut late = handle.election(NAME).observe().expect("a sound name");
-    assert!(soon("also one of later", late.next()).await.is_none());
+    assert!(end.is_none() && stream.next().await.is_none(), "the stream stays ended");
+    soon("an unread stream ends", async { while unread.next().await.is_some() {} }).await;
+    let mut late = handle.election(NAME).observe().expect("a valid name");
+    assert!(soon("a stream created after the shutdown ends", late.next()).await.is_none());
     assert_eq!(handle.election(NAME).leader().await.expect_err("shut down").kind(), ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }

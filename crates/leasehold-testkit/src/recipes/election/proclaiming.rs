@@ -1,4 +1,4 @@
-//! Values that leaders publish.
+//! Cases for the values that leaders proclaim.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::polls::{poll_counts, poll_times};
 
 async fn value(node: &Coordinator) -> Vec<u8> {
     let leader = soon("an answer", election(node).leader()).await.expect("answered");
-    leader.expect("somebody leads").value().to_vec()
+    leader.expect("a leader exists").value().to_vec()
 }
 
 pub(super) async fn a_proclamation_keeps_leadership_and_token(service: Arc<dyn TestService>) {
@@ -24,11 +24,11 @@ pub(super) async fn a_proclamation_keeps_leadership_and_token(service: Arc<dyn T
     let next = spawn_campaign(&other, "next");
     wait_for_candidates(&fixture.observer().await, 2).await;
     let token = leads.fencing_token();
-    let mut stream = election(&other).observe().expect("a sound name");
+    let mut stream = election(&other).observe().expect("a valid name");
     assert_eq!(next_value(&mut stream).await, b"");
     for value in [&b"plain"[..], b"", b"\0\xff&value=x=\n%", &[b'x'; 10_000]] {
         leads.proclaim(value.to_vec()).await.expect("proclaimed");
-        let leader = election(&node).leader().await.expect("answered").expect("it leads");
+        let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
         assert_eq!((leader.value(), leader.fencing_token()), (value, token));
         assert_eq!(next_value(&mut stream).await, value);
     }
@@ -39,14 +39,14 @@ pub(super) async fn a_proclamation_keeps_leadership_and_token(service: Arc<dyn T
     assert_eq!(held.lost().await, LossReason::Released);
     let next = wait_until_elected(next).await;
     fixture.expire(&other).await;
-    soon("the loss is told", next.lost()).await;
+    soon("the loss is reported", next.lost()).await;
     assert_eq!(next.proclaim("x").await.expect_err("lost").kind(), ErrorKind::Lost);
     drop(next);
     fixture.wait_until_empty().await;
 }
 
 async fn next_value(stream: &mut LeaderStream) -> Vec<u8> {
-    next(stream).await.expect("somebody leads").value().to_vec()
+    next(stream).await.expect("a leader exists").value().to_vec()
 }
 
 pub(super) async fn proclamations_are_ordered(service: Arc<dyn TestService>) {
@@ -54,23 +54,23 @@ pub(super) async fn proclamations_are_ordered(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (node, other) = (fixture.node().await, fixture.node().await);
     let leads = become_leader(&node, "0").await;
-    let mut stream = election(&other).observe().expect("a sound name");
+    let mut stream = election(&other).observe().expect("a valid name");
     let observing = spawn(async move {
         let mut seen = Vec::new();
         while seen.last() != Some(&MANY) {
-            let leader = stream.next().await.expect("the stream goes on").expect("somebody leads");
+            let leader = stream.next().await.expect("the stream goes on").expect("a leader exists");
             seen.push(String::from_utf8_lossy(leader.value()).parse::<usize>().expect("a number"));
         }
         seen
     });
-    // Polled in this order.
+    // `join_all` first polls the futures in this order.
     let all = join_all((1..=MANY).map(|nth| leads.proclaim(nth.to_string())));
     for outcome in soon("all are published", all).await {
         outcome.expect("proclaimed");
     }
     assert_eq!(value(&node).await, MANY.to_string().as_bytes());
     let seen = soon("the last is seen", observing).await.expect("no panic");
-    assert!(seen.is_sorted_by(|a, b| a < b), "one after the other: {seen:?}");
+    assert!(seen.is_sorted_by(|a, b| a < b), "the values arrive in order: {seen:?}");
     leads.resign().await.expect("resigned");
     fixture.wait_until_empty().await;
 }
@@ -88,14 +88,14 @@ pub(super) async fn proclamations_tolerate_cuts_and_lost_replies(service: Arc<dy
     sleep(service.ttl() / 8).await;
     assert!(!second.is_finished());
     service.heal().await;
-    soon("it is published", second).await.expect("no panic").expect("proclaimed");
+    soon("the value is published", second).await.expect("no panic").expect("proclaimed");
     assert_eq!(value(&other).await, b"second");
     service.cut_replies().await;
     let third = proclaim("third");
     sleep(service.ttl() / 8).await;
     assert!(!third.is_finished());
     service.heal().await;
-    soon("it is found", third).await.expect("no panic").expect("proclaimed");
+    soon("the proclamation is confirmed", third).await.expect("no panic").expect("proclaimed");
     assert_eq!(value(&other).await, b"third");
     assert!(leads.is_held());
     drop(leads);
@@ -108,13 +108,13 @@ pub(super) async fn a_proclamation_does_not_keep_a_resignation_waiting(service: 
     let leads = become_leader(&node, "first").await;
     service.cut().await;
     let pace = Duration::from_millis(20);
-    assert!(poll_times(leads.proclaim("unheard"), 3, pace).await.is_none(), "nobody answers");
+    assert!(poll_times(leads.proclaim("unheard"), 3, pace).await.is_none(), "no reply");
     let held = leads.held();
     let begun = std::time::Instant::now();
-    let error = soon("an answer", leads.resign()).await.expect_err("nobody confirms");
-    assert!(!error.is_lost(), "it led when it resigned: {error}");
+    let error = soon("an answer", leads.resign()).await.expect_err("no reply");
+    assert!(!error.is_lost(), "the leadership was held at the resignation: {error}");
     let took = begun.elapsed();
-    assert!(took < service.ttl() * 4, "within the request time-out, not by the end of the session: {took:?}");
+    assert!(took < service.ttl() * 4, "resigning ends by the request timeout, not the TTL: {took:?}");
     assert_eq!(held.lost().await, LossReason::Released);
     service.heal().await;
     become_leader(&other, "next").await.resign().await.expect("resigned");
@@ -132,7 +132,7 @@ pub(super) async fn proclamations_and_resignations_dropped_at_every_poll(service
         let done = poll_times(leads.proclaim(dropped.clone()), polls, pace).await;
         let now = value(&node).await;
         assert!(now == before || now == dropped.as_bytes(), "{:?}", String::from_utf8_lossy(&now));
-        // One that was polled goes on, and nothing that comes later is overtaken by it.
+        // A polled proclamation continues, but never overwrites a later proclamation.
         let later = format!("after {polls}");
         leads.proclaim(later.clone()).await.expect("proclaimed");
         assert_eq!(value(&node).await, later.as_bytes());
@@ -141,8 +141,9 @@ pub(super) async fn proclamations_and_resignations_dropped_at_every_poll(service
             break;
         }
     }
-    // Polled once, it is published without anybody waiting for it. What is answered at that poll shows nothing of that: the next one then.
-    let mut stream = election(&other).observe().expect("a sound name");
+    // After a single poll, the value is published in the background. A proclamation that completes
+    // in its first poll does not show this, so retry then.
+    let mut stream = election(&other).observe().expect("a valid name");
     let mut unwatched = String::from("unwatched");
     while let Some(done) = poll_times(leads.proclaim(unwatched.clone()), 1, pace).await {
         done.expect("proclaimed");
@@ -153,7 +154,7 @@ pub(super) async fn proclamations_and_resignations_dropped_at_every_poll(service
     leads.resign().await.expect("resigned");
     for polls in poll_counts() {
         let leads = become_leader(&node, "resigns").await;
-        // Not polled at all, it is a guard that is dropped.
+        // Dropping the unpolled future drops the guard.
         let resigned = poll_times(leads.resign(), polls, pace).await;
         become_leader(&other, "next").await.resign().await.expect("resigned");
         if let Some(resigned) = resigned {

@@ -1,4 +1,4 @@
-//! Runs that do not come to their end.
+//! Cases for runs that fail, crash or are cancelled.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,11 +34,11 @@ pub(super) async fn the_next_waiter_runs_after_a_failure(service: Arc<dyn TestSe
         async move { run(&once, async { "second" }).await }
     });
     fixture.observer().await.wait_for_len_of(Kind::OnceRun, "billing/", 2).await;
-    assert_pending("the first one is at it", node.once("billing").wait()).await;
+    assert_pending("the first run is in progress", node.once("billing").wait()).await;
     assert!(!second.is_finished());
-    fail.send(()).expect("it waits");
+    fail.send(()).expect("the work is waiting");
     assert_eq!(
-        soon("the failure is told", first).await.expect("no panic").expect("answered"),
+        soon("the failure is returned", first).await.expect("no panic").expect("answered"),
         Err("no luck")
     );
     let second = soon("the second runs", second).await.expect("no panic").expect("done");
@@ -61,8 +61,8 @@ pub(super) async fn the_next_waiter_runs_after_a_crash(service: Arc<dyn TestServ
     let second = soon("the second runs", second).await.expect("no panic").expect("answered").expect("done");
     assert!(second.ran_here());
     assert!(*second.result() > held.fencing_token().to_string(), "under a higher token");
-    // The dead one's work goes on as far as it can, and completes nothing.
-    let error = runner.finish_with("first").await.expect_err("it is dead");
+    // The dead runner's work finishes, but cannot record a completion.
+    let error = runner.finish_with("first").await.expect_err("the driver has stopped");
     assert!(matches!(error.kind(), ErrorKind::Lost | ErrorKind::DriverGone), "{error}");
     assert_eq!(expect_completed(&other.once("billing")).await.result(), second.result());
     fixture.wait_until_empty().await;
@@ -91,7 +91,7 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(service: Arc<dy
             other.once("billing").occurrence(round.to_string()),
         );
         let queue = fixture.path_of(Kind::OnceRun, &format!("billing/{round}"));
-        // The work ends in the moment in which the place is gone, whether or not the runner has heard of it.
+        // The work ends just after the entry is deleted. The runner may not have noticed yet.
         let lost = run(&first, async {
             match by {
                 "hand" => service.remove_queue(&queue).await,
@@ -99,7 +99,7 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(service: Arc<dy
             }
             "first"
         });
-        let error = soon("it is told", lost).await.expect_err("the place is lost");
+        let error = soon("the run fails", lost).await.expect_err("the entry is lost");
         assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("billing")), "{error}");
         assert_eq!(second.completion().await.expect("read"), None, "nothing is recorded");
         assert!(soon("the second runs", run(&second, async { "second" })).await.expect("done").ran_here());
@@ -107,7 +107,7 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(service: Arc<dy
     }
 }
 
-/// Nothing of the runner's driver moves for longer than its session lasts; then it goes on as if nothing had happened.
+/// Pauses the runner's driver for longer than the TTL, and then resumes the driver.
 pub(super) async fn a_paused_runner_cannot_complete(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_expiry();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -122,13 +122,13 @@ pub(super) async fn a_paused_runner_cannot_complete(service: Arc<dyn TestService
     let held = runner.wait_until_started().await;
     let (resume, paused) = std::sync::mpsc::channel::<()>();
     runtime.spawn(async move {
-        // The runtime's only thread.
+        // Block the runtime's only thread.
         let _ = paused.recv();
     });
     let second =
         soon("the second runs", run(&other.once("billing"), async { "second" })).await.expect("done");
     assert!(second.ran_here());
-    assert!(!held.is_held(), "its own clock tells it");
+    assert!(!held.is_held(), "the local deadline has passed");
     let ended = runner.finish_with("first");
     tokio::pin!(ended);
     if tokio::time::timeout(Duration::from_millis(50), &mut ended).await.is_ok_and(|ended| ended.is_ok()) {
@@ -136,7 +136,7 @@ pub(super) async fn a_paused_runner_cannot_complete(service: Arc<dyn TestService
     }
     drop(resume);
     assert_eq!(expect_completed(&other.once("billing")).await.result(), "second");
-    soon("the paused one finds it done", async {
+    soon("the resumed node sees the completion", async {
         while node.once("billing").completion().await.ok().flatten().is_none() {}
     })
     .await;
@@ -154,14 +154,18 @@ pub(super) async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
         let (mine, theirs) =
             (node.once("billing").occurrence(&name), other.once("billing").occurrence(&name));
         let finished = poll_times(run(&mine, async { "mine" }), polls, pace).await;
-        let done = soon("nothing is in the way", run(&theirs, async { "theirs" })).await.expect("done");
+        let done = soon("the lock is available", run(&theirs, async { "theirs" })).await.expect("done");
         assert_eq!(done.result(), if done.ran_here() { "theirs" } else { "mine" });
         if let Some(mine) = finished {
             assert!(mine.expect("done").ran_here() && !done.ran_here());
             break;
         }
         sleep(pace * 10).await;
-        assert_eq!(expect_completed(&mine).await.result(), done.result(), "what is recorded stays");
+        assert_eq!(
+            expect_completed(&mine).await.result(),
+            done.result(),
+            "the recorded result does not change"
+        );
     }
     fixture.wait_until_empty().await;
 }

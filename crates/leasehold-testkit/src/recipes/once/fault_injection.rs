@@ -1,4 +1,4 @@
-//! A service that restarts or loses replies, a coordinator that shuts down.
+//! Cases with restarts, lost replies and shutdown.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(super) async fn waits_outlast_a_restart(service: Arc<dyn TestService>) {
     runner.wait_until_started().await;
     let insist = |node: &Coordinator| {
         let once = node.once("billing");
-        // Who finds its own place lost, or does not know whether its completion was recorded, comes again.
+        // Retry if the entry is lost or the outcome of the completion is unknown.
         spawn(async move {
             loop {
                 match run(&once, async { "another" }).await {
@@ -44,10 +44,13 @@ pub(super) async fn waits_outlast_a_restart(service: Arc<dyn TestService>) {
     let first = runner.finish_with("first").await;
     let mut done = Vec::new();
     for other in others {
-        done.push(soon("everybody has it", other).await.expect("no panic"));
+        done.push(soon("every caller gets the result", other).await.expect("no panic"));
     }
-    done.push(soon("everybody has it", only_waiting).await.expect("no panic").expect("the wait ends well"));
-    // A restart that takes longer than the TTL costs it its place; then it finds what another one has completed.
+    done.push(
+        soon("the waiter gets the result", only_waiting).await.expect("no panic").expect("the wait succeeds"),
+    );
+    // If the restart outlasts the TTL, the first runner loses its entry and another runner
+    // completes.
     done.extend(first);
     assert!(
         done.iter()
@@ -101,8 +104,8 @@ pub(super) async fn a_completion_over_lost_replies(service: Arc<dyn TestService>
             cut.notify_one();
             "mine"
         });
-        let (ran, ()) = soon("it is answered", async { tokio::join!(running, healing) }).await;
-        let done = soon("it is done", run(&theirs, async { "theirs" })).await.expect("done");
+        let (ran, ()) = soon("the first run returns", async { tokio::join!(running, healing) }).await;
+        let done = soon("the second run returns", run(&theirs, async { "theirs" })).await.expect("done");
         match ran {
             Ok(mine) => assert!(mine.ran_here() && done.result() == "mine"),
             Err(error) => {
@@ -116,7 +119,7 @@ pub(super) async fn a_completion_over_lost_replies(service: Arc<dyn TestService>
                 let recorded = done.result() == "mine";
                 assert!(
                     !recorded || error.kind() == ErrorKind::Indeterminate,
-                    "recorded, and yet told: {error}"
+                    "recorded, but reported as failed: {error}"
                 );
             }
         }

@@ -1,19 +1,20 @@
-//! The conformance suite of what is done once.
+//! The conformance suite of `Once`.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `one_of_many_callers_runs_the_work` | many nodes and tasks: one runs, all get its result |
-//! | `a_late_caller_gets_the_recorded_result` | a fast job does not run twice because a peer's clock is late |
-//! | `occurrences_do_not_block_each_other`, `occurrences_completed_together_are_all_recorded` | occurrences of one name |
-//! | `old_occurrences_are_forgotten` | retention; what is forgotten runs again; the newest stay |
-//! | `a_try_does_not_wait` | `try_run` |
-//! | `the_next_waiter_runs_after_a_failure`, `the_next_waiter_runs_after_a_crash`, `the_next_waiter_runs_after_a_dropped_run` | execution is at least once |
-//! | `a_runner_that_lost_its_entry_cannot_complete`, `a_paused_runner_cannot_complete` | completion is recorded at most once, and only by the runner |
-//! | `waits_outlast_a_restart` | a restart of the service while one runs and others wait |
-//! | `dropped_at_every_poll` | nothing is left in the way, and what was recorded stays so |
-//! | `a_shutdown_waits_for_the_run` | the completion is recorded during a shutdown |
-//! | `a_completion_over_lost_replies` | the record is found, or in doubt, but never made twice |
-//! | `bad_names_and_results_are_refused` | typed errors, nothing left |
+//! The cases prove:
+//!
+//! * Only one of many callers runs the work, and all callers get the result.
+//! * A fast job does not run again on a node with a late clock.
+//! * Occurrences of a name do not block or overwrite each other.
+//! * Occurrences older than the retention are forgotten and run again. The newest are kept.
+//! * `try_run` does not wait.
+//! * The work runs at least once: the next waiter takes over after a failure, crash or
+//!   cancellation.
+//! * A completion is recorded at most once, and only by a runner that still has its entry. After a
+//!   lost reply, the completion is confirmed or reported as indeterminate.
+//! * Waiters survive a restart of the service.
+//! * A cancelled run blocks no later run and changes no recorded result.
+//! * A completion can be recorded during a shutdown.
+//! * Invalid names and results cause typed errors and leave no entry.
 
 mod failing;
 mod fault_injection;
@@ -74,16 +75,16 @@ async fn run<R: Into<Bytes>>(once: &Once, work: impl Future<Output = R>) -> RunR
     }
 }
 
-/// Runs something that must be done already.
+/// Asserts that `once` is already completed, and returns the completion.
 async fn expect_completed(once: &Once) -> Completion {
-    let done = run::<Bytes>(once, async { panic!("it is done already") });
+    let done = run::<Bytes>(once, async { panic!("completed work ran again") });
     let done = soon("the result is handed over", done).await.expect("done");
     assert!(!done.ran_here());
     assert_eq!(once.completion().await.expect("read").as_ref(), Some(&done));
     done
 }
 
-/// Begins to run `billing`, and goes on when it is told to, with what it is told.
+/// A run of `billing` that waits until the case supplies the result.
 struct Runner {
     begun: oneshot::Receiver<leasehold_core::Held>,
     finish: oneshot::Sender<&'static str>,
@@ -108,12 +109,11 @@ impl Runner {
         Self { begun: beginning, finish: go_on, running }
     }
 
-    /// Waits until the work has begun.
     async fn wait_until_started(&mut self) -> leasehold_core::Held {
         soon("the work begins", &mut self.begun).await.expect("begun")
     }
 
-    /// Lets the work end with this.
+    /// Lets the work return `with`, and waits for the run to end.
     async fn finish_with(self, with: &'static str) -> RunResult {
         let _ = self.finish.send(with);
         soon("the run ends", self.running).await.expect("no panic")

@@ -1,4 +1,4 @@
-//! Names with many occurrences, and how long they are remembered.
+//! Cases for the occurrences of a name and their retention.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(super) async fn occurrences_do_not_block_each_other(service: Arc<dyn TestSer
         let inner = run(&second, async { "inner" });
         soon("another occurrence runs", inner).await.expect("done").result().clone()
     });
-    let outer = soon("it runs", outer).await.expect("done");
+    let outer = soon("the outer occurrence runs", outer).await.expect("done");
     assert!(outer.ran_here());
     assert_eq!(outer.result(), "inner");
     assert_eq!(expect_completed(&job.occurrence("2")).await.result(), "inner");
@@ -59,7 +59,7 @@ pub(super) async fn old_occurrences_are_forgotten(service: Arc<dyn TestService>)
     let (long, short) = (remembering(Duration::from_secs(3600)), remembering(Duration::ZERO));
     for number in 0..15 {
         assert!(run(&long(number), async { "" }).await.expect("done").ran_here());
-        // The times are in milliseconds, and who is newest has to be clear.
+        // Completion times are in milliseconds and must differ.
         sleep(Duration::from_millis(3)).await;
     }
     expect_completed(&long(0)).await;
@@ -67,13 +67,13 @@ pub(super) async fn old_occurrences_are_forgotten(service: Arc<dyn TestService>)
         assert!(run(&short(number), async { "" }).await.expect("done").ran_here());
         sleep(Duration::from_millis(3)).await;
     }
-    // What the last one found and left is the newest ones, and itself.
+    // The last run kept its own occurrence and the `KEPT` newest earlier occurrences.
     for number in (17 - KEPT)..18 {
         expect_completed(&long(number)).await;
     }
     for number in 0..17 - KEPT {
         assert_eq!(long(number).completion().await.expect("read"), None, "{number} is forgotten");
     }
-    assert!(run(&long(0), async { "" }).await.expect("done").ran_here(), "and runs again");
+    assert!(run(&long(0), async { "" }).await.expect("done").ran_here(), "a forgotten occurrence runs again");
     assert_eq!(expect_completed(&job).await.result(), "for ever");
 }

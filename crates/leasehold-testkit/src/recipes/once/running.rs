@@ -1,4 +1,4 @@
-//! Who runs it, and what the others are told.
+//! Cases for choosing the runner and sharing its result.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(super) async fn one_of_many_callers_runs_the_work(service: Arc<dyn TestServi
             .expect("done")
         }
     });
-    let done = soon("all have it", join_all(all)).await;
+    let done = soon("every caller gets the result", join_all(all)).await;
     assert_eq!(runs.load(Ordering::SeqCst), 1);
     assert_eq!(done.iter().filter(|done| done.ran_here()).count(), 1);
     assert!(done.iter().all(|each| each.result() == "42 bills\n\0"));
@@ -55,15 +55,16 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(service: Arc<dyn Test
     let done = run(&today, async { every_byte.clone() }).await.expect("done");
     assert!(done.ran_here());
     assert_eq!(done.result().as_ref(), every_byte);
-    let waited = soon("the waiter is told", waiting).await.expect("no panic").expect("the wait ends well");
-    // By the clock of the other node the day begins only now.
+    let waited =
+        soon("the waiter gets the result", waiting).await.expect("no panic").expect("the wait succeeds");
+    // Simulate a node with a late clock, for which the day begins only now.
     let theirs = expect_completed(&other.once("billing").occurrence("2026-11-23")).await;
     assert_eq!((theirs.result(), theirs.completed_at()), (done.result(), done.completed_at()));
     assert_eq!(waited, theirs);
     let tried =
         today.try_run(|_held| async { Err::<Bytes, _>("it is done already") }).await.expect("answered");
     assert_eq!(tried, Some(Ok(theirs)));
-    // Other occurrences and the thing itself are others.
+    // The plain name, another occurrence and another name are all independent.
     for other in
         [node.once("billing"), node.once("billing").occurrence("2026-11-24"), node.once("2026-11-23")]
     {
@@ -86,7 +87,8 @@ pub(super) async fn a_try_does_not_wait(service: Arc<dyn TestService>) {
     assert!(runner.finish_with("done").await.expect("done").ran_here());
     let once = other.once("billing");
     let tried = once.try_run(|_held| async { Err::<Bytes, _>("it is done") });
-    let done = tried.await.expect("answered").expect("nobody runs it").expect("it is not run again");
+    let done =
+        tried.await.expect("answered").expect("no run is in progress").expect("the work does not run again");
     assert_eq!(done.result(), "done");
     let failed =
         other.once("other").try_run(|_held| async { Err::<Bytes, _>("no luck") }).await.expect("answered");
@@ -105,7 +107,7 @@ pub(super) async fn bad_names_and_results_are_refused(service: Arc<dyn TestServi
         node.once(""),
         node.once("a\0"),
         node.once("x".repeat(256)),
-        // It needs a byte for what it is joined with, and a slash counts for three.
+        // The separator takes a byte, and an escaped slash takes three bytes.
         node.once(&long),
         node.once("/".repeat(85)),
         node.once("").occurrence("x"),
@@ -113,9 +115,10 @@ pub(super) async fn bad_names_and_results_are_refused(service: Arc<dyn TestServi
         node.once("a").occurrence("\n"),
         node.once("a").occurrence(&long),
     ] {
-        let error = run::<Bytes>(&once, async { panic!("it cannot run") }).await.expect_err("refused");
+        let error =
+            run::<Bytes>(&once, async { panic!("the work must not run") }).await.expect_err("refused");
         assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(once.name())), "{error}");
-        // Nobody can complete it, so nobody may wait for it.
+        // An invalid name can never complete, so waiting must fail too.
         let error = once.wait_for(TEST_TIMEOUT).await.expect_err("refused");
         assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(once.name())), "{error}");
     }
@@ -129,9 +132,9 @@ pub(super) async fn bad_names_and_results_are_refused(service: Arc<dyn TestServi
         let write = RegisterWrite { value: foreign.into(), if_version: None, if_held: None };
         foreign_client.write(&fixture.path_of(Kind::Once, "foreign"), write).await.expect("written");
         let once = node.once("foreign");
-        soon("it is seen", async { while once.completion().await.is_ok() {} }).await;
+        soon("the foreign data is visible", async { while once.completion().await.is_ok() {} }).await;
         for error in [
-            run::<Bytes>(&once, async { panic!("it cannot run") }).await.expect_err("foreign"),
+            run::<Bytes>(&once, async { panic!("the work must not run") }).await.expect_err("foreign"),
             once.wait().await.expect_err("foreign"),
         ] {
             assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("foreign")), "{error}");

@@ -1,4 +1,4 @@
-//! The counter.
+//! Cases for the counter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,10 +30,10 @@ pub(super) async fn a_counter_is_exact_under_contention(service: Arc<dyn TestSer
     assert_eq!(sums.len() as i64, 6 * ROUNDS);
     let total = 3 * ROUNDS * (5 - 3);
     assert_eq!(nodes[0].counter("one").add(1).await.expect("added"), total + 1);
-    assert!(sums.contains(&total), "somebody was the last");
+    assert!(sums.contains(&total), "the last addition returned the total");
 }
 
-/// Several nodes add through connections whose replies are lost now and then, one through a sound one.
+/// Two nodes add while their replies are sometimes lost. A third node has a reliable connection.
 pub(super) async fn a_counter_is_exact_over_lost_replies(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_cuts();
     let (nodes, sound) = ([fixture.node().await, fixture.node().await], fixture.direct_node().await);
@@ -54,7 +54,7 @@ pub(super) async fn a_counter_is_exact_over_lost_replies(service: Arc<dyn TestSe
         let counter = sound.counter("one");
         let others = async {
             for _ in 0..5 {
-                counter.add(1).await.expect("added over a sound connection");
+                counter.add(1).await.expect("added over the direct connection");
                 sleep(Duration::from_millis(5)).await;
             }
         };
@@ -78,7 +78,7 @@ pub(super) async fn a_counter_is_exact_over_lost_replies(service: Arc<dyn TestSe
     }
     let sum = sound.counter("one").get().await.expect("read");
     assert!((applied..=applied + doubtful).contains(&sum), "{sum} of {applied} and {doubtful} in doubt");
-    // Nothing that is still on its way comes later than what is added now.
+    // No request in flight can be applied after this addition.
     let next = sound.counter("one").add(1).await.expect("added");
     assert!(
         (applied + 1..=applied + doubtful + 1).contains(&next),

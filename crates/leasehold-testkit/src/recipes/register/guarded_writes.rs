@@ -1,4 +1,4 @@
-//! Writes that depend on a lock.
+//! Cases for writes that require a held lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) async fn a_write_depends_on_a_lock(service: Arc<dyn TestService>) {
         .expect("written");
     assert_eq!(register.compare_and_set_held(&guard, version, "stale").await.expect("answered"), None);
     let expected = Some(VersionedValue { value: "still held".into(), version: next });
-    // `before`: what may be answered instead until the holder is told that it has lost.
+    // `before` lists the errors that are allowed until the holder learns of the loss.
     let refused = async |held: &leasehold_core::Held, before: &[ErrorKind]| {
         for write in 0..3 {
             let error = loop {
@@ -41,27 +41,27 @@ pub(super) async fn a_write_depends_on_a_lock(service: Arc<dyn TestService>) {
         }
         assert_eq!(register.read().await.expect("read"), expected);
     };
-    // Another coordinator's.
+    // The guard belongs to another coordinator.
     let foreign = other.mutex("theirs").lock().await.expect("locked");
     let error = register.write_held(&foreign, "foreign").await.expect_err("foreign");
     assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
     assert_eq!(register.read().await.expect("read"), expected);
-    // Removed by hand, whether or not the holder has heard of it.
+    // An administrator removes the entry. The holder may not have noticed yet.
     service.remove_queue(&fixture.path("one")).await;
     refused(&guard, &[]).await;
-    // Released.
+    // The lock is released.
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     guard.release().await.expect("released");
     refused(&held, &[]).await;
-    // Its session has ended, whether or not the holder has heard of it. A service that closes the connection with the session leaves
-    // what is under way just then in doubt.
+    // The session ends. The holder may not have noticed yet. If the service also closes the
+    // connection, a write in flight is indeterminate.
     let guard = node.rw_lock("one").read().await.expect("locked");
     fixture.expire(&node).await;
     refused(&guard, &[ErrorKind::Indeterminate]).await;
 }
 
-/// A holder writes as fast as it can, loses the lock at some moment, and another one holds and writes.
+/// A holder writes in a loop and loses the lock. Then the next holder writes.
 pub(super) async fn a_late_holder_writes_nothing(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
@@ -85,7 +85,8 @@ pub(super) async fn a_late_holder_writes_nothing(service: Arc<dyn TestService>) 
         let next = soon("the next is granted", next).await.expect("no panic").expect("locked");
         let version = other.register("one").write_held(&next, "second").await.expect("written");
         let error = soon("the first is refused", writing).await.expect("no panic");
-        // A reply may be lost with the session; what was applied was applied before.
+        // A reply may be lost with the session. If the write was applied, it came before the next
+        // holder's write.
         assert!(matches!(error.kind(), ErrorKind::Lost | ErrorKind::Indeterminate), "{error}");
         sleep(QUIET_PERIOD / 10).await;
         let seen = other.register("one").read().await.expect("read");

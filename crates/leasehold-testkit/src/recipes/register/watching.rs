@@ -1,4 +1,4 @@
-//! Changes that are followed.
+//! Cases for watching a register.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(servi
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let (register, theirs) = (node.register("one"), other.register("one"));
     let mut watch = std::pin::pin!(register.watch());
-    assert_eq!(soon("the value as it is", watch.next()).await.expect("goes on").expect("read"), None);
+    assert_eq!(soon("the current value", watch.next()).await.expect("goes on").expect("read"), None);
     assert_pending("nothing has changed", watch.next()).await;
     assert_pending("nothing has changed", register.changed(0)).await;
     for disturb in ["nothing", "a cut", "a restart", "a lost session"] {
@@ -42,15 +42,17 @@ pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(servi
         .await;
         service.heal().await;
         let expected = VersionedValue { value: disturb.into(), version };
-        let changed = soon("it is told", changed).await.expect("no panic").expect("the wait goes on");
+        let changed =
+            soon("the change is reported", changed).await.expect("no panic").expect("the wait goes on");
         assert_eq!(changed.expect("written").value, disturb);
-        soon("the stream comes to it", async {
+        soon("the stream delivers the new value", async {
             while watch.next().await.expect("goes on").expect("read").as_ref() != Some(&expected) {}
         })
         .await;
     }
     soon("the coordinator is shut down", node.shutdown(TEST_TIMEOUT)).await.expect("nothing is held");
-    let error = soon("told", watch.next()).await.expect("an error first").expect_err("closed");
+    let error =
+        soon("the shutdown is reported", watch.next()).await.expect("an error first").expect_err("closed");
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
     assert!(soon("the end", watch.next()).await.is_none());
 }

@@ -1,4 +1,4 @@
-//! Who writes on which version.
+//! Cases for versioned and concurrent writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,7 +38,8 @@ pub(super) async fn versions_and_conditions(service: Arc<dyn TestService>) {
     }
     let version = theirs.write("whatever is there").await.expect("written");
     assert!(version > last, "{version} after {last}");
-    let seen = soon("the other one sees it", mine.changed(last)).await.expect("read").expect("written");
+    let seen =
+        soon("the first node sees the write", mine.changed(last)).await.expect("read").expect("written");
     assert_eq!(seen, VersionedValue { value: "whatever is there".into(), version });
     assert_eq!(node.register("One").read().await.expect("read"), None, "another name");
 }
@@ -55,8 +56,9 @@ pub(super) async fn one_of_many_writers_wins(service: Arc<dyn TestService>) {
         });
         let outcomes = soon("all are answered", join_all(writes)).await;
         let winners: Vec<_> = outcomes.into_iter().filter_map(|(value, won)| Some((value, won?))).collect();
-        let [(value, won)] = &winners[..] else { panic!("one wins: {winners:?}") };
-        let seen = soon("it is there", nodes[0].register("one").changed(version)).await.expect("read");
+        let [(value, won)] = &winners[..] else { panic!("expected a single winner: {winners:?}") };
+        let seen =
+            soon("the write is visible", nodes[0].register("one").changed(version)).await.expect("read");
         assert_eq!(seen, Some(VersionedValue { value: value.clone().into(), version: *won }));
         version = *won;
     }
@@ -104,7 +106,8 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(service: Arc
     let fixture = Fixture::new(&service);
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let (register, rival) = (node.register("one"), other.register("one"));
-    // The closure is where another one can be faster for certain. A driver has a thread of its own, so it may block.
+    // A write from inside the closure always causes a conflict. The closure may block, because the
+    // driver has its own thread.
     let interfere =
         || futures::executor::block_on(rival.update(plus_one)).expect("updated").written().expect("written");
     let mut runs = 0;
@@ -115,7 +118,7 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(service: Arc
         }
         plus_one(seen)
     });
-    let written = soon("it wins at last", updated).await.expect("updated").written();
+    let written = soon("the update eventually succeeds", updated).await.expect("updated").written();
     assert_eq!((number(written.as_ref()), runs), (4, 4));
     for acquire_timeout in [Duration::ZERO, SHORT_TIMEOUT] {
         let (mut runs, mut last) = (0, None);
@@ -124,11 +127,11 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(service: Arc
             last = Some(interfere());
             plus_one(seen)
         });
-        assert_eq!(soon("it gives up", outrun).await.expect("answered"), Updated::TimedOut);
+        assert_eq!(soon("the update times out", outrun).await.expect("answered"), Updated::TimedOut);
         assert!(runs == 1 || !acquire_timeout.is_zero(), "one try: {runs}");
-        let last = last.expect("it was run");
+        let last = last.expect("the closure ran");
         assert_eq!(rival.read().await.expect("read"), Some(last.clone()), "nothing was written");
-        let _ = soon("it is seen", register.changed(last.version - 1)).await.expect("read");
+        let _ = soon("the write is visible", register.changed(last.version - 1)).await.expect("read");
     }
     let before = register.read().await.expect("read");
     assert_eq!(register.update(|_| None).await.expect("answered"), Updated::Declined);
@@ -149,7 +152,7 @@ pub(super) async fn a_lost_reply_is_indeterminate(service: Arc<dyn TestService>)
     );
     let errors = [("one", blind.expect_err("no reply")), ("two", conditional.expect_err("no reply"))];
     for (name, error) in &errors {
-        // A request that met a broken connection was not sent.
+        // `Unavailable` means that the connection was already broken, so the request was not sent.
         assert!(matches!(error.kind(), ErrorKind::Indeterminate | ErrorKind::Unavailable), "{error}");
         assert_eq!(
             (error.name(), error.is_retryable()),
@@ -161,8 +164,11 @@ pub(super) async fn a_lost_reply_is_indeterminate(service: Arc<dyn TestService>)
         let seen = other.register(name).read().await.expect("read").expect("written").value;
         let applied = seen == "after";
         assert!(applied || seen == "before", "{seen:?}");
-        assert!(!applied || error.kind() == ErrorKind::Indeterminate, "applied, and yet told: {error}");
-        soon("the register goes on", async { while node.register(name).write("again").await.is_err() {} })
+        assert!(
+            !applied || error.kind() == ErrorKind::Indeterminate,
+            "applied, but reported as failed: {error}"
+        );
+        soon("writes succeed again", async { while node.register(name).write("again").await.is_err() {} })
             .await;
     }
 }
@@ -205,7 +211,7 @@ pub(super) async fn foreign_data_is_reported_as_corrupt(service: Arc<dyn TestSer
     for foreign in [&b"7"[..], b"", b"\xff\n"] {
         foreign_client.write(&path, write(foreign)).await.expect("written");
         let register = node.register("one");
-        soon("it is seen", async { while register.read().await.is_ok() {} }).await;
+        soon("the foreign data is visible", async { while register.read().await.is_ok() {} }).await;
         for error in [
             register.read().await.expect_err("foreign"),
             register.update(plus_one).await.expect_err("foreign"),
@@ -215,9 +221,9 @@ pub(super) async fn foreign_data_is_reported_as_corrupt(service: Arc<dyn TestSer
             assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("one")), "{error}");
         }
         let mut watch = std::pin::pin!(register.watch());
-        assert!(soon("told", watch.next()).await.expect("an item").is_err());
+        assert!(soon("the error is reported", watch.next()).await.expect("an item").is_err());
         assert!(soon("the end", watch.next()).await.is_none());
-        register.write("ours").await.expect("what is there is not looked at");
+        register.write("ours").await.expect("an unconditional write ignores the old value");
         assert_eq!(register.read().await.expect("read").expect("written").value, "ours");
     }
 }
@@ -230,7 +236,7 @@ pub(super) async fn a_dropped_update_is_applied_at_most_once(service: Arc<dyn Te
     let mut before = 0;
     for polls in poll_counts() {
         let finished = poll_times(counter.add(1), polls, pace).await;
-        // Whatever is on its way comes before what is added here, or is void.
+        // An update in flight is applied before this addition, or never.
         let after = counter.add(1).await.expect("added");
         assert!(
             (before + 1..=before + 2).contains(&after),
@@ -241,7 +247,7 @@ pub(super) async fn a_dropped_update_is_applied_at_most_once(service: Arc<dyn Te
             break;
         }
         sleep(pace * 10).await;
-        assert_eq!(counter.get().await.expect("read"), after, "and nothing comes after it");
+        assert_eq!(counter.get().await.expect("read"), after, "no late update is applied");
         before = after;
     }
 }

@@ -1,4 +1,4 @@
-//! Callers that stop waiting, at whatever moment.
+//! Cases for cancellation and timeouts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub(super) async fn timeout_while_waiting(service: Arc<dyn TestService>) {
     };
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     held.release().await.expect("released");
-    expect_granted("nothing is in the way", behind).await.release().await.expect("released");
+    expect_granted("the lock is available", behind).await.release().await.expect("released");
     let free = other.rw_lock("one").try_write_for(Duration::from_secs(9)).await.expect("answered");
     free.expect("free").release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -98,7 +98,7 @@ pub(super) async fn downgrading_dropped_at_every_poll(service: Arc<dyn TestServi
         let finished = downgraded.is_some();
         assert_eq!(held.is_held(), finished, "a dropped downgrade has given the lock up");
         drop(downgraded.map(|reader| reader.expect("still held")));
-        soon("nothing is in the way", probe(other.clone())).await;
+        soon("the lock is available", probe(other.clone())).await;
         if finished {
             break;
         }

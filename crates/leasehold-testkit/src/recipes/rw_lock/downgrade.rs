@@ -1,4 +1,4 @@
-//! From writer to reader, and not back.
+//! Cases for downgrades, refused upgrades and fencing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) async fn a_downgrade_keeps_the_hold(service: Arc<dyn TestService>) {
     observer.wait_for_len_of(Kind::RwLock, "one", 4).await;
     let (held, token) = (writer.held(), writer.fencing_token());
     let downgraded = soon("the service answers", writer.downgrade()).await.expect("still held");
-    assert!(held.is_held() && downgraded.fencing_token() == token, "it is the same hold");
+    assert!(held.is_held() && downgraded.fencing_token() == token, "the downgrade keeps the hold");
     let reader = expect_granted("the reader behind comes in", reader).await;
     assert!(downgraded.is_held());
     assert_still_waiting("a writer beside readers", &mut next_writer).await;
@@ -48,7 +48,7 @@ pub(super) async fn a_downgrade_lets_no_writer_in_between(service: Arc<dyn TestS
         let next = spawn_write(other.rw_lock(&name));
         observer.wait_for_len_of(Kind::RwLock, &name, 2).await;
         let reader = writer.downgrade().await.expect("still held");
-        // What would have come in between is there by now.
+        // Give a wrongly granted writer time to finish.
         let early = tokio::time::timeout(Duration::from_millis(20), async {
             while !next.is_finished() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -64,7 +64,7 @@ pub(super) async fn a_downgrade_lets_no_writer_in_between(service: Arc<dyn TestS
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_downgrade_whose_reply_is_lost(service: Arc<dyn TestService>) {
+pub(super) async fn a_downgrade_with_a_lost_reply(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_cuts();
     let node = fixture.node().await;
     let writer = node.rw_lock("one").write().await.expect("locked");
@@ -73,7 +73,8 @@ pub(super) async fn a_downgrade_whose_reply_is_lost(service: Arc<dyn TestService
     let downgrading = spawn(writer.downgrade());
     tokio::time::sleep(service.ttl() / 8).await;
     service.heal().await;
-    let reader = soon("it is found out", downgrading).await.expect("no panic").expect("still held");
+    let reader =
+        soon("the downgrade is confirmed", downgrading).await.expect("no panic").expect("still held");
     assert!(held.is_held());
     let other = fixture.node().await;
     let beside = soon("readers come in", other.rw_lock("one").read()).await.expect("locked");
@@ -88,11 +89,11 @@ pub(super) async fn a_downgrade_of_a_lost_hold(service: Arc<dyn TestService>) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let writer = node.rw_lock("one").write().await.expect("locked");
     fixture.expire(&node).await;
-    soon("the loss is told", writer.lost()).await;
+    soon("the loss is reported", writer.lost()).await;
     let error = soon("an answer", writer.downgrade()).await.expect_err("lost");
     assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("one")), "{error}");
     assert!(error.loss_reason().is_some() && error.to_string().starts_with("downgrade"), "{error}");
-    // One that is removed by hand, and found out by the change itself or by the watch.
+    // An administrator removes the entry. Either the downgrade or the watch detects the removal.
     let writer = soon("granted", other.rw_lock("one").write()).await.expect("locked");
     fixture.observer().await.wait_for_len_of(Kind::RwLock, "one", 1).await;
     service.remove_queue(&fixture.path_of(Kind::RwLock, "one")).await;
@@ -100,7 +101,7 @@ pub(super) async fn a_downgrade_of_a_lost_hold(service: Arc<dyn TestService>) {
     let error = soon("an answer", writer.downgrade()).await.expect_err("removed");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved), "{error}");
     assert!(!held.is_held());
-    let free = soon("nothing is in the way", other.rw_lock("one").write()).await.expect("locked");
+    let free = soon("the lock is available", other.rw_lock("one").write()).await.expect("locked");
     free.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -108,16 +109,16 @@ pub(super) async fn a_downgrade_of_a_lost_hold(service: Arc<dyn TestService>) {
 pub(super) async fn an_upgrade_is_refused(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (one, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
-    // Two that would wait for each other.
+    // Two upgrading readers would deadlock.
     let readers = [one.read().await.expect("locked"), other.read().await.expect("locked")];
-    // How many there are, and not what they are called: where a grant is announced, that may still be under way.
+    // Compare only the count, because a pending grant announcement may rename a key.
     let before = fixture.list_keys().await.len();
     for reader in &readers {
         let error = reader.upgrade().expect_err("always");
         assert_eq!((error.kind(), error.name()), (ErrorKind::Unsupported, Some("one")));
         assert!(
             !error.is_retryable() && error.to_string().contains("release"),
-            "it says what to do: {error}"
+            "the error advises a release: {error}"
         );
     }
     assert_eq!(fixture.list_keys().await.len(), before);
@@ -137,7 +138,7 @@ pub(super) async fn a_fence_rejects_only_stale_read_and_write_tokens(service: Ar
     let early = node.rw_lock("one").read().await.expect("locked");
     let late = other.rw_lock("one").read().await.expect("locked");
     assert!(late.fencing_token() > early.fencing_token());
-    // Side by side, in whatever order.
+    // Concurrent readers are accepted in any order.
     assert!(
         resource.check_shared(late.fencing_token()).is_ok()
             && resource.check_shared(early.fencing_token()).is_ok()
@@ -150,7 +151,7 @@ pub(super) async fn a_fence_rejects_only_stale_read_and_write_tokens(service: Ar
     let written = writer.fencing_token();
     assert!(resource.check_exclusive(written).is_ok());
     for stale in [early.fencing_token(), late.fencing_token()] {
-        assert!(resource.check_shared(stale).is_err(), "a writer was there");
+        assert!(resource.check_shared(stale).is_err(), "a later writer makes the token stale");
     }
     let behind = spawn_read(node.rw_lock("one"));
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
@@ -160,10 +161,7 @@ pub(super) async fn a_fence_rejects_only_stale_read_and_write_tokens(service: Ar
         resource.check_shared(behind.fencing_token()).is_ok()
             && resource.check_shared(downgraded.fencing_token()).is_ok()
     );
-    assert!(
-        resource.check_exclusive(written).is_err(),
-        "it is a writer's no more, and a reader has come since"
-    );
+    assert!(resource.check_exclusive(written).is_err(), "a later reader makes the write token stale");
     behind.release().await.expect("released");
     downgraded.release().await.expect("released");
     let last = soon("granted", other.rw_lock("one").write()).await.expect("locked");

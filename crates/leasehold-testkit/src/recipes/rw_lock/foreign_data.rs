@@ -1,4 +1,4 @@
-//! What others put into the queue, and names that cannot be used.
+//! Cases with foreign data and invalid names.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
     let fixture = Fixture::new(&service);
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let lock = node.rw_lock("one");
-    for granted_says_the_stranger in [false, true] {
-        let mode = Mode::Permits { count: 1, limit: 9, granted: granted_says_the_stranger };
+    for granted in [false, true] {
+        let mode = Mode::Permits { count: 1, limit: 9, granted };
         let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::RwLock, "one"), mode).await;
         assert!(lock.try_read().await.expect("answered").is_none());
         assert!(lock.try_write().await.expect("answered").is_none());
@@ -22,12 +22,12 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
         observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
         let mut writer = spawn_write(lock.clone());
         observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
-        assert_still_waiting("a reader beside what is neither", &mut reader).await;
+        assert_still_waiting("a reader was granted behind an entry of another mode", &mut reader).await;
         foreign.remove().await;
-        let reader = expect_granted("the stranger is gone", reader).await;
+        let reader = expect_granted("the reader is granted after the removal", reader).await;
         assert_still_waiting("a writer beside a reader", &mut writer).await;
         reader.release().await.expect("released");
-        expect_granted("everybody is gone", writer).await.release().await.expect("released");
+        expect_granted("the writer is granted", writer).await.release().await.expect("released");
         observer.wait_for_len_of(Kind::RwLock, "one", 0).await;
     }
     fixture.wait_until_empty().await;
@@ -38,12 +38,12 @@ pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
     let lock = fixture.node().await.rw_lock("one");
     service.insert_foreign_data(&fixture.path_of(Kind::RwLock, "one")).await;
     let foreign = fixture.list_keys().await;
-    let tried = lock.try_write().await.expect("answered").expect("strangers do not hold it");
+    let tried = lock.try_write().await.expect("answered").expect("foreign data holds no lock");
     let reader = tried.downgrade().await.expect("still held");
-    let beside = lock.try_read().await.expect("answered").expect("nor do they write");
+    let beside = lock.try_read().await.expect("answered").expect("foreign data does not block readers");
     reader.release().await.expect("released");
     beside.release().await.expect("released");
-    assert_eq!(fixture.list_keys().await, foreign, "and are left alone");
+    assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
 }
 
 pub(super) async fn bad_names_are_refused(service: Arc<dyn TestService>) {
@@ -62,10 +62,11 @@ pub(super) async fn bad_names_are_refused(service: Arc<dyn TestService>) {
             assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(bad)));
         }
     }
-    // The names of the kinds are kept apart.
+    // Different recipes with the same name are independent.
     let lock = node.rw_lock("one").try_write().await.expect("answered").expect("free");
-    let mutex = node.mutex("one").try_lock().await.expect("answered").expect("another thing of that name");
-    let permit = node.semaphore("one", 1).try_acquire().await.expect("answered").expect("another again");
+    let mutex = node.mutex("one").try_lock().await.expect("answered").expect("the mutex is free");
+    let permit =
+        node.semaphore("one", 1).try_acquire().await.expect("answered").expect("the semaphore is free");
     lock.release().await.expect("released");
     mutex.release().await.expect("released");
     permit.release().await.expect("released");

@@ -1,4 +1,4 @@
-//! Sessions that end under readers and writers, and under those that wait.
+//! Cases in which readers, writers and waiters lose their sessions.
 
 use std::sync::Arc;
 
@@ -18,9 +18,9 @@ pub(super) async fn a_dead_reader_is_cleaned_up(service: Arc<dyn TestService>) {
     let writer = spawn_write(node.rw_lock("one"));
     observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
     killable.kill();
-    assert_eq!(soon("the guard is told", dead.lost()).await, LossReason::DriverGone);
+    assert_eq!(soon("the loss is reported", dead.lost()).await, LossReason::DriverGone);
     alive.release().await.expect("released");
-    let writer = expect_granted("the service removes what the dead one held", writer).await;
+    let writer = expect_granted("the dead reader's entry expires", writer).await;
     assert!(writer.fencing_token() > dead.fencing_token());
     writer.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -38,7 +38,7 @@ pub(super) async fn an_expired_session_is_granted_nothing(service: Arc<dyn TestS
     let mut sessions = loser.status();
     let lost = sessions.borrow_and_update().session.clone();
     fixture.expire(&loser).await;
-    // It comes back at the queue's end, in its next session.
+    // The reader enqueues again at the end of the queue, in a new session.
     soon("the next session", sessions.wait_for(|s| s.session.is_some() && s.session != lost))
         .await
         .expect("open");
@@ -46,7 +46,7 @@ pub(super) async fn an_expired_session_is_granted_nothing(service: Arc<dyn TestS
     assert!(!reader.is_finished() && !writer.is_finished());
     held.release().await.expect("released");
     let writer = expect_granted("the writer behind the lost reader is next", writer).await;
-    assert!(!reader.is_finished(), "the lost session has cost its place");
+    assert!(!reader.is_finished(), "the waiter lost its position");
     let token = writer.fencing_token();
     writer.release().await.expect("released");
     let reader = expect_granted("the wait went on", reader).await;
@@ -63,16 +63,16 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(service: Arc<dyn T
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     fixture.expire(&node).await;
     let writer = expect_granted("the writer is next", writer).await;
-    soon("the loss is told", reader.lost()).await;
+    soon("the loss is reported", reader.lost()).await;
     assert!(!reader.is_held() && writer.is_held());
     assert!(reader.release().await.expect_err("lost").is_lost());
-    assert!(writer.is_held(), "a stale release leaves it alone");
-    // The writer's session goes as well.
+    assert!(writer.is_held(), "the stale release does not affect the writer");
+    // End the writer's session too.
     let behind = spawn_read(node.rw_lock("one"));
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     fixture.expire(&other).await;
     let behind = expect_granted("the reader is next", behind).await;
-    soon("the loss is told", writer.lost()).await;
+    soon("the loss is reported", writer.lost()).await;
     assert!(behind.fencing_token() > writer.fencing_token());
     assert!(writer.release().await.expect_err("lost").is_lost());
     behind.release().await.expect("released");
@@ -89,7 +89,7 @@ pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
         .map(|waiter| {
             let (lock, concurrency) = (nodes[waiter % 3].rw_lock("one"), concurrency.clone());
             spawn(async move {
-                // The session may be lost to the restart; what must not be lost is the progress.
+                // The restart may end the session. Only progress matters here.
                 if waiter % 2 == 0 {
                     let guard = lock.read().await.expect("locked");
                     drop(concurrency.enter(&guard, 1));

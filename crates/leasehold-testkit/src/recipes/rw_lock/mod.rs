@@ -1,21 +1,20 @@
 //! The conformance suite of the read/write lock.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `many_nodes_read_and_write`, `readers_share_and_writers_are_alone` | many nodes |
-//! | `a_release_wakes_only_the_granted_waiters`, `readers_do_not_wait_for_each_other`, `a_cancelled_waiter_does_not_block_later_waiters` | waiters never watch each other |
-//! | `first_come_first_served` | FIFO for a queue of both kinds |
-//! | `a_stream_of_readers_does_not_starve_a_writer` | a writer is not starved |
-//! | `tries_neither_overtake_nor_wait` | tries, of both kinds |
-//! | `a_downgrade_keeps_the_hold`, `a_downgrade_lets_no_writer_in_between` | a downgrade keeps the hold |
-//! | `an_upgrade_is_refused` | an upgrade is refused, not deadlocked |
-//! | `a_downgrade_whose_reply_is_lost`, `a_downgrade_of_a_lost_hold` | downgrades under faults |
-//! | `a_fence_rejects_only_stale_read_and_write_tokens` | the shared and the exclusive mark of a fenced resource |
-//! | `a_dead_reader_is_cleaned_up` | a dead reader is cleaned up |
-//! | `an_expired_session_is_granted_nothing` | no grant to an expired session |
-//! | `a_lost_session_is_reported_and_hands_over`, `waiters_outlive_a_restart` | lost sessions and restarts, for both kinds |
-//! | `cancelled_while_waiting`, `timeout_while_waiting`, `reading_dropped_at_every_poll`, `writing_dropped_at_every_poll`, `downgrading_dropped_at_every_poll` | cancel safety |
-//! | `entries_of_another_mode_are_waited_for`, `foreign_data_is_ignored`, `bad_names_are_refused` | strangers and bad names |
+//! The cases prove:
+//!
+//! * Readers share the lock and writers are exclusive, across many nodes.
+//! * Grants follow FIFO order, so writers are not starved. `try_read` and `try_write` neither
+//!   overtake nor wait.
+//! * A release wakes only the granted waiters. Readers do not wait for each other, and a cancelled
+//!   waiter blocks no later waiter.
+//! * A downgrade keeps the hold, even if the reply is lost, and fails for a lost hold. An upgrade
+//!   is refused instead of deadlocking.
+//! * A fence rejects only stale read and write tokens.
+//! * The entry of a dead reader is removed, and an expired session gets no grant.
+//! * Lost sessions are reported, and waiters survive a restart.
+//! * Reading, writing and downgrading are cancel safe.
+//! * Entries of another mode block the lock, foreign data is ignored, and invalid names are
+//!   refused.
 
 mod cancel;
 mod downgrade;
@@ -30,7 +29,7 @@ use cancel::{
 };
 use downgrade::{
     a_downgrade_keeps_the_hold, a_downgrade_lets_no_writer_in_between, a_downgrade_of_a_lost_hold,
-    a_downgrade_whose_reply_is_lost, a_fence_rejects_only_stale_read_and_write_tokens, an_upgrade_is_refused,
+    a_downgrade_with_a_lost_reply, a_fence_rejects_only_stale_read_and_write_tokens, an_upgrade_is_refused,
 };
 use foreign_data::{bad_names_are_refused, entries_of_another_mode_are_waited_for, foreign_data_is_ignored};
 use loss::{
@@ -54,7 +53,7 @@ table! {
     a_cancelled_waiter_does_not_block_later_waiters [36]
     a_downgrade_keeps_the_hold [38]
     a_downgrade_lets_no_writer_in_between [38]
-    a_downgrade_whose_reply_is_lost [38]
+    a_downgrade_with_a_lost_reply [38]
     a_downgrade_of_a_lost_hold [38]
     an_upgrade_is_refused [38]
     a_fence_rejects_only_stale_read_and_write_tokens

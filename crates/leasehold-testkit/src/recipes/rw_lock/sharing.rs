@@ -1,4 +1,4 @@
-//! Who holds side by side, in which order, and who is woken.
+//! Cases for sharing, grant order and wake-ups.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,17 +12,15 @@ use crate::contract::TestService;
 use crate::fixture::{ExclusionChecker, Fixture, WATCH_SETUP_TIME, soon, spawn};
 use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting};
 
-/// A task that waits to read.
 pub(super) fn spawn_read(lock: RwLock) -> JoinHandle<RwLockReadGuard> {
     spawn(async move { lock.read().await.expect("locked") })
 }
 
-/// A task that waits to write.
 pub(super) fn spawn_write(lock: RwLock) -> JoinHandle<RwLockWriteGuard> {
     spawn(async move { lock.write().await.expect("locked") })
 }
 
-/// What such a task ends with.
+/// Waits for a spawned acquisition and returns its guard.
 pub(super) async fn expect_granted<G: Send>(what: &str, waiting: JoinHandle<G>) -> G {
     soon(what, waiting).await.expect("no panic")
 }
@@ -54,7 +52,7 @@ pub(super) async fn many_nodes_read_and_write(service: Arc<dyn TestService>) {
             }
         });
     }
-    soon("all have held", workers.join_all()).await;
+    soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 12 * ROUNDS / 3);
     fixture.wait_until_empty().await;
 }
@@ -62,7 +60,7 @@ pub(super) async fn many_nodes_read_and_write(service: Arc<dyn TestService>) {
 pub(super) async fn readers_share_and_writers_are_alone(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (one, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
-    // Of one session and of two.
+    // Use readers from the same session and from different sessions.
     let readers =
         [one.read().await, one.read().await, other.read().await].map(|guard| guard.expect("locked"));
     assert!(readers.iter().all(|guard| guard.is_held()));
@@ -72,7 +70,7 @@ pub(super) async fn readers_share_and_writers_are_alone(service: Arc<dyn TestSer
     }
     let writer = soon("the readers are gone", other.write()).await.expect("locked");
     assert!(one.try_read().await.expect("answered").is_none(), "a writer is there");
-    assert!(other.try_read().await.expect("answered").is_none(), "also for its own session");
+    assert!(other.try_read().await.expect("answered").is_none(), "a writer also excludes its own session");
     assert!(one.try_write().await.expect("answered").is_none());
     writer.release().await.expect("released");
     let sum = one.with_read(|held| async move { u32::from(held.is_held()) + 1 }).await.expect("done");
@@ -104,7 +102,7 @@ pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
     for _ in queue {
         places.push(soon("the next is granted", order.recv()).await.expect("a place"));
     }
-    // Readers side by side come in any order; between them and the writers it is that of the queue.
+    // Adjacent readers may be granted in any order. Readers and writers follow the queue order.
     let groups = [0..2, 2..3, 3..4, 4..5, 5..6, 6..9, 9..10];
     for group in groups {
         let mut members = places[group.clone()].to_vec();
@@ -135,10 +133,10 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(service: Arc<dy
             });
         }
     }
-    // At no moment is there nobody reading.
+    // This reader keeps the lock busy until the writer has enqueued.
     let first = node.rw_lock("one").read().await.expect("locked");
     let writer = spawn_write(node.rw_lock("one"));
-    // The writer and this reader, and all six that wait behind the writer by then.
+    // The queue holds this reader, the writer, and the six readers behind the writer.
     observer.wait_for_len_of(Kind::RwLock, "one", 8).await;
     first.release().await.expect("released");
     let writer = expect_granted("the writer is granted", writer).await;
@@ -151,7 +149,7 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(service: Arc<dy
             assert_eq!(
                 reader > token,
                 after,
-                "{reader:?} came in before the writer {token:?}, or long after"
+                "the reader {reader:?} and the writer {token:?} were not granted in token order"
             );
         }
     }
@@ -167,7 +165,7 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
     beside.release().await.expect("released");
     let writer = spawn_write(other.clone());
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
-    // How many there are, and not what they are called: where a grant is announced, that may still be under way.
+    // Compare only the count, because a pending grant announcement may rename a key.
     let before = fixture.list_keys().await.len();
     for lock in [&one, &other] {
         assert!(lock.try_read().await.expect("answered").is_none(), "it would overtake the writer");
@@ -176,7 +174,7 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
         assert!(lock.try_write_for(Duration::ZERO).await.expect("answered").is_none());
     }
     assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
-    // While the lock changes hands there is no moment in which a try gets in between.
+    // `try_read` must not succeed at any moment of the handover.
     let (released, tried) = tokio::join!(reader.release(), one.try_read());
     released.expect("released");
     assert!(tried.expect("answered").is_none(), "the try overtook the writer");
@@ -201,7 +199,7 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(service: Arc<dyn Te
             });
         }
     };
-    // A writer that holds; readers; a writer; and readers behind that one.
+    // The queue: a holding writer, readers, a second writer, more readers.
     let first = lock.write().await.expect("locked");
     read(READERS);
     observer.wait_for_len_of(Kind::RwLock, "one", READERS + 1).await;
@@ -222,19 +220,19 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(service: Arc<dyn Te
     };
     first.release().await.expect("released");
     let held = readers().await;
-    assert_eq!(woken(), READERS, "those that were granted");
+    assert_eq!(woken(), READERS, "only the granted readers are woken");
     for guard in held {
         guard.release().await.expect("released");
     }
     let second = expect_granted("the second writer is granted", second).await;
-    assert_eq!(woken(), READERS + 1, "the writer hears of the reader right ahead of it");
+    assert_eq!(woken(), READERS + 1, "only its predecessor wakes the writer");
     second.release().await.expect("released");
     let held = readers().await;
     assert_eq!(woken(), 2 * READERS + 1);
     for guard in held {
         guard.release().await.expect("released");
     }
-    assert_eq!(woken(), 2 * READERS + 1, "there is nobody left to wake");
+    assert_eq!(woken(), 2 * READERS + 1, "no waiter is left to wake");
     fixture.wait_until_empty().await;
 }
 
@@ -248,13 +246,13 @@ pub(super) async fn readers_do_not_wait_for_each_other(service: Arc<dyn TestServ
         waiting.push(spawn_read(from.rw_lock("one")));
         observer.wait_for_len_of(Kind::RwLock, "one", place + 2).await;
     }
-    // One from the middle gives up; those behind it do not depend on it.
+    // Cancel a reader in the middle. The later readers do not depend on it.
     waiting.remove(2).abort();
     observer.wait_for_len_of(Kind::RwLock, "one", 6).await;
     writer.release().await.expect("released");
     let mut held = Vec::new();
     for reader in waiting {
-        held.push(expect_granted("all are granted while all hold", reader).await);
+        held.push(expect_granted("all readers hold at once", reader).await);
     }
     assert!(held.iter().all(|guard| guard.is_held()));
     drop(held);
@@ -265,7 +263,7 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     let fixture = Fixture::new(&service);
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let lock = node.rw_lock("one");
-    // A writer that waits goes: the reader behind it holds beside the one ahead of it.
+    // Cancel a writer between two readers. Both readers then share the lock.
     let reader = lock.read().await.expect("locked");
     let gives_up = spawn_write(other.rw_lock("one"));
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
@@ -276,7 +274,7 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     assert!(reader.is_held());
     behind.release().await.expect("released");
     reader.release().await.expect("released");
-    // The same behind a writer that holds: the reader goes on waiting, for the right one.
+    // Cancel a writer behind a holding writer. The reader must now wait for the holder.
     let writer = lock.write().await.expect("locked");
     observer.wait_for_len_of(Kind::RwLock, "one", 1).await;
     let gives_up = spawn_write(other.rw_lock("one"));
@@ -286,7 +284,7 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     gives_up.abort();
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     assert_still_waiting("a reader beside a writer", &mut behind).await;
-    // A reader that waits goes: the writer behind it goes on waiting too.
+    // Cancel the waiting reader. The writer behind it must keep waiting.
     let mut last = spawn_write(lock.clone());
     observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
     behind.abort();

@@ -1,4 +1,4 @@
-//! Callers that stop waiting, at whatever moment.
+//! Cases for cancellation and timeouts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
     let semaphore = node.semaphore("one", 3);
     let held = semaphore.acquire_many(2).await.expect("acquired");
     for _ in 0..5 {
-        // The first in line, and one behind it.
+        // Cancel both the first waiter and a later waiter.
         let first = spawn_acquire(semaphore.clone(), 2);
         observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
         let second = spawn_acquire(semaphore.clone(), 3);
@@ -27,7 +27,7 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
         observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
         first.abort();
         observer.wait_for_len_of(Kind::Semaphore, "one", 1).await;
-        let one = semaphore.try_acquire().await.expect("answered").expect("nobody waits any more");
+        let one = semaphore.try_acquire().await.expect("answered").expect("no waiter remains");
         one.release().await.expect("released");
         observer.wait_for_len_of(Kind::Semaphore, "one", 1).await;
     }
@@ -45,7 +45,7 @@ pub(super) async fn timeout_while_waiting(service: Arc<dyn TestService>) {
     observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
     let behind = spawn_acquire(node.semaphore("one", 3), 1);
     assert_timed_out(soon("the time runs out", waiting).await.expect("no panic"));
-    let behind = expect_granted("who was behind fits", behind).await;
+    let behind = expect_granted("the next waiter is granted", behind).await;
     assert!(held.is_held() && behind.is_held());
     observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
     drop((held, behind));

@@ -1,4 +1,4 @@
-//! Users that do not agree, arguments that cannot work, and what strangers put into the queue.
+//! Cases with mismatched limits, invalid arguments and foreign data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(super) async fn differing_limits_are_an_error(service: Arc<dyn TestService>)
     observer.wait_for_len_of(Kind::Semaphore, "one", 1).await;
     let before = fixture.list_keys().await;
     for limit in [2, 4] {
-        // Of another session and of the same one.
+        // Try from another session and from the holder's session.
         for coordinator in [&other, &node] {
             let wrong = coordinator.semaphore("one", limit);
             for error in [
@@ -29,16 +29,19 @@ pub(super) async fn differing_limits_are_an_error(service: Arc<dyn TestService>)
             ] {
                 assert_eq!((error.kind(), error.name()), (ErrorKind::Mismatch, Some("one")), "{error}");
                 let text = error.to_string();
-                assert!(text.contains('3') && text.contains(&limit.to_string()), "it says both: {text}");
+                assert!(
+                    text.contains('3') && text.contains(&limit.to_string()),
+                    "the error names both limits: {text}"
+                );
                 assert!(!error.is_retryable());
             }
         }
     }
-    // Nothing is left of those who were refused.
+    // The refused acquisitions leave no entries.
     fixture.wait_for_keys(&before).await;
     assert!(held.is_held());
     held.release().await.expect("released");
-    // Once nobody uses the old one, the new limit is as good.
+    // Once the old limit is unused, a new limit is accepted.
     let five = soon("free", other.semaphore("one", 5).acquire_many(5)).await.expect("acquired");
     let error = node.semaphore("one", 3).try_acquire().await.expect_err("refused");
     assert_eq!(error.kind(), ErrorKind::Mismatch);
@@ -53,17 +56,18 @@ pub(super) async fn an_entry_with_another_limit_only_delays_later_waiters(servic
     let held = semaphore.acquire_many(2).await.expect("acquired");
     let first = spawn_acquire(semaphore.clone(), 1);
     observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
-    // One that believes in another limit and has not found out yet; it stands between two that agree.
+    // Between two valid waiters, add a contender with a different limit that has not noticed the
+    // mismatch yet.
     let mode = Mode::Permits { count: 1, limit: 9, granted: true };
     let wrong = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
     let mut behind = spawn_acquire(semaphore.clone(), 1);
     observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
     held.release().await.expect("released");
-    let first = expect_granted("who is ahead does not mind", first).await;
-    // It fits by the numbers, but nobody holds beside one that counts otherwise.
-    assert_still_waiting("granted behind one with another limit", &mut behind).await;
+    let first = expect_granted("the earlier waiter is not affected", first).await;
+    // A permit is free, but an entry with a different limit blocks all later waiters.
+    assert_still_waiting("granted behind an entry with another limit", &mut behind).await;
     wrong.remove().await;
-    let behind = expect_granted("and nobody is refused for it", behind).await;
+    let behind = expect_granted("the later waiter is granted, not refused", behind).await;
     assert!(first.is_held() && behind.is_held());
     drop((first, behind));
     fixture.wait_until_empty().await;
@@ -96,7 +100,7 @@ pub(super) async fn bad_arguments_are_refused(service: Arc<dyn TestService>) {
     let bad_name = node.semaphore("a\0b", 1);
     assert_eq!(bad_name.acquire().await.expect_err("refused").kind(), ErrorKind::InvalidName);
     assert_eq!(bad_name.try_acquire().await.expect_err("refused").kind(), ErrorKind::InvalidName);
-    assert_eq!((counts.enqueues(), counts.reads()), (0, 0), "nothing was asked of the service");
+    assert_eq!((counts.enqueues(), counts.reads()), (0, 0), "no request was sent");
     assert_eq!(fixture.list_keys().await, Vec::<String>::new());
     let largest = node.semaphore("one", u32::MAX).acquire_many(u32::MAX).await.expect("acquired");
     assert!(node.semaphore("one", u32::MAX).try_acquire().await.expect("answered").is_none());
@@ -109,26 +113,28 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let semaphore = node.semaphore("one", 3);
     for mode in [Mode::Exclusive, Mode::Shared] {
-        // At the head of the queue.
+        // Put the foreign entry at the head of the queue.
         let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
         assert!(semaphore.try_acquire().await.expect("answered").is_none());
         let mut first = spawn_acquire(semaphore.clone(), 1);
         observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
         let mut second = spawn_acquire(semaphore.clone(), 1);
         observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
-        assert_still_waiting("beside what takes everything", &mut first).await;
-        assert_still_waiting("beside what takes everything", &mut second).await;
+        assert_still_waiting("granted behind an entry of another mode", &mut first).await;
+        assert_still_waiting("granted behind an entry of another mode", &mut second).await;
         foreign.remove().await;
-        let (first, second) =
-            (expect_granted("it is gone", first).await, expect_granted("it is gone", second).await);
-        // In the middle of it.
+        let (first, second) = (
+            expect_granted("the entry is deleted", first).await,
+            expect_granted("the entry is deleted", second).await,
+        );
+        // Put the foreign entry in the middle of the queue.
         let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
         let mut third = spawn_acquire(semaphore.clone(), 1);
         observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
         drop(first);
-        assert_still_waiting("behind what waits for everything", &mut third).await;
+        assert_still_waiting("granted behind an entry of another mode", &mut third).await;
         foreign.remove().await;
-        let third = expect_granted("it is gone", third).await;
+        let third = expect_granted("the entry is deleted", third).await;
         assert!(second.is_held());
         drop((second, third));
         observer.wait_for_len_of(Kind::Semaphore, "one", 0).await;
@@ -141,11 +147,11 @@ pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
     let semaphore = fixture.node().await.semaphore("one", 2);
     service.insert_foreign_data(&fixture.path_of(Kind::Semaphore, "one")).await;
     let foreign = fixture.list_keys().await;
-    let first = semaphore.try_acquire().await.expect("answered").expect("strangers have no permits");
+    let first = semaphore.try_acquire().await.expect("answered").expect("foreign data takes no permits");
     let second = semaphore.acquire().await.expect("acquired");
     let third = spawn_acquire(semaphore.clone(), 2);
     first.release().await.expect("released");
     second.release().await.expect("released");
     expect_granted("both are free", third).await.release().await.expect("released");
-    assert_eq!(fixture.list_keys().await, foreign, "and are left alone");
+    assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
 }

@@ -1,4 +1,4 @@
-//! Sessions that end under holders and waiters, and services that go away.
+//! Cases with lost sessions and service outages.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestServ
     let waited = expect_granted("both permits came back", waiting).await;
     assert!(kept.is_held() && waited.is_held());
     for permit in lost {
-        soon("the loss is told", permit.lost()).await;
+        soon("the loss is reported", permit.lost()).await;
         assert!(!permit.is_held());
         assert!(permit.release().await.expect_err("lost").is_lost());
     }
@@ -37,8 +37,8 @@ pub(super) async fn a_dead_holder_returns_its_permits(service: Arc<dyn TestServi
     let waiting = spawn_acquire(node.semaphore("one", 3), 3);
     observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
     killable.kill();
-    assert_eq!(soon("the holder is told", dead.lost()).await, LossReason::DriverGone);
-    let all = expect_granted("the service takes them back", waiting).await;
+    assert_eq!(soon("the loss is reported", dead.lost()).await, LossReason::DriverGone);
+    let all = expect_granted("the service frees the permits", waiting).await;
     assert!(all.fencing_token() > dead.fencing_token());
     all.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -61,8 +61,8 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(service: Arc<dyn TestServ
         .expect("open");
     observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
     held.release().await.expect("released");
-    let behind = expect_granted("the one behind is next", behind).await;
-    assert!(!losing.is_finished(), "the lost session has cost its place");
+    let behind = expect_granted("the next waiter is granted", behind).await;
+    assert!(!losing.is_finished(), "the waiter lost its position");
     behind.release().await.expect("released");
     let last = expect_granted("the wait went on", losing).await;
     assert!(last.is_held());
@@ -77,9 +77,9 @@ pub(super) async fn acquired_after_the_server_was_lost(service: Arc<dyn TestServ
     let held = semaphore.acquire().await.expect("acquired");
     service.cut().await;
     assert_eq!(soon("the local deadline", held.lost()).await, LossReason::DeadlinePassed);
-    let during = semaphore.try_acquire_for(service.ttl() / 4).await.expect_err("nobody answers");
+    let during = semaphore.try_acquire_for(service.ttl() / 4).await.expect_err("no reply");
     assert_eq!(during.kind(), ErrorKind::Unavailable, "{during}");
-    // Begun while there is no service.
+    // Start an acquisition during the cut.
     let waiting = spawn_acquire(semaphore.clone(), 2);
     service.heal().await;
     let all = expect_granted("in the next session", waiting).await;
@@ -101,7 +101,7 @@ pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
             spawn(async move {
                 let permit = semaphore.acquire_many(count).await.expect("acquired");
                 drop(concurrency.enter(&permit, count));
-                // The session may be lost to the restart; what must not be lost is the progress.
+                // The restart may end the session. Only progress matters here.
                 let _ = permit.release().await;
             })
         })
@@ -124,25 +124,25 @@ pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestServic
     let fixture = Fixture::new(&service).with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
-    // Released, dropped and lost, by the same session.
+    // Release a permit after its loss.
     let lost = near.acquire().await.expect("acquired");
     let kept = far.acquire_many(2).await.expect("acquired");
     fixture.expire(&node).await;
-    soon("the loss is told", lost.lost()).await;
-    let third = soon("the lost one came back", far.acquire()).await.expect("acquired");
+    soon("the loss is reported", lost.lost()).await;
+    let third = soon("the lost permit is free again", far.acquire()).await.expect("acquired");
     assert!(lost.release().await.expect_err("lost").is_lost());
     let mut waiting = spawn_acquire(near.clone(), 1);
     assert_still_waiting("a lost permit was given back twice", &mut waiting).await;
     third.release().await.expect("released");
     let released = expect_granted("given back once", waiting).await;
     released.release().await.expect("released");
-    // A drop after the loss, and after a removal by hand.
+    // Drop a permit after its loss.
     let dropped = near.acquire().await.expect("acquired");
     fixture.expire(&node).await;
-    soon("the loss is told", dropped.lost()).await;
+    soon("the loss is reported", dropped.lost()).await;
     drop(dropped);
-    let again = soon("one is free", near.acquire()).await.expect("acquired");
-    assert!(far.try_acquire().await.expect("answered").is_none(), "and not two");
+    let again = soon("a permit is free", near.acquire()).await.expect("acquired");
+    assert!(far.try_acquire().await.expect("answered").is_none(), "no second permit is free");
     assert!(kept.is_held() && again.is_held());
     kept.release().await.expect("released");
     assert!(far.try_acquire_many(3).await.expect("answered").is_none(), "two are free, and not three");

@@ -1,23 +1,19 @@
 //! The conformance suite of the semaphore.
 //!
-//! | case | what it proves |
-//! |---|---|
-//! | `the_limit_is_reached_and_never_exceeded`, `weighted_permits_keep_the_limit` | the limit is reached, never exceeded |
-//! | `first_come_first_served` | FIFO |
-//! | `a_large_request_is_not_overtaken`, `small_requests_do_not_starve_a_large_one` | weighted permits without starvation |
-//! | `tries_neither_overtake_nor_wait` | a try does not deadlock |
-//! | `a_release_wakes_two_at_most`, `new_waiters_wake_only_the_first_waiter` | wake-ups are O(granted) |
-//! | `one_release_grants_several_waiters_in_order` | several are granted one after the other, by announcements |
-//! | `a_cancelled_waiter_does_not_block_later_waiters` | nobody is stuck behind one that leaves, also from the middle of the queue |
-//! | `a_frozen_predecessor_only_delays_the_grant`, `a_dead_predecessor_only_delays_the_grant` | nothing depends on announcements |
-//! | `a_lost_session_returns_its_permits`, `a_dead_holder_returns_its_permits` | the loss of a session returns its permits |
-//! | `differing_limits_are_an_error`, `an_entry_with_another_limit_only_delays_later_waiters` | differing limits are an error |
-//! | `a_waiters_lost_session_is_no_grant` | no grant to a lost session |
-//! | `acquired_after_the_server_was_lost`, `waiters_outlive_a_restart` | acquired after the server was lost |
-//! | `nothing_is_left_behind` | no orphaned entries |
-//! | `cancelled_while_waiting`, `timeout_while_waiting`, `dropped_at_every_poll` | an interrupted acquisition |
-//! | `a_permit_is_never_returned_twice` | no over-release |
-//! | `bad_arguments_are_refused`, `entries_of_another_mode_are_waited_for`, `foreign_data_is_ignored` | strangers and bad names |
+//! The cases prove:
+//!
+//! * The limit is reached but never exceeded, also with weighted permits.
+//! * Grants follow FIFO order, so large requests are not starved. `try_acquire` neither overtakes
+//!   nor deadlocks.
+//! * The number of wake-ups is proportional to the number of grants.
+//! * A release can grant several waiters in order, through grant announcements. A missing
+//!   announcement only delays the next grant.
+//! * A cancelled waiter blocks no later waiter, even from the middle of the queue.
+//! * A lost session returns its permits and gets no grant. No permit is returned twice.
+//! * Permits can be acquired after an outage or a restart.
+//! * Cancelled and timed-out acquisitions leave no entries.
+//! * Mismatched limits and invalid arguments are errors.
+//! * Entries with another limit or mode delay later waiters. Foreign data is ignored.
 
 mod cancel;
 mod limits;

@@ -1,4 +1,4 @@
-//! First come, first served, whatever it is that they ask for.
+//! Cases for FIFO order with different permit counts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,7 @@ pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let held = nodes[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
     let (entered, mut order) = mpsc::unbounded_channel();
-    // No two neighbours fit together, so they come one after the other.
+    // No two neighbours fit within the limit together, so the grants are sequential.
     let counts = [2, 2, 3, 1, 3, 2, 2, 3, 1];
     for (place, count) in counts.into_iter().enumerate() {
         let (semaphore, entered) = (nodes[place % 3].semaphore("one", 3), entered.clone());
@@ -48,16 +48,16 @@ pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestServic
     observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
     let mut last = spawn_acquire(far.clone(), 2);
     observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
-    // Two permits are free, and nobody may have them.
+    // Two permits are free, but the large request is first in the queue.
     for semaphore in [&near, &far] {
         assert!(semaphore.try_acquire().await.expect("answered").is_none());
     }
     assert_still_waiting("a small request overtook a large one", &mut small).await;
     assert!(!large.is_finished());
     held.release().await.expect("released");
-    let large_permit = soon("the large one is first", &mut large).await.expect("no panic");
-    assert_still_waiting("there is nothing left", &mut small).await;
-    assert_still_waiting("there is nothing left", &mut last).await;
+    let large_permit = soon("the large request is granted first", &mut large).await.expect("no panic");
+    assert_still_waiting("granted without a free permit", &mut small).await;
+    assert_still_waiting("granted without a free permit", &mut last).await;
     large_permit.release().await.expect("released");
     let (small, last) = (expect_granted("both fit", small).await, expect_granted("both fit", last).await);
     assert!(small.is_held() && last.is_held() && small.fencing_token() < last.fencing_token());
@@ -86,7 +86,7 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn Te
             });
         }
     }
-    // At no moment are all permits free.
+    // This permit blocks the large request until all workers wait behind it.
     let first = node.semaphore("one", 4).acquire().await.expect("acquired");
     let large = spawn_acquire(node.semaphore("one", 4), 4);
     observer.wait_for_len_of(Kind::Semaphore, "one", 8).await;
@@ -95,9 +95,9 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn Te
     done.store(true, Ordering::SeqCst);
     let token = large.fencing_token();
     large.release().await.expect("released");
-    for tokens in soon("the small ones go on", workers.join_all()).await {
+    for tokens in soon("the small requests continue", workers.join_all()).await {
         for (small, after) in tokens {
-            assert_eq!(small > token, after, "{small:?} came in before {token:?}, or long after");
+            assert_eq!(small > token, after, "{small:?} and {token:?} were not granted in token order");
         }
     }
     fixture.wait_until_empty().await;
@@ -108,7 +108,7 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     for round in 0..10 {
         let name = format!("round {round}");
-        // Six tries at once for two permits each, of four.
+        // Six concurrent calls each request two of the four permits.
         let tries = [&nodes[..], &nodes[..]].concat().into_iter().map(|node| {
             let semaphore = node.semaphore(&name, 4);
             spawn(async move { semaphore.try_acquire_many(2).await })
@@ -124,14 +124,15 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
                 }
             }
         }
-        assert!(permits.len() <= 2, "never more than fit");
-        // Where an entry is tried out and taken back, two tries may be in each other's way, but not for long.
+        assert!(permits.len() <= 2, "the limit is not exceeded");
+        // If a backend places an entry and then withdraws it, two calls may briefly block each
+        // other.
         while permits.len() < 2 {
-            assert!(undecided < 100, "it is free");
+            assert!(undecided < 100, "free permits are never granted");
             undecided += 1;
             permits.extend(nodes[0].semaphore(&name, 4).try_acquire_many(2).await.expect("answered"));
         }
-        // How many there are, and not what they are called: a permit may still be saying that it was granted.
+        // Compare only the count, because a pending grant announcement may rename a key.
         let before = fixture.list_keys().await.len();
         for node in &nodes {
             assert!(node.semaphore(&name, 4).try_acquire().await.expect("answered").is_none());

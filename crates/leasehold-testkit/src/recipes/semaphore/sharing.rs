@@ -1,4 +1,4 @@
-//! How much is held at once.
+//! Cases for the number of permits held at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,11 @@ use crate::contract::TestService;
 use crate::fixture::{Fixture, soon, spawn};
 use crate::recipes::common::ConcurrencyCounter;
 
-/// A task that waits for so many permits.
 pub(super) fn spawn_acquire(semaphore: Semaphore, count: u32) -> JoinHandle<SemaphorePermit> {
     spawn(async move { semaphore.acquire_many(count).await.expect("acquired") })
 }
 
-/// What such a task ends with.
+/// Waits for a spawned acquisition and returns its permit.
 pub(super) async fn expect_granted(what: &str, waiting: JoinHandle<SemaphorePermit>) -> SemaphorePermit {
     soon(what, waiting).await.expect("no panic")
 }
@@ -34,7 +33,7 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
                     let permit = semaphore.acquire().await.expect("acquired");
                     let inside = concurrency.enter(&permit, permit.count());
                     tokio::time::sleep(Duration::from_millis(3)).await;
-                    // Who came first stays until as many are inside as there may be, and everybody else hurries.
+                    // The first holders stay until the limit is reached. Later holders do not wait.
                     while concurrency.peak() < LIMIT {
                         tokio::time::sleep(Duration::from_millis(1)).await;
                     }
@@ -46,7 +45,7 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
     }
     soon("the limit is reached, and all have held", workers.join_all()).await;
     assert_eq!(concurrency.peak(), LIMIT);
-    // And once more, by tries.
+    // Reach the limit again with `try_acquire`.
     let semaphore = fixture.node().await.semaphore("one", LIMIT);
     let mut permits = Vec::new();
     for _ in 0..LIMIT {
@@ -84,12 +83,12 @@ pub(super) async fn weighted_permits_keep_the_limit(service: Arc<dyn TestService
             });
         }
     }
-    soon("all have held", workers.join_all()).await;
-    // What is left fits exactly.
+    soon("all workers finish", workers.join_all()).await;
+    // A request for exactly the remaining permits is granted.
     let (one, other) =
         (fixture.node().await.semaphore("one", LIMIT), fixture.node().await.semaphore("one", LIMIT));
     let two = soon("free", one.acquire_many(2)).await.expect("acquired");
-    let three = soon("beside it", other.acquire_many(3)).await.expect("acquired");
+    let three = soon("the remaining permits are granted", other.acquire_many(3)).await.expect("acquired");
     assert!(two.is_held() && three.is_held());
     assert!(one.try_acquire().await.expect("answered").is_none(), "the limit is reached");
     drop((two, three));

@@ -1,4 +1,4 @@
-//! Which waiters a change wakes, and that none is forgotten.
+//! Cases for wake-ups: a change wakes few waiters, and no waiter is missed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
     for _ in 0..WAITERS {
         let (semaphore, entered) = (semaphore.clone(), entered.clone());
         spawn(async move {
-            // After the last round nobody listens any more, and the permit is dropped.
+            // After the last round, the receiver is closed and the permit is dropped.
             let _ = entered.send(semaphore.acquire().await.expect("acquired"));
         });
     }
@@ -38,12 +38,13 @@ pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
         holders.push_back(soon("the next is granted", permits.recv()).await.expect("a permit"));
     }
     let woken = counts.wake_ups() - before;
-    // A waiter that is still looking when its turn comes needs no wake-up.
+    // A waiter that is still reading the queue at its turn needs no wake-up.
     assert!(woken > 0, "wake-ups are counted");
-    // An announcement replaces a node of ZooKeeper. On a busy machine the next in line hears of it while its own copy of the queue
-    // still has the old one, and is woken once more: a wait may end early (Queue 4). Elsewhere nothing is replaced.
+    // Only on ZooKeeper, an announcement replaces a node. On a busy machine, the next waiter is
+    // notified while its replica still has the old node, and is woken again. Queue 4 allows this
+    // early wake-up.
     let early = if service.name() == "zookeeper" { HANDOFFS } else { 0 };
-    assert!(woken <= 2 * HANDOFFS + early, "each that was granted, and the next in line: {woken}");
+    assert!(woken <= 2 * HANDOFFS + early, "only the granted waiter and its successor are woken: {woken}");
     drop((holders, permits));
     fixture.wait_until_empty().await;
 }
@@ -66,10 +67,10 @@ pub(super) async fn new_waiters_wake_only_the_first_waiter(service: Arc<dyn Test
         waiting.push(spawn_acquire(others.clone(), 1));
         observer.wait_for_len_of(Kind::Semaphore, "one", newcomer + 22).await;
     }
-    // Whoever else was woken would show by now.
+    // Allow time for any further wake-ups.
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     let woken = counts.wake_ups() - before;
-    assert!(woken <= NEWCOMERS, "one each at most: {woken}");
+    assert!(woken <= NEWCOMERS, "at most one wake-up per new waiter: {woken}");
     held.release().await.expect("released");
     for waiter in waiting {
         drop(expect_granted("all are granted", waiter).await);
@@ -97,13 +98,13 @@ pub(super) async fn one_release_grants_several_waiters_in_order(service: Arc<dyn
     for waiter in &mut rest {
         assert_still_waiting("more than fit are granted", waiter).await;
     }
-    // Two more are needed by the next in line, and then there is nothing left for the last.
+    // The next waiter needs two more permits, which leaves none for the last waiter.
     permits.remove(1).release().await.expect("released");
     let last = rest.pop().expect("two wait");
     let large = expect_granted("the next in line fits", rest.pop().expect("two wait")).await;
     assert_eq!(large.count(), 3);
     large.release().await.expect("released");
-    drop(expect_granted("and then the last", last).await);
+    drop(expect_granted("the last waiter is granted", last).await);
     drop(permits);
     fixture.wait_until_empty().await;
 }
@@ -113,7 +114,7 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
     let held = near.acquire().await.expect("acquired");
-    // The first in line is too large; those behind it would fit.
+    // The first waiter requests too many permits, and blocks smaller requests behind it.
     let large = spawn_acquire(far.clone(), 3);
     observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
     let first = spawn_acquire(near.clone(), 1);
@@ -123,11 +124,11 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     let last = spawn_acquire(near.clone(), 1);
     observer.wait_for_len_of(Kind::Semaphore, "one", 5).await;
     large.abort();
-    let first = expect_granted("the next one fits", first).await;
+    let first = expect_granted("the next waiter is granted", first).await;
     assert!(held.is_held() && !middle.is_finished() && !last.is_finished());
-    // One that waits for its neighbour's announcement, and now stands behind another one.
+    // `last` waits for the announcement of `middle`, and now gets a new predecessor.
     middle.abort();
-    let last = expect_granted("the last one fits", last).await;
+    let last = expect_granted("the last waiter is granted", last).await;
     assert!(held.is_held() && first.is_held());
     drop((held, first, last));
     fixture.wait_until_empty().await;
@@ -135,24 +136,27 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
 
 pub(super) async fn a_frozen_predecessor_only_delays_the_grant(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    // A waiter looks again within half of its TTL.
+    // A waiter reads the queue again within half of its TTL.
     let builder = fixture.builder().ttl(Duration::from_secs(15));
     let node = soon("a session is opened", builder.connect()).await.expect("the service is reached");
     let observer = fixture.observer().await;
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
-    // As of a process that freezes in the moment of its grant: it never says that it has its permit.
+    // Simulate a process that freezes at its grant and never announces the grant.
     let mode = Mode::Permits { count: 1, limit: 2, granted: false };
     let frozen = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
     let behind = spawn_acquire(semaphore.clone(), 1);
     observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     held.release().await.expect("released");
-    let behind = expect_granted("it looks again by itself", behind).await;
-    assert!(semaphore.try_acquire().await.expect("answered").is_none(), "the frozen one has a permit too");
+    let behind = expect_granted("the waiter reads the queue again without a notification", behind).await;
+    assert!(
+        semaphore.try_acquire().await.expect("answered").is_none(),
+        "the frozen contender also has a permit"
+    );
     behind.release().await.expect("released");
     frozen.remove().await;
-    drop(semaphore.try_acquire_many(2).await.expect("answered").expect("everybody is gone"));
+    drop(semaphore.try_acquire_many(2).await.expect("answered").expect("all permits are free"));
     fixture.wait_until_empty().await;
 }
 
@@ -168,10 +172,13 @@ pub(super) async fn a_dead_predecessor_only_delays_the_grant(service: Arc<dyn Te
     let behind = spawn_acquire(semaphore.clone(), 2);
     observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
     killable.kill();
-    let error = soon("the dead one's caller is told", dead).await.expect("no panic").expect_err("it is dead");
+    let error = soon("the dead waiter's call fails", dead)
+        .await
+        .expect("no panic")
+        .expect_err("the driver has stopped");
     assert_eq!(error.kind(), ErrorKind::DriverGone);
     held.release().await.expect("released");
-    let behind = expect_granted("granted when the dead one's session ends", behind).await;
+    let behind = expect_granted("granted after the dead waiter expires", behind).await;
     behind.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

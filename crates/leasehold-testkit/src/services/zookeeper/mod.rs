@@ -1,4 +1,4 @@
-//! The test service of ZooKeeper.
+//! The test service for ZooKeeper.
 
 mod raw_client;
 mod reset;
@@ -18,21 +18,23 @@ use reset::reset_server;
 
 static POOL: ServerPool<ZooKeeperServer> = ServerPool::new();
 
-/// Ends a session of somebody else's by a second connection, with everything that is tied to it: what an administrator can do who knows how
-/// a server makes a session's password. `id` is `0x` and hexadecimal digits.
+/// Ends another client's session, which also deletes its ephemeral nodes.
+///
+/// This function computes the session's password as the server does, and closes the session from a
+/// second connection. `id` is `0x` followed by hexadecimal digits.
 ///
 /// # Errors
-/// As the connection fails, or if `id` is no session's.
+/// Fails if the connection fails or `id` is malformed.
 ///
 /// # Cancel safety
-/// Once polled, the session may be ended.
+/// After the first poll, the session may end.
 pub async fn end_zookeeper_session(endpoint: &str, id: &str) -> std::io::Result<()> {
     let number = id.strip_prefix("0x").and_then(|digits| u64::from_str_radix(digits, 16).ok());
-    let number = number.ok_or_else(|| std::io::Error::other(format!("{id:?} is no session's")))?;
+    let number = number.ok_or_else(|| std::io::Error::other(format!("{id:?} is not a session id")))?;
     raw_client::end_session(endpoint, number.cast_signed()).await
 }
 
-/// A ZooKeeper server of its own, behind a proxy.
+/// A test service with its own ZooKeeper server behind a proxy.
 pub struct ZooKeeperTestService {
     server: PooledServer<ZooKeeperServer>,
     proxy: Proxy,
@@ -40,8 +42,8 @@ pub struct ZooKeeperTestService {
 }
 
 impl ZooKeeperTestService {
-    /// Reuses a server that an earlier test service of this process has left, after emptying it. If there is none, starts one, with a tick of 500 ms.
-    /// `connect` makes the backend for a server at `host:port`.
+    /// Resets and reuses a server from an earlier test service of this process, or starts a new
+    /// server with a tick of 500 ms. `connect` creates the backend for a server at `host:port`.
     pub async fn start(connect: fn(&str) -> Arc<dyn LockBackend>) -> Self {
         let server =
             POOL.reuse_or_start(reset_server, ZooKeeperServer::start(ServerOptions::default())).await;
@@ -52,10 +54,9 @@ impl ZooKeeperTestService {
     async fn raw_client(&self) -> RawClient {
         RawClient::connect(&self.server.endpoint())
             .await
-            .unwrap_or_else(|error| panic!("the server answers: {error}"))
+            .unwrap_or_else(|error| panic!("cannot connect to the server: {error}"))
     }
 
-    /// Creates a node and what is missing above it.
     async fn create_with_parents(&self, client: &mut RawClient, path: &str, data: &[u8]) {
         let ends = path.match_indices('/').map(|(end, _)| end).skip(1);
         for parent in ends.map(|end| &path[..end]) {
@@ -109,7 +110,7 @@ impl TestService for ZooKeeperTestService {
 
     async fn remove_queue(&self, path: &KeyPath) {
         let (mut client, directory) = (self.raw_client().await, format!("/{path}"));
-        // Entries may come in while the queue is being removed.
+        // Clients may add entries while the queue is being removed.
         loop {
             for child in children(&mut client, &directory).await {
                 let path = format!("{directory}/{child}");
@@ -171,7 +172,7 @@ impl TestService for ZooKeeperTestService {
         self.proxy.heal();
     }
 
-    /// Whoever connects anew hears as little.
+    /// Drops replies on both existing and new connections.
     async fn cut_replies(&self) {
         self.proxy.cut_after_reply_bytes(0);
         self.proxy.drop_replies();
@@ -182,6 +183,7 @@ impl TestService for ZooKeeperTestService {
         self.server.restart().await;
     }
 
-    /// There is no history: a client that reconnects has its watches compared with the present state.
+    /// Does nothing. ZooKeeper has no history: after a reconnect, the server compares the client's
+    /// watches with the current state.
     async fn compact(&self) {}
 }

@@ -1,5 +1,5 @@
-//! The few requests that an administrator makes, in ZooKeeper's own protocol (`zookeeper.jute`): independent of any
-//! client crate that a backend stands on.
+//! A minimal client for ZooKeeper's wire protocol (`zookeeper.jute`), for administrative requests.
+//! Independent of the client crate that a backend uses.
 
 use std::io;
 
@@ -11,7 +11,7 @@ const DELETE: i32 = 2;
 const GET_CHILDREN: i32 = 8;
 const CLOSE_SESSION: i32 = -11;
 
-/// What a server answers when a node is not there, is there already, or has children.
+/// The error codes for a node that is missing, already exists, or has children.
 pub(super) const NO_NODE: i32 = -101;
 pub(super) const NODE_EXISTS: i32 = -110;
 pub(super) const NOT_EMPTY: i32 = -111;
@@ -25,11 +25,11 @@ pub(super) struct RawClient {
     last_xid: i32,
 }
 
-/// The reply to a request: what it brings, or the server's error code.
+/// The body of a reply, or the server's error code.
 pub(super) type Reply = Result<Vec<u8>, i32>;
 
 impl RawClient {
-    /// Connects with a session of its own.
+    /// Connects with a new session.
     pub(super) async fn connect(endpoint: &str) -> io::Result<Self> {
         let mut stream = TcpStream::connect(endpoint).await?;
         stream.write_all(&framed(&connect_request(0, [0; PASSWORD_BYTES]))).await?;
@@ -51,7 +51,7 @@ impl RawClient {
         })
     }
 
-    /// Creates a persistent node that is open to all.
+    /// Creates a persistent node without access restrictions.
     pub(super) async fn create(&mut self, path: &str, data: &[u8]) -> io::Result<Reply> {
         let mut body = Vec::new();
         append(&mut body, path.as_bytes());
@@ -67,11 +67,11 @@ impl RawClient {
     pub(super) async fn delete(&mut self, path: &str) -> io::Result<Reply> {
         let mut body = Vec::new();
         append(&mut body, path.as_bytes());
-        body.extend((-1_i32).to_be_bytes()); // whatever its version
+        body.extend((-1_i32).to_be_bytes()); // any version
         self.request(DELETE, &body).await
     }
 
-    /// The names of a node's children; none if there is no such node.
+    /// Returns the names of a node's children. The list is empty if the node does not exist.
     pub(super) async fn children(&mut self, path: &str) -> io::Result<Vec<String>> {
         let mut body = Vec::new();
         append(&mut body, path.as_bytes());
@@ -93,17 +93,19 @@ impl RawClient {
     }
 }
 
-/// Ends a session of somebody else's, with everything that is tied to it.
+/// Ends another client's session, which also deletes its ephemeral nodes.
 ///
-/// A lone server makes a session's password from its id alone (`ZooKeeperServer.generatePasswd`), so that it knows it
-/// again after a restart; hence so can an administrator.
+/// A standalone server derives the password from the session id alone
+/// (`ZooKeeperServer.generatePasswd`), so that the password survives a restart. This function
+/// derives the same password.
 pub(super) async fn end_session(endpoint: &str, session: i64) -> io::Result<()> {
-    // The client that is thrown out reconnects at once and throws this one out in turn, maybe before the session is closed.
+    // The displaced owner reconnects immediately, and may displace this connection before the
+    // session is closed.
     while !try_to_end_session(endpoint, session).await? {}
     Ok(())
 }
 
-/// Whether the session is over for certain.
+/// Returns `true` if the session has certainly ended.
 async fn try_to_end_session(endpoint: &str, session: i64) -> io::Result<bool> {
     let mut stream = TcpStream::connect(endpoint).await?;
     let close = [1_i32.to_be_bytes(), CLOSE_SESSION.to_be_bytes()].concat();
@@ -133,7 +135,7 @@ fn connect_request(session: i64, password: [u8; PASSWORD_BYTES]) -> Vec<u8> {
     let mut request = Vec::new();
     request.extend(0_i32.to_be_bytes()); // the protocol's version
     request.extend(0_i64.to_be_bytes()); // the last zxid that was seen
-    request.extend(10_000_i32.to_be_bytes()); // the time-out in ms
+    request.extend(10_000_i32.to_be_bytes()); // the timeout in ms
     request.extend(session.to_be_bytes());
     append(&mut request, &password);
     request.push(0); // not read-only
@@ -160,7 +162,8 @@ async fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-/// The first 16 bytes of `new java.util.Random(session ^ 0xB3415C00L)`, whose algorithm Java specifies.
+/// Returns the first 16 bytes of `new java.util.Random(session ^ 0xB3415C00L)`. Java specifies the
+/// algorithm.
 fn password(session: i64) -> [u8; PASSWORD_BYTES] {
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
     const MASK: u64 = (1 << 48) - 1;
@@ -168,7 +171,7 @@ fn password(session: i64) -> [u8; PASSWORD_BYTES] {
     let mut password = [0; PASSWORD_BYTES];
     for chunk in password.chunks_mut(4) {
         seed = (seed.wrapping_mul(MULTIPLIER) + 0xB) & MASK;
-        // The upper 32 of the 48 bits, taken from the lowest byte on.
+        // The upper 32 of the 48 bits, lowest byte first.
         for (byte, shift) in chunk.iter_mut().zip([16, 24, 32, 40]) {
             *byte = (seed >> shift) as u8;
         }

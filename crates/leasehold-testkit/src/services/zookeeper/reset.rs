@@ -1,4 +1,4 @@
-//! Makes a server that was used as empty as a new one.
+//! The reset of a used ZooKeeper server to an empty state.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,7 +12,7 @@ const SYSTEM_SUBTREE: &str = "/zookeeper";
 /// Deletes all nodes and ends all sessions.
 pub(super) async fn reset_server(server: &ZooKeeperServer) -> io::Result<()> {
     let endpoint = server.endpoint();
-    // Its own session, too, is among those that end.
+    // The loop below also ends the session of this client.
     delete_all(&mut RawClient::connect(&endpoint).await?).await?;
     for session in sessions(&server.four_letter("dump").await) {
         end_session(&endpoint, session).await?;
@@ -21,7 +21,7 @@ pub(super) async fn reset_server(server: &ZooKeeperServer) -> io::Result<()> {
 }
 
 async fn delete_all(client: &mut RawClient) -> io::Result<()> {
-    // Each above what is in it.
+    // `found` lists parents before their children.
     let (mut unread, mut found) = (vec![String::new()], Vec::new());
     while let Some(node) = unread.pop() {
         let top = if node.is_empty() { "/" } else { &node };
@@ -40,8 +40,8 @@ async fn delete_all(client: &mut RawClient) -> io::Result<()> {
     Ok(())
 }
 
-/// The ids in the answer to `dump`, which names a session for each thing that it has. Its connections come last, and
-/// may be there for a moment longer than the session.
+/// Returns the distinct session ids in the reply to `dump`. Ignores the final section on
+/// connections, because a connection may briefly outlive its session.
 fn sessions(dump: &str) -> BTreeSet<i64> {
     let (sessions, _connections) =
         dump.split_once("Connections dump").expect("ZooKeeper lists its connections");
