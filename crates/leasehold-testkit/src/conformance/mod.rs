@@ -28,6 +28,7 @@
 //! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
 //!   *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on the memory
 //!   backend, each mutex case runs with all recipes.
+//! * The case needs a fast server. On a real service, it runs only with `LEASEHOLD_NIGHTLY=1`.
 //!
 //! `--include-ignored` runs the skipped cases too.
 //!

@@ -38,6 +38,10 @@ impl PlannedCase {
             CaseOutcome::Passed | CaseOutcome::Failed => None,
         }
     }
+
+    fn needs_fast_server(&self) -> bool {
+        NEED_FAST_SERVER.iter().any(|name| self.run.case.ends_with(name))
+    }
 }
 
 /// Returns all planned cases, including skipped cases with their reasons.
@@ -82,9 +86,27 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
     planned.extend(recipes.map(plain));
     if everything {
         planned.extend(plan_layout_cases(service, capabilities));
+    } else {
+        for case in planned.iter_mut().filter(|case| case.skip_reason().is_none() && case.needs_fast_server())
+        {
+            case.run.outcome = CaseOutcome::NotRun(format!("needs a fast server; runs with {NIGHTLY}=1"));
+        }
     }
     planned
 }
+
+/// The cases that fail if an overloaded server replies late.
+const NEED_FAST_SERVER: [&str; 6] = [
+    // A late or repeated request changes the counts of wake-ups and reads.
+    "a_release_wakes_one_waiter",
+    "a_release_wakes_only_the_granted_waiters",
+    "a_release_wakes_two_at_most",
+    "new_waiters_wake_only_the_first_waiter",
+    // Needs a reply within the cohort's `max_time`.
+    "an_uncontended_cohort_lingers_beyond_max_time",
+    // Slow replies make the rounds both longer and more numerous.
+    "double_barrier::dropped_at_every_poll",
+];
 
 /// The cases that do not apply to another client's layout, with the reasons.
 const SKIPPED_IN_LAYOUTS: [(&str, &str); 3] = [
@@ -193,14 +215,15 @@ mod tests {
 
     #[test]
     fn the_selection_runs_each_case_over_the_mutex_and_one_more() {
-        let all = unskipped_cases("redis", true);
+        let mut all = unskipped_cases("redis", true);
+        all.retain(|case| !case.needs_fast_server());
         for service in ["etcd", "redis", "zookeeper"] {
             let selected = unskipped_cases(service, false);
             let of = |planned: &[PlannedCase], adapter: &str| {
                 planned.iter().filter(|planned| planned.run.adapter == adapter).count()
             };
             assert_eq!(of(&selected, ""), of(&all, ""));
-            assert_eq!(of(&selected, "mutex"), mutex::CASES.len());
+            assert_eq!(of(&selected, "mutex"), of(&all, "mutex"));
             for exclusive in &ADAPTERS[1..] {
                 let (some, full) = (of(&selected, exclusive.name()), of(&all, exclusive.name()));
                 assert!(
@@ -216,6 +239,16 @@ mod tests {
             .flat_map(|service| unskipped_cases(service, false).into_iter().map(|planned| planned.run.case))
             .collect();
         assert_eq!(over_all.len(), all.len());
+    }
+
+    #[test]
+    fn cases_that_need_a_fast_server_run_nightly_and_over_memory() {
+        for name in NEED_FAST_SERVER {
+            let runs = |service, nightly| {
+                unskipped_cases(service, nightly).iter().any(|case| case.run.case.ends_with(name))
+            };
+            assert!(runs("memory", false) && runs("etcd", true) && !runs("etcd", false), "{name}");
+        }
     }
 
     #[test]
