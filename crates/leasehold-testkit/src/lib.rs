@@ -18,8 +18,6 @@
 //! The fixtures need Linux. The servers need the Debian packages `etcd-server`, `redis-server`,
 //! `zookeeper` and `default-jre-headless`.
 
-#[cfg(target_os = "linux")]
-mod base64;
 mod call_counter;
 pub mod conformance;
 pub mod contract;

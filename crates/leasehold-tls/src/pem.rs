@@ -1,19 +1,18 @@
-//! PEM helpers.
+//! The PEM format of certificates and keys.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use tokio_rustls::rustls::pki_types::CertificateDer;
-
-const BASE64_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 const LINE_WIDTH: usize = 64;
 
-/// Encodes certificates as consecutive PEM blocks.
+/// Encodes the certificates as consecutive PEM blocks.
 pub(crate) fn encode_certificates(certificates: &[CertificateDer<'_>]) -> String {
     let mut text = String::new();
     for certificate in certificates {
         text.push_str("-----BEGIN CERTIFICATE-----\n");
         // 48 bytes fill a line.
         for line in certificate.chunks(LINE_WIDTH / 4 * 3) {
-            append_base64(&mut text, line);
+            BASE64_STANDARD.encode_string(line, &mut text);
             text.push('\n');
         }
         text.push_str("-----END CERTIFICATE-----\n");
@@ -25,17 +24,6 @@ pub(crate) fn encode_certificates(certificates: &[CertificateDer<'_>]) -> String
 pub(crate) fn is_encrypted(key: &[u8]) -> bool {
     let text = String::from_utf8_lossy(key);
     ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].iter().any(|sign| text.contains(sign))
-}
-
-fn append_base64(text: &mut String, bytes: &[u8]) {
-    for chunk in bytes.chunks(3) {
-        let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for index in 0..4 {
-            let digit = BASE64_ALPHABET[(bits >> (18 - 6 * index) & 63) as usize];
-            text.push(if index <= chunk.len() { char::from(digit) } else { '=' });
-        }
-    }
 }
 
 #[cfg(test)]

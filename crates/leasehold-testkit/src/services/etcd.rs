@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use leasehold_core::{KeyPath, LockBackend};
 
 use super::server_pool::{PooledServer, ServerPool};
-use crate::base64;
 use crate::contract::TestService;
 use crate::proxy::Proxy;
 use crate::servers::{EtcdServer, ServerOptions};
@@ -32,7 +32,7 @@ impl EtcdTestService {
     }
 
     async fn put(&self, key: &str, value: &[u8]) {
-        let (key, value) = (base64::encode(key.as_bytes()), base64::encode(value));
+        let (key, value) = (BASE64_STANDARD.encode(key.as_bytes()), BASE64_STANDARD.encode(value));
         self.server.gateway("/v3/kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#)).await;
     }
 }
@@ -54,7 +54,11 @@ fn range(prefix: &str) -> String {
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
-    format!(r#""key":"{}","range_end":"{}""#, base64::encode(prefix.as_bytes()), base64::encode(&end))
+    format!(
+        r#""key":"{}","range_end":"{}""#,
+        BASE64_STANDARD.encode(prefix.as_bytes()),
+        BASE64_STANDARD.encode(&end)
+    )
 }
 
 #[async_trait]
@@ -98,7 +102,7 @@ impl TestService for EtcdTestService {
         let answer = self.server.gateway("/v3/kv/range", &query).await;
         let keys = answer.split(r#""key":""#).skip(1).filter_map(|rest| rest.split_once('"'));
         keys.map(|(key, _)| {
-            let bytes = base64::decode(key).unwrap_or_else(|| panic!("{key:?} is not in base64"));
+            let bytes = BASE64_STANDARD.decode(key).unwrap_or_else(|_| panic!("{key:?} is not in base64"));
             String::from_utf8_lossy(&bytes).into_owned()
         })
         .filter(|key| !key.contains("/!sessions/"))
