@@ -35,6 +35,7 @@ pub mod process;
 #[cfg(target_os = "linux")]
 pub mod proxy;
 pub mod recipes;
+mod seeded_rng;
 #[cfg(target_os = "linux")]
 pub mod servers;
 #[cfg(target_os = "linux")]
@@ -43,4 +44,5 @@ pub mod services;
 mod signals;
 mod test_timeout;
 
+pub use seeded_rng::SeededRng;
 pub use test_timeout::soon;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold_memory::{Fault, Operation};
+use leasehold_testkit::SeededRng;
 
 use crate::plan::{CallFaults, Settings};
-use crate::seeded_rng::SeededRng;
 
 /// A fault of a backend call. The contract allows each of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,7 +128,7 @@ pub(crate) fn draw(
     if faults.only.as_ref().is_some_and(|only| !only.contains(&nth)) {
         return None;
     }
-    let rng = SeededRng::new(seed, nth << 8 | 7);
+    let rng = SeededRng::for_purpose(seed, nth << 8 | 7);
     let (kind, _) = faults
         .kinds
         .iter()

@@ -1,7 +1,8 @@
 //! Faults of processes and of the service.
 
+use leasehold_testkit::SeededRng;
+
 use crate::plan::{Millis, Settings};
-use crate::seeded_rng::SeededRng;
 
 /// A disturbance with its start time.
 #[derive(Debug, Clone)]
@@ -49,7 +50,7 @@ impl Disturbance {
 
     /// Draws a disturbance of the variant numbered `kind`.
     pub(crate) fn draw(rng: &SeededRng, kind: u64, settings: &Settings) -> Self {
-        let process = usize::try_from(rng.below(settings.processes as u64)).expect("small");
+        let process = rng.index(settings.processes);
         let ttl = settings.ttl;
         let time = || rng.pick(&[ttl / 10, ttl / 2, ttl, ttl + ttl / 4, ttl * 3]);
         match kind {

@@ -25,7 +25,6 @@ mod process;
 mod recipes;
 mod resource;
 mod run;
-mod seeded_rng;
 mod simulation;
 mod step;
 mod verdict;

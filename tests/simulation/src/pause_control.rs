@@ -12,8 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use leasehold_core::PollHook;
 use leasehold_core::sync::Mutex;
-
-use crate::seeded_rng::SeededRng;
+use leasehold_testkit::SeededRng;
 
 /// Pauses and resumes one process.
 #[derive(Clone)]

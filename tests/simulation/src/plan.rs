@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use leasehold_testkit::SeededRng;
+
 use crate::calls::CallFault;
 use crate::disturbance::{Disturbance, ScheduledFault};
-use crate::seeded_rng::SeededRng;
 use crate::step::Step;
 
 /// Times of a plan are in milliseconds.
@@ -62,7 +63,7 @@ pub(crate) struct CallFaults {
 impl Plan {
     /// Draws the plan of a seed.
     pub fn from_seed(seed: u64) -> Self {
-        let rng = SeededRng::new(seed, 1);
+        let rng = SeededRng::for_purpose(seed, 1);
         let processes = usize::try_from(rng.between(2, 5)).expect("small");
         let ttl = rng.pick(&[500, 1000, 2000, 5000]);
         let settings = Settings {

@@ -18,6 +18,7 @@ use leasehold_core::sync::Mutex;
 use leasehold_core::{BackendError, Cohort, CohortMutex, Coordinator, HolderInfo, Session, Timestamp};
 use leasehold_history::Recorder;
 use leasehold_memory::MemoryBackend;
+use leasehold_testkit::SeededRng;
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -25,7 +26,6 @@ use tokio::sync::watch;
 use crate::log::Log;
 use crate::mutual_exclusion::ExclusionChecker;
 use crate::pause_control::PauseControl;
-use crate::seeded_rng::SeededRng;
 use crate::simulation::{MUTEXES, Simulation};
 
 pub(crate) struct Process {
@@ -104,7 +104,8 @@ impl Process {
 
 impl Incarnation {
     fn begin(simulation: &Arc<Simulation>, process: usize, incarnation: u64) -> Arc<Self> {
-        let rng = SeededRng::new(simulation.plan.seed, (process as u64 + 1) << 32 | incarnation << 8 | 3);
+        let rng =
+            SeededRng::for_purpose(simulation.plan.seed, (process as u64 + 1) << 32 | incarnation << 8 | 3);
         let pause_control = PauseControl::new(rng.clone(), simulation.plan.settings.shuffle);
         let name: Arc<str> =
             if incarnation == 0 { format!("p{process}") } else { format!("p{process}.{incarnation}") }.into();

@@ -1,7 +1,8 @@
 //! The steps of a worker.
 
+use leasehold_testkit::SeededRng;
+
 use crate::plan::{Millis, Settings};
-use crate::seeded_rng::SeededRng;
 
 /// A single operation, or a hold with its work.
 #[derive(Debug, Clone)]

@@ -18,24 +18,22 @@ use crate::fixture::*;
 /// The timeout of a run, in simulated time.
 const LIMIT: Duration = Duration::from_secs(36_000);
 
-impl SeededRng {
-    /// Picks a fault, less often for a higher `rarity`. Session operations never fail.
-    fn fault(&self, call: &Call, rarity: u64) -> Fault {
-        let is_wait = match call.operation {
-            Operation::OpenSession | Operation::Renew | Operation::CloseSession => return Fault::None,
-            Operation::Changed | Operation::RegisterChanged => true,
-            _ => false,
-        };
-        match self.below(rarity) {
-            // A refused wait is a spurious wake-up.
-            0 => Fault::Refuse,
-            1 if is_wait => Fault::Delay(self.millis(3_000)),
-            1 => Fault::LoseReply,
-            2 if !is_wait => Fault::LoseRequest,
-            3 if !is_wait => Fault::DeliverLate(self.millis(4_000)),
-            4..=6 => Fault::Delay(self.millis(50)),
-            _ => Fault::None,
-        }
+/// Picks a fault, less often for a higher `rarity`. Session operations never fail.
+fn random_fault(random: &SeededRng, call: &Call, rarity: u64) -> Fault {
+    let is_wait = match call.operation {
+        Operation::OpenSession | Operation::Renew | Operation::CloseSession => return Fault::None,
+        Operation::Changed | Operation::RegisterChanged => true,
+        _ => false,
+    };
+    match random.below(rarity) {
+        // A refused wait is a spurious wake-up.
+        0 => Fault::Refuse,
+        1 if is_wait => Fault::Delay(random.millis(3_000)),
+        1 => Fault::LoseReply,
+        2 if !is_wait => Fault::LoseRequest,
+        3 if !is_wait => Fault::DeliverLate(random.millis(4_000)),
+        4..=6 => Fault::Delay(random.millis(50)),
+        _ => Fault::None,
     }
 }
 
@@ -115,7 +113,7 @@ async fn faults_alone_break_no_round() {
             passing.push(tokio::spawn(pass(barrier, random.clone(), history.clone(), 5)));
         }
         let faults = random.clone();
-        service.on_call(move |call| faults.fault(call, 60));
+        service.on_call(move |call| random_fault(&faults, call, 60));
         for party in passing {
             timeout(LIMIT, party).await.expect("no party hangs").unwrap();
         }
@@ -133,7 +131,7 @@ async fn a_crowd_passes_in_rounds_of_n() {
         let (parties, rounds) = (2 + random.below(2) as u32, 4);
         let nodes = [node(&service).await, node(&service).await];
         let faults = random.clone();
-        service.on_call(move |call| faults.fault(call, 80));
+        service.on_call(move |call| random_fault(&faults, call, 80));
         let crowd: Vec<_> = (0..parties * rounds)
             .map(|party| {
                 let barrier = nodes[party as usize % 2].double_barrier("one", parties);
@@ -233,7 +231,7 @@ async fn crash_at_any_step_breaks_only_its_own_round() {
             muddling.push(tokio::spawn(party));
         }
         let faults = random.clone();
-        service.on_call(move |call| faults.fault(call, 120));
+        service.on_call(move |call| random_fault(&faults, call, 120));
         for party in muddling {
             timeout(LIMIT, party).await.expect("no party hangs").unwrap();
         }

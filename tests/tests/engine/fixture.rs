@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, CoordinatorBuilder};
-use leasehold_core::{KeyPath, Kind, LockBackend, Namespace, RandomSource};
+use leasehold_core::{KeyPath, Kind, LockBackend, Namespace};
+pub(crate) use leasehold_testkit::SeededRng;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -51,22 +52,4 @@ pub(crate) async fn wait_until_idle() {
 #[track_caller]
 pub(crate) fn assert_about(took: Duration, expected: Duration) {
     assert!(took >= expected && took <= expected + TICK, "{took:?} instead of {expected:?}");
-}
-
-/// A seeded random number generator. Clones share the sequence.
-#[derive(Clone)]
-pub(crate) struct SeededRng(RandomSource);
-
-impl SeededRng {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(RandomSource::seeded(seed))
-    }
-
-    pub(crate) fn below(&self, bound: u64) -> u64 {
-        self.0.next_u64().unwrap() % bound
-    }
-
-    pub(crate) fn millis(&self, bound: u64) -> Duration {
-        millis(self.below(bound))
-    }
 }

@@ -64,7 +64,6 @@ mod document;
 pub(crate) mod lines;
 mod plan;
 mod record;
-mod seed;
 mod table;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -84,7 +83,6 @@ use plan::{PlannedCase, plan};
 pub use record::{
     BehaviourRecorder, CaseOutcome, CaseRun, RECORD_DIR_VAR, directory, read, record_behaviours,
 };
-pub use seed::{SEED_VAR, SeededRng};
 pub use table::{BehaviourTable, TableError};
 
 /// A slower case is printed with its duration. On an idle machine, no case takes half this long.

@@ -10,7 +10,7 @@ use leasehold_core::{
 
 use super::TestService;
 use super::fixture::*;
-use crate::conformance::SeededRng;
+use crate::SeededRng;
 
 const CLIENTS: usize = 3;
 const STEPS: usize = 80;
@@ -55,13 +55,13 @@ impl Model {
     }
 }
 
-fn random_mode(rng: &mut SeededRng) -> Mode {
+fn random_mode(rng: &SeededRng) -> Mode {
     let permits = |count, limit| Mode::Permits { count, limit, granted: false };
-    rng.choose(&[Mode::Exclusive, Mode::Shared, Mode::Shared, permits(1, 3), permits(2, 3), permits(1, 4)])
+    rng.pick(&[Mode::Exclusive, Mode::Shared, Mode::Shared, permits(1, 3), permits(2, 3), permits(1, 4)])
 }
 
 pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn TestService>) {
-    let mut rng = SeededRng::from_env("random_operations_match_the_queue_model");
+    let rng = SeededRng::from_env("random_operations_match_the_queue_model");
     let fixture = ContractFixture::new(service);
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
@@ -70,16 +70,15 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
     let mut model = Model::default();
     let mut history = Vec::new();
     for step in 0..STEPS {
-        let acting = rng.below(CLIENTS);
+        let acting = rng.index(CLIENTS);
         let client = &clients[acting];
         let what = rng.below(12);
         history.push((acting, what));
         wait_until_matches_model(client, &model).await;
-        let at = (!model.entries.is_empty()).then(|| rng.below(model.entries.len()));
+        let at = (!model.entries.is_empty()).then(|| rng.index(model.entries.len()));
         match (what, at) {
             (0..=3, _) => {
-                let (attempt, mode, only_if_free) =
-                    (fixture.attempt(), random_mode(&mut rng), rng.below(3) == 0);
+                let (attempt, mode, only_if_free) = (fixture.attempt(), random_mode(&rng), rng.below(3) == 0);
                 let value = Bytes::from(format!("step {step}"));
                 let new = NewEntry { attempt, mode, value: value.clone(), only_if_free };
                 match client.try_enqueue(new).await.expect("an enqueue succeeds") {
@@ -110,13 +109,13 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
                 assert_eq!(again, entry.order, "the same place: {history:?}");
             }
             (5 | 6, Some(at)) => {
-                let certainty = rng.choose(&[EnqueueStatus::Confirmed, EnqueueStatus::Unknown]);
+                let certainty = rng.pick(&[EnqueueStatus::Confirmed, EnqueueStatus::Unknown]);
                 let withdrawn = client.withdraw_as(model.entries[at].attempt, certainty).await;
                 assert_eq!(withdrawn, WithdrawOutcome::Removed, "{history:?}");
                 model.remove_entry(at);
             }
             (7, _) if !model.absent_attempts.is_empty() => {
-                let attempt = model.absent_attempts[rng.below(model.absent_attempts.len())];
+                let attempt = model.absent_attempts[rng.index(model.absent_attempts.len())];
                 assert_eq!(client.withdraw(attempt).await, WithdrawOutcome::NotFound, "{history:?}");
                 let change =
                     UpdateEntry { attempt, mode: Mode::Shared, value: Bytes::new(), if_version: None };
@@ -125,9 +124,9 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
             }
             (8 | 9, Some(at)) => {
                 let entry = &mut model.entries[at];
-                let if_version = rng.choose(&[None, Some(entry.version), Some(entry.version + 1)]);
+                let if_version = rng.pick(&[None, Some(entry.version), Some(entry.version + 1)]);
                 // Only the owner of an entry changes its mode.
-                let mode = if entry.client == acting { random_mode(&mut rng) } else { entry.mode };
+                let mode = if entry.client == acting { random_mode(&rng) } else { entry.mode };
                 let value = Bytes::from(format!("changed in step {step}"));
                 let change = UpdateEntry { attempt: entry.attempt, mode, value: value.clone(), if_version };
                 match client.try_update_entry(change).await.expect("an update succeeds") {
@@ -152,7 +151,7 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
             _ => {}
         }
         // Every session must read the current state.
-        let read = clients[rng.below(CLIENTS)].entries().await;
+        let read = clients[rng.index(CLIENTS)].entries().await;
         let read: Vec<_> =
             read.into_iter().map(|e| (e.attempt, e.order, e.mode, e.value, e.version)).collect();
         let expected = model.entries.iter().cloned();

@@ -258,7 +258,7 @@ async fn exclusion_and_progress_under_random_member_faults() {
             async move {
                 let rng = SeededRng::new(seed);
                 while !stop.load(Ordering::SeqCst) {
-                    let drawn = usize::try_from(rng.below(1 << 31)).unwrap();
+                    let drawn = rng.index(1 << 31);
                     let service = &members.0[drawn % count];
                     match drawn / count % 3 {
                         0 => {

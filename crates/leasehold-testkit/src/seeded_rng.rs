@@ -1,0 +1,74 @@
+//! Repeatable random numbers for tests.
+
+use std::time::Duration;
+
+use leasehold_core::RandomSource;
+
+const SEED_VAR: &str = "LEASEHOLD_SEED";
+
+/// A random number generator with a seed. Clones draw from the same sequence.
+///
+/// A draw from an empty range or slice panics.
+#[derive(Debug, Clone)]
+pub struct SeededRng(RandomSource);
+
+impl SeededRng {
+    /// Creates the generator of `seed`.
+    pub fn new(seed: u64) -> Self {
+        Self(RandomSource::seeded(seed))
+    }
+
+    /// Creates a separate generator for each `purpose`, so its draws shift no other sequence.
+    pub fn for_purpose(seed: u64, purpose: u64) -> Self {
+        Self::new(Self::new(seed ^ purpose.wrapping_mul(0x2545_f491_4f6c_dd1d)).draw())
+    }
+
+    /// Takes the seed from the environment or picks a new seed, and prints it.
+    pub(crate) fn from_env(case: &str) -> Self {
+        let seed = match std::env::var(SEED_VAR) {
+            Ok(text) => text.parse().unwrap_or_else(|error| panic!("{SEED_VAR}={text}: {error}")),
+            Err(_) => getrandom::u64().expect("randomness"),
+        };
+        println!("{case}: to run it again, {SEED_VAR}={seed}");
+        Self::new(seed)
+    }
+
+    /// Returns the sequence as a source for a coordinator.
+    pub fn random_source(&self) -> RandomSource {
+        self.0.clone()
+    }
+
+    /// Returns a number in `0..end`.
+    pub fn below(&self, end: u64) -> u64 {
+        self.draw() % end
+    }
+
+    /// Returns a number in `first..=last`.
+    pub fn between(&self, first: u64, last: u64) -> u64 {
+        first + self.below(last - first + 1)
+    }
+
+    /// Returns an index in `0..len`.
+    pub fn index(&self, len: usize) -> usize {
+        self.below(len as u64) as usize
+    }
+
+    /// Returns a duration of less than `end` milliseconds.
+    pub fn millis(&self, end: u64) -> Duration {
+        Duration::from_millis(self.below(end))
+    }
+
+    /// Returns `true` in `permille` of 1,000 calls, on average.
+    pub fn chance(&self, permille: u64) -> bool {
+        self.below(1000) < permille
+    }
+
+    /// Returns an element of `choices`.
+    pub fn pick<T: Copy>(&self, choices: &[T]) -> T {
+        choices[self.index(choices.len())]
+    }
+
+    fn draw(&self) -> u64 {
+        self.0.next_u64().expect("a seeded source never fails")
+    }
+}
