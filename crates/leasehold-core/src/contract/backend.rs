@@ -337,7 +337,8 @@ pub trait Queue: Send + Sync + 'static {
     async fn entries(&self) -> Result<Vec<Entry>, BackendError>;
 }
 
-/// A callback that reads the contenders. It runs under a backend lock, so it must return quickly.
+/// A callback that reads the contenders. It runs under a backend lock, so it must never wait and
+/// must return quickly.
 pub type VisitContenders<'a> = &'a mut (dyn FnMut(&Contenders) + Send);
 
 /// An entry to create.
@@ -487,7 +488,7 @@ pub struct Capabilities {
     pub safe_deadline: bool,
     /// `true` if contenders are granted in the order in which the service received them.
     pub fifo: bool,
-    /// `true` if the service can write a register only while an attempt still holds its lock.
+    /// `true` if the service can make a register write conditional on an attempt still holding.
     pub conditional_writes: bool,
     /// `true` if the calling thread sends requests itself, without a client task in between.
     ///

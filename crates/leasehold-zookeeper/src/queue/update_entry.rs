@@ -4,8 +4,8 @@
 //! node in a transaction. The new name keeps the sequence (the queue position) and the first
 //! creation zxid (the order in the fencing token).
 //!
-//! The transaction first clears the old node's data, so watchers get a change event. A deletion
-//! event therefore always means that the entry has left the queue. A version is the zxid of the
+//! The transaction first clears the old node's data, so watchers get a change event. So if a
+//! watcher's first event is a deletion, the entry has left the queue. A version is the zxid of the
 //! last change, so versions keep increasing across a replacement.
 
 use leasehold_core::{BackendError, BackendErrorKind, UpdateEntry, UpdateEntryOutcome};

@@ -10,7 +10,7 @@
 //! 2. Numbers repeat, and two kazoo contenders with the same number both hold the lock.
 //! 3. Negative numbers sort first, so a new contender can overtake the whole queue. Kazoo does not
 //!    even recognise the numbers from -999,999,999 to -1.
-//! 4. So other clients may not wait for a node that exists when the counter runs out.
+//! 4. So other clients might not wait for a node that exists when the counter runs out.
 //! 5. Therefore leasehold deletes its new entry if the sequence has run out, or may run out during
 //!    the entry's lifetime ([`SEQUENCE_HEADROOM`]). Such nodes of other clients count as usual.
 
