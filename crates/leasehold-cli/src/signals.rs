@@ -9,7 +9,8 @@
 //!    already have seen another process of our group stop, and run `fg`. So the handlers record
 //!    which of the two signals came last.
 //! 3. Ctrl-Z does not stop an orphaned process group, because no shell would continue it. This
-//!    process stops itself with SIGSTOP, which has no such rule, so it checks the group first.
+//!    process stops itself with SIGSTOP, which would stop even an orphaned group. So it sends the
+//!    signal only if its group is not orphaned.
 
 use std::fs;
 use std::future::poll_fn;

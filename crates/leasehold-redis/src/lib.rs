@@ -7,10 +7,10 @@
 //! **two holders**, and a client cannot see them happen:
 //!
 //! * **A failover.** Replication is asynchronous, so a promoted Redis replica may lack the newest
-//!   entries, sessions and sequence numbers. So may a crashed server that does not sync its
-//!   append-only file on every write. In the worst case, tokens do not increase. A single server
-//!   with `appendonly yes` and `appendfsync always` loses nothing in a crash. With Redis replicas,
-//!   `min-replicas-to-write` reduces the risk but does not remove it.
+//!   entries, sessions and sequence numbers. A server can also lose this data in a crash, unless it
+//!   syncs its append-only file on every write. In the worst case, tokens do not increase. A single
+//!   server with `appendonly yes` and `appendfsync always` loses nothing in a crash. With Redis
+//!   replicas, `min-replicas-to-write` reduces the risk but does not remove it.
 //! * **A clock jump.** Redis expires keys by the server's wall clock. A forward jump by a TTL ends
 //!   every session at once, up to a TTL before the holder's own deadline
 //!   ([details](#a-clock-that-is-set)). Slew the server's clock and never step it (see `makestep`

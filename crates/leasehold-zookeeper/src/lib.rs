@@ -130,9 +130,10 @@
 //!   same entry.
 //! * A handoff is the deletion and its event. A listing from the last 50 ms can be reused.
 //! * A register read is a `sync` and a pipelined read.
-//! * A session uses one connection and sends a `sync` every tick. If a sixth of the TTL is shorter,
-//!   the interval is a half or a smaller fraction of a tick. While the client is disconnected,
-//!   short extra connections renew the session at the same interval.
+//! * A session uses one connection and sends a `sync` every tick. If this gives fewer than six
+//!   renewals per TTL, the session sends two or more per tick, enough for at least six per TTL.
+//!   While the client is disconnected, short extra connections renew the session at the same
+//!   interval.
 //!
 //! The client crate does not disable Nagle's algorithm, and polls its socket and requests in no
 //! fixed order. So pipelined requests sometimes become two socket writes, and the listing waits for

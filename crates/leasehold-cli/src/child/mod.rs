@@ -8,9 +8,9 @@
 //!    receives a signal once.
 //! 3. When Ctrl-Z stops the child, this process stops too, so the shell takes over. Both continue
 //!    together, unless the lock was lost meanwhile.
-//! 4. When the terminal stops or interrupts the child's group, this process does the same to its
-//!    own group, which would normally own the terminal. So a calling script stops and exits with
-//!    the command.
+//! 4. When the terminal stops or interrupts the child's group, this process also stops or
+//!    interrupts its own group. Without the separate group for the child, the terminal would have
+//!    done so directly. So a calling script stops and exits with the command.
 //! 5. Each SIGCHLD triggers an exit check, which does not reap the child. Until the child is
 //!    reaped, its process id, and so the group id, cannot be reused.
 //! 6. If this process is killed, the [watchdog](watchdog) kills the group. The [launch](launch)

@@ -11,9 +11,9 @@
 //!    entry.
 //! 3. **Flags** (requested, forced) are merged into the entry's value by compare-and-set, with a
 //!    retry on conflict. The mode is written back unchanged. The holder merges in the same way (see
-//!    [`crate::engine::hold_task`]), so neither side overwrites the other. A holder that publishes
-//!    continuously can starve the flag. The task gives up after both the request timeout and
-//!    [`MIN_FLAG_ATTEMPTS`] tries.
+//!    [`crate::engine::hold_task`]), so neither side overwrites the other. If the holder keeps
+//!    changing its entry, every try to write the flag can fail with a conflict. The task gives up
+//!    after both the request timeout and [`MIN_FLAG_ATTEMPTS`] tries.
 //!
 //! A forced release has up to three steps, and ends as soon as the service reports the entry's
 //! deletion:

@@ -20,8 +20,9 @@
 //! 5. While the version is still `b`, the write is pending. By step 3, resending it with the same
 //!    id is safe.
 //! 6. The status is unknown if the id with base `b` is no longer in the header. The header keeps
-//!    [`MAX_WRITE_IDS`] ids. An unconditional write, or a write on a bare version, discards all
-//!    earlier ids.
+//!    [`MAX_WRITE_IDS`] ids. A write made without reading the header discards all earlier ids.
+//!    This applies to unconditional writes, and to writes for which the caller gives only a version
+//!    number.
 //! 7. The header can prove that an unconditional write was applied, but never the opposite.
 
 use std::fmt;

@@ -19,8 +19,9 @@
 //!    the same session and is as new as the refusal. `NotHeld` counts as final for both requests,
 //!    because an attempt does not regain a lost entry (but see [`RegisterWrite::if_held`]).
 //! 3. Recovery lasts for a request timeout after the first lost reply. Then the result is
-//!    [`ErrorKind::Indeterminate`]. A guarded write cannot be applied once its entry is gone, so it
-//!    is `Indeterminate` as soon as a read does not find it.
+//!    [`ErrorKind::Indeterminate`]. Recovery of a write with `if_held` ends earlier if the lock's
+//!    entry is gone, because the write can no longer be applied. If the next read does not show the
+//!    outcome, the result is `Indeterminate`.
 //! 4. An update ([`Resource::update_within`]) reads, computes, and writes if the version is
 //!    unchanged. After a conflict it starts again, with exponential backoff and jitter to spread
 //!    the writers. Some writer always succeeds, because only an applied write causes a conflict.

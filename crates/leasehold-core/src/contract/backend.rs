@@ -9,17 +9,19 @@
 //! - **Mutex:** [`Mode::Exclusive`]. The first entry holds. Each waiter watches its predecessor.
 //! - **Read/write lock:** a reader waits for the nearest exclusive entry ahead. A downgrade is an
 //!   `update_entry` with a new mode.
-//! - **Semaphore:** a prefix sum of the permits. The mode `p<count>of<limit>` exposes conflicting
-//!   limits. The first waiter watches the queue. Later waiters watch their predecessor, which
-//!   announces its grant in its mode.
-//! - **Election:** a mutex with values. `update_entry` proclaims. Observers use `entries` and
-//!   `WatchTarget::Entry` with a version.
+//! - **Semaphore:** an entry is granted if its permits, plus the permits of all entries ahead, do
+//!   not exceed the limit. The mode `p<count>of<limit>` exposes conflicting limits. The first
+//!   waiter watches the queue. Later waiters watch their predecessor, which announces its grant in
+//!   its mode.
+//! - **Election:** a mutex with values. The leader publishes a new value with `update_entry`.
+//!   Observers use `entries` and `WatchTarget::Entry` with a version.
 //! - **Barrier, latch:** a register, compare-and-set and `register_changed`.
 //! - **Once:** a mutex queue, and a register written with `if_held`.
 //! - **Double barrier:** a group and a register. A party publishes `left` before withdrawing its
 //!   entry, to distinguish leaving from dying.
 //! - **Group, partitioner:** a queue without waiters: `entries` and `WatchTarget::Queue`.
-//! - **Register, counter:** `read`, and `write` with `if_version`. `if_held` also requires a lock.
+//! - **Register, counter:** `read`, and `write` with `if_version`. With `if_held`, a write succeeds
+//!   only while the given attempt has an entry in the queue of the lock.
 //! - **Multi-lock:** several queues, acquired in a fixed order. Each member has its own token.
 //! - **Administration:** `queues` and `entries`. A forced release is a `withdraw` of the holder's
 //!   attempt. A release request is an `update_entry` of the holder's entry.

@@ -16,8 +16,9 @@
 //!    inside the caller's future, and soon moves to the driver ([`crate::engine::inline_task`]).
 //! 2. **Cancelling closes a channel.** The caller's future owns the receiver of the reply channel.
 //!    The guard owns the sender of the command channel. When the application drops either, the task
-//!    sees the closed channel and withdraws the entry. So the cleanup exists before the entry does.
-//!    Dropping needs no runtime and never blocks.
+//!    sees the closed channel and withdraws the entry. The task starts before it creates the entry,
+//!    so it can clean up after a cancellation at any time. Dropping needs no runtime and never
+//!    blocks.
 //! 3. **A wake-up proves nothing.** The task reads the queue again and asks the rule. It wakes
 //!    when:
 //!    - the target named by the rule changes (for a mutex, the predecessor);
@@ -37,9 +38,9 @@
 //! 7. **A stopping caller never interrupts an enqueue or a withdrawal.** The caller gets its result
 //!    immediately. The task awaits the enqueue, which the request timeout bounds, and then
 //!    withdraws the entry. Only the loss of the session abandons an enqueue.
-//! 8. **An enqueue without a reply** may be applied later, even after the withdrawal. So the
-//!    attempt is permanently marked `EnqueueStatus::Unknown`, which requires the backend to prevent
-//!    this.
+//! 8. **An enqueue without a reply** may be applied later, even after the withdrawal. So the task
+//!    permanently marks the attempt as `EnqueueStatus::Unknown`. A withdrawal with this status
+//!    requires the backend to prevent the late request from creating an entry.
 //! 9. **A withdrawal is retried** with backoff until the service confirms it or the session is
 //!    lost. A shutdown waits for these tasks during its grace period.
 //! 10. **The task is dropped only with its runtime.** Then `EndOnDrop` ends the hold, and the entry

@@ -22,9 +22,10 @@
 //! 4. **The end of the hold interrupts a running change**, so a stalled change cannot delay a
 //!    release. The abandoned request may still arrive. It then finds no entry, or an entry about to
 //!    be withdrawn. During a change, the entry is not watched: the change checks the entry itself.
-//! 5. **If a release races with another end**, [`HoldState::end`] picks the winner. A winning guard
-//!    sends its command, or closes the channel, without an await in between. So the task can wait
-//!    for the command and report the outcome of the withdrawal.
+//! 5. **If a release races with another end**, [`HoldState::end`] picks the winner. If the release
+//!    was first, the guard sends its command or closes the channel directly after its call of
+//!    `end`, before any await. So the task can wait for the command and report the outcome of the
+//!    withdrawal.
 //! 6. **The minimum hold time** counts from the grant, and applies only if the application received
 //!    the guard. After an early release, the entry stays for the remaining time, and
 //!    [`_keep_alive`] keeps the coordinator open. A loss from step 3 ends this wait. A shutdown
@@ -40,10 +41,11 @@
 //!    whether the change was applied.
 //! 9. **The task is dropped only with its runtime.** Then [`EndOnDrop`] notifies the holder, and
 //!    the entry expires with the session.
-//! 10. **The command channel is not tokio's.** A waiting guard learns of a dropped task when its
-//!     command, which contains the reply sender, is dropped. If a send races with the drop of the
-//!     receiver, tokio's channel keeps the command while a sender exists. The guard is that sender,
-//!     so it would wait forever.
+//! 10. **The command channel is not tokio's.** Each command contains the sender for its reply. When
+//!     the task is dropped, the queued commands must be dropped too, because the closed reply
+//!     channel tells the guard to stop waiting. If a send races with the drop of the receiver,
+//!     tokio's channel keeps the command while a sender exists. The guard is that sender, so it
+//!     would wait forever.
 //!
 //! [`_keep_alive`]: crate::engine::acquisition::AcquireRequest::_keep_alive
 

@@ -16,9 +16,9 @@
 //! 2. **Pollers.** At most one poller is attached ([`poll_until_done`]). A second poller moves the
 //!    task to the driver, and both then just wait for their replies.
 //! 3. **Wake-ups.** While inline, the `InlineTask` is its future's waker and forwards wake-ups to
-//!    the poller. Without a poller, a wake-up moves the task to the driver. So does a wake-up
-//!    between a poller's last poll and its detaching (`woken`). No wake-up is lost, or left waiting
-//!    for a new poller.
+//!    the poller. Without a poller, a wake-up moves the task to the driver. The task also moves if
+//!    a wake-up arrives and the poller then detaches without polling again (`woken`). No wake-up is
+//!    lost, or left waiting for a new poller.
 //! 4. **More reasons to move.** The task also moves when the poller is dropped before the reply, or
 //!    the guard is dropped. The move timer moves it after [`MAX_INLINE_TIME`] at the latest,
 //!    because the application may stop polling or block its runtime. A move wakes the poller, which

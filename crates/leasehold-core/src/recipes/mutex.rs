@@ -82,10 +82,10 @@ impl Mutex {
     /// time. [`MutexGuard::release`] waits until then. This prevents a peer with a late clock from
     /// repeating a short job.
     ///
-    /// The minimum needs a live session. The lock is free after a session loss, or a TTL after a
-    /// crash. A [shutdown](Coordinator::shutdown) waits for the remaining time, at most for its
-    /// grace period. The entry then expires with the session, a TTL later. To run a job once per
-    /// occurrence despite crashes, use [`Coordinator::once`].
+    /// The minimum hold time applies only while the session is alive. The lock is free after a
+    /// session loss, or a TTL after a crash. A [shutdown](Coordinator::shutdown) waits for the
+    /// remaining time, at most for its grace period. The entry then expires with the session, a TTL
+    /// later. To run a job once per occurrence despite crashes, use [`Coordinator::once`].
     ///
     /// The minimum applies only if the caller receives the guard. An acquisition dropped at the
     /// moment of its grant leaves no entry.

@@ -56,9 +56,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// [`ErrorKind::Indeterminate`]. A write that was or may still be applied is never reported as
 /// failed.
 ///
-/// Writes that do not read the register erase this history. [`Register::write`] erases all of it,
-/// and [`Register::compare_and_set`] keeps only the outcome for its own version. With several
-/// writers, prefer [`Register::update`].
+/// A write preserves the list of earlier ids only if it reads the register before writing.
+/// [`Register::write`] erases the list, and [`Register::compare_and_set`] keeps only the outcome
+/// for its own version. With several writers, prefer [`Register::update`].
 ///
 /// A read is at least as fresh as every reply to any client before the read began. The exception is
 /// ZooKeeper, while a deposed leader has not yet noticed its replacement. A conditional write based

@@ -2,7 +2,8 @@
 //!
 //! 1. A script reads before it writes.
 //! 2. If the server refuses writes, the first write fails as a whole.
-//! 3. Messages come next, because the user may lack permission to publish.
+//! 3. A script publishes its messages after it updates the sequence counter and before its other
+//!    writes, because publishing fails if the Redis user lacks the permission.
 //! 4. So a failed script has changed at most the counter.
 //!
 //! Derived session keys have the same hash tag as the declared keys.

@@ -5,8 +5,9 @@
 //! 1. A session's table holds weak references, so a watch lives as long as its waiters.
 //! 2. A watch consists of two shared futures, which any waiter can poll. `registered` sends the
 //!    request and returns the initial state. `fired` returns the first later change.
-//! 3. A waiter that joins later compares its own view with the initial state. An outdated
-//!    difference causes an extra read, but no change after the registration is missed.
+//! 3. A waiter that joins later compares its own view with the initial state. If the two differ
+//!    only because the initial state is older than the waiter's view, the waiter makes an
+//!    unnecessary read. It never misses a change after the registration.
 //! 4. When the last waiter is dropped, the client removes the watch at the server, even if the
 //!    registration is still pending.
 //! 5. The client restores one-shot watches after a reconnect, and fires them when the session ends.

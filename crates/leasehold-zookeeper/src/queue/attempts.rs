@@ -21,8 +21,9 @@
 //! **Path budget.** When a session ends, the servers log the paths of all its entries in a single
 //! record. A server cannot read a record above `jute.maxbuffer`, 1 MiB by default, and then fails
 //! to restart (ZOOKEEPER-4306). So a session's entries are limited to [`MAX_PATH_BYTES`]. This
-//! limit is lower still, because most entries over the budget of
-//! [`watches`](crate::connection::watches) cost a request per second.
+//! limit is far below 1 MiB for a second reason: a session can watch only a limited amount of path
+//! data (see [`watches`](crate::connection::watches)). Most further entries are polled, and each
+//! costs a request per second.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;

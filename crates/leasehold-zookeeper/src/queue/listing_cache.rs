@@ -15,7 +15,8 @@
 //! 5. Listings and changes are numbered by a single counter under a mutex. A listing gets its
 //!    number when its request is passed to the client.
 //! 6. Replies arrive in request order, so a listing includes all changes with a lower number.
-//!    Changes with a higher number are applied on insertion, however late the task runs.
+//!    When a task stores a listing, the cache first applies all deletions with a higher number. So
+//!    a delayed task cannot bring a deleted entry back.
 //! 7. A listing expires after [`MAX_AGE`], so unwatched changes also appear soon.
 
 use std::collections::HashMap;

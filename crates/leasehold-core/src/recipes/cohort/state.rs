@@ -13,8 +13,8 @@
 //! 1. All methods run under the lock in [`CohortShared`](super::shared::CohortShared), and never
 //!    wait or wake a task. They return a [`HandoffAction`] or [`MaintenanceAction`] to run after
 //!    unlocking. Likewise, they only detect an ended hold, and the caller sends the notifications.
-//! 2. An idle tenure has waiters only when about to end. A new caller takes a turn directly unless
-//!    the tenure allows no more turns, which is permanent.
+//! 2. If tasks are waiting although no turn is running, the tenure is about to end. A new caller
+//!    takes a turn directly unless the tenure allows no more turns, which is permanent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -55,9 +55,10 @@
 //!
 //! 1. The replica of a party *p* may be older than the register, but never older than *p*'s
 //!    enqueue.
-//! 2. A round without *p* contains only entries ahead of *p*. The round consists either of the
-//!    first entries of a read with *p* behind them or absent, or of all waiters of a read without
-//!    *p*.
+//! 2. A round without *p* contains only entries ahead of *p*. The reason is that the round was
+//!    chosen from a single read of the queue. An `open` round took the first n waiters, so *p* was
+//!    behind them or not yet in the queue. A `broken` round took all waiters, so *p* was not yet in
+//!    the queue.
 //! 3. So *p*'s replica shows every remaining entry of such a round. If it shows none (entering,
 //!    step 5), all have disappeared permanently.
 //! 4. Entries of earlier rounds are even further ahead. So every entry behind the round waits for
@@ -82,9 +83,9 @@
 //!    write, *x* has crashed inside.
 //! 4. Inside, or before its leaving flag is published: the peers find *x* missing (leaving, step
 //!    5).
-//! 5. After its flag is published: peers that saw the flag count *x* as left. The rest report a
-//!    crash before all had left, which is also true. The first write decides for all parties
-//!    without a result.
+//! 5. After its flag is published: peers that saw the flag count *x* as left. Peers that did not
+//!    see the flag report a crash. This is also correct, because *x* crashed before all parties had
+//!    left. The first write decides for all parties without a result.
 //! 6. After writing an outcome: the peers read the outcome. The entry blocks the next round until
 //!    the session ends.
 //!

@@ -4,8 +4,9 @@
 //!
 //! 1. The members' own states are authoritative. This module only stores the first noticed loss, so
 //!    all callers report the same loss.
-//! 2. Only [`MultiHeld::cancellation_token`] needs a notification. A task cancels the token with
-//!    the first member's token, or when the task is dropped with its runtime.
+//! 2. Only [`MultiHeld::cancellation_token`] needs a notification. A task cancels this token as
+//!    soon as the cancellation token of any member is cancelled. The token is also cancelled if the
+//!    task is dropped with its runtime.
 
 use std::fmt;
 use std::future::Future;

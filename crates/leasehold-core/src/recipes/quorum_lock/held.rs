@@ -4,10 +4,11 @@
 //!
 //! 1. The lock is held while a majority of members is held, each by its own local deadline. Each
 //!    deadline already allows for clock drift.
-//! 2. With deadlines d₁ ≥ d₂ ≥ … ≥ dₖ and a majority of m, fewer than m members remain exactly from
-//!    dₘ. So **the lock's deadline is the m-th largest**, and moves with the members' renewals.
-//!    Redlock uses the smallest, counted from the acquisition. This is safe, but an extra or slow
-//!    member then shortens the hold.
+//! 2. Let m be the size of a majority, and sort the members' deadlines from latest to earliest. At
+//!    least m members are held until the m-th deadline, and fewer from then on. So **the lock's
+//!    deadline is the m-th largest**, and moves with the members' renewals. Redlock uses the
+//!    smallest, counted from the acquisition. This is safe, but an extra or slow member then
+//!    shortens the hold.
 //! 3. The deadline is not stored. Counting the held members is equivalent and never outdated.
 //! 4. A loss is permanent. A restored member must not revive a lock after an unnoticed loss,
 //!    because another client may have held the lock in between.

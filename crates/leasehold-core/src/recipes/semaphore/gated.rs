@@ -8,9 +8,10 @@
 //!
 //! 1. **Our permit entries never wait.** A foreign contender creates its entry as soon as it has
 //!    the gate lock. It then waits until all entries fit the limit, *including later entries*. If
-//!    our entry waited behind it, both would wait forever with a permit free. This needs a
-//!    contender that lost the gate lock unnoticed, for example in a pause longer than its TTL. So
-//!    our entry is created with `only_if_free`, and withdrawn if it would still have to wait.
+//!    our entry waited behind it, both would wait forever with a permit free. This order of entries
+//!    can occur only if a contender continues without noticing that it has lost the gate lock, for
+//!    example after a pause longer than its TTL. So our entry is created with `only_if_free`, and
+//!    withdrawn if it would still have to wait.
 //! 2. **The limit** does not depend on the gate lock. Our rule counts all predecessors, and the
 //!    foreign client counts all entries. Among concurrent holders, take the last in queue order.
 //!    All earlier holders existed at its grant and were counted.
