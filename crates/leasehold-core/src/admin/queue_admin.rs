@@ -7,8 +7,7 @@
 //!    for it. Requests are sequential for each entry and concurrent across entries. All are
 //!    idempotent, so a lost reply or session only costs a retry.
 //! 2. **Affected entries.** The task reads the holders once, at the start, and then uses only their
-//!    attempt ids. An attempt never has a second entry, so no request can affect the next holder's
-//!    entry.
+//!    attempt ids. The next holder has a different attempt id, so no request can affect its entry.
 //! 3. **Flags** (requested, forced) are merged into the entry's value by compare-and-set, with a
 //!    retry on conflict. The mode is written back unchanged. The holder merges in the same way (see
 //!    [`crate::engine::hold_task`]), so neither side overwrites the other. If the holder keeps

@@ -23,8 +23,8 @@
 //! - **Register, counter:** `read`, and `write` with `if_version`. With `if_held`, a write succeeds
 //!   only while the given attempt has an entry in the queue of the lock.
 //! - **Multi-lock:** several queues, acquired in a fixed order. Each member has its own token.
-//! - **Administration:** `queues` and `entries`. A forced release is a `withdraw` of the holder's
-//!   attempt. A release request is an `update_entry` of the holder's entry.
+//! - **Administration:** `queues` and `entries`. A release request is an `update_entry` of the
+//!   holder's entry. A forced release also flags the entry, and then calls `withdraw`.
 
 use std::sync::Arc;
 use std::time::Duration;

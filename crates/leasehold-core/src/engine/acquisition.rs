@@ -37,7 +37,8 @@
 //!      which withdraws the entry.
 //! 7. **A stopping caller never interrupts an enqueue or a withdrawal.** The caller gets its result
 //!    immediately. The task awaits the enqueue, which the request timeout bounds, and then
-//!    withdraws the entry. Only the loss of the session abandons an enqueue.
+//!    withdraws the entry. An enqueue is abandoned only if the session is lost before the caller
+//!    stops.
 //! 8. **An enqueue without a reply** may be applied later, even after the withdrawal. So the task
 //!    permanently marks the attempt as `EnqueueStatus::Unknown`. A withdrawal with this status
 //!    requires the backend to prevent the late request from creating an entry.

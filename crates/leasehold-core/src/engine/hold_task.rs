@@ -12,7 +12,7 @@
 //!    a change never starts after a later release. A closed channel means that the guard was
 //!    dropped.
 //! 3. **The first of these events ends the hold.** In every case, [`HoldState::end`] notifies the
-//!    holder *before* the task withdraws the entry.
+//!    holder *before* any withdrawal of the entry.
 //!    - The guard is released or dropped.
 //!    - The session is lost.
 //!    - Another client removes the entry, changes the access it requests, or marks it for a forced
