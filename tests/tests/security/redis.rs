@@ -69,8 +69,8 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
         denied(&["EVAL"], eve.command(&["EVAL", &inside, "0"]).await.unwrap());
     }
     for words in [
-        &["PUBLISH", "{app}:0:queue:locks/a", "forged"][..],
-        &["SUBSCRIBE", "{app}:0:queue:locks/a"],
+        &["PUBLISH", "{app}:queue:locks/a", "forged"][..],
+        &["SUBSCRIBE", "{app}:queue:locks/a"],
         &["CONFIG", "GET", "*"],
         &["FLUSHALL"],
         &["KEYS", "*"],
