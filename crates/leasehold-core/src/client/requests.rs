@@ -52,6 +52,10 @@ pub(crate) enum RequestError {
 }
 
 impl RequestError {
+    fn is_indeterminate(&self) -> bool {
+        matches!(self, Self::Backend(error) if error.kind() == BackendErrorKind::Indeterminate)
+    }
+
     /// Replaces `Indeterminate` with `TimedOut`, because a read has no uncertain effect.
     pub(crate) fn for_read_only(self) -> Self {
         match self {
@@ -455,7 +459,13 @@ where
         };
         match answer {
             Ok(answer) => return Ok(answer),
-            Err(error) => last = check_retryable(&live, error, idempotency)?,
+            Err(error) => {
+                let error = check_retryable(&live, error, idempotency)?;
+                // A request with a lost reply may have been applied, even if every retry fails.
+                if !last.is_indeterminate() {
+                    last = error;
+                }
+            }
         }
         let delay = backoff.next_delay();
         if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {

@@ -226,6 +226,16 @@ async fn a_write_is_repeated_only_if_it_was_not_applied() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failed_retry_does_not_hide_a_lost_reply() {
+    for later in [Failure::Unavailable, Failure::SessionLost] {
+        let Fixture { script, resource, .. } = setup([Fails(Failure::Indeterminate), Fails(later)]).await;
+        let result = request_idempotent(resource.coordinator().engine(), |_| script.call()).await;
+        assert!(script.calls() > 1);
+        assert!(result.is_err_and(|error| error.is_indeterminate()), "{later:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn permanent_error_is_returned_without_retry() {
     for (failure, kind) in [
         (Failure::PermissionDenied, ErrorKind::PermissionDenied),
