@@ -360,10 +360,13 @@ impl LockBackend for ZooKeeperBackend {
 }
 
 impl ZooKeeperBackend {
-    /// Rejects a tick that is too long for the TTL. A renewal counts only a tick later, so the
-    /// session would be lost at once.
+    /// Rejects a tick that is zero or too long for the TTL. A renewal counts only a tick later, so
+    /// a long tick would lose the session at once.
     fn check_tick(&self, ttl: Duration) -> Result<(), BackendError> {
         let tick = config::effective_tick(self.tick, ttl);
+        if tick.is_zero() {
+            return Err(BackendError::new(BackendErrorKind::InvalidConfig, "the tick is zero"));
+        }
         if tick < renewal::max_tick(ttl) {
             return Ok(());
         }

@@ -40,6 +40,14 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
 }
 
 #[tokio::test]
+async fn a_tick_of_zero_is_refused() {
+    let client = Client::connector().connect(&server().await.endpoint()).await.unwrap();
+    let backend = ZooKeeperBackend::from_client(client).with_tick(std::time::Duration::ZERO);
+    let opened = backend.open_session(options(&namespace())).await;
+    assert_eq!(kind(opened.map(drop)), BackendErrorKind::InvalidConfig);
+}
+
+#[tokio::test]
 async fn access_is_that_of_the_clients_user() {
     let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
     let client = Client::connector().with_auth("digest", b"app:secret").connect(&endpoint).await.unwrap();
