@@ -138,6 +138,7 @@ step scripts scripts
 step format cargo fmt --all --check
 step manifests manifests
 step layers ci/layers.py
+step language ci/language.py
 step lint lint
 step documentation linted documentation
 step build build
