@@ -12,7 +12,7 @@ from pathlib import Path
 
 SOURCES = Path(__file__).resolve().parent.parent / "crates/leasehold-core/src"
 MAX_CYCLE = 5
-USE = re.compile(r"\buse ([^;]+);")
+USE = re.compile(r"^ *(?:pub(?:\(.*?\))? )?use ([^;]+);", re.M)
 TEST_MODULE = re.compile(r"^#\[cfg\((?:any\()?test\b.*\n(?:#.*\n)*(?:pub\S* )?mod \w+(?:;| \{(?s:.*?)^\})", re.M)
 
 
