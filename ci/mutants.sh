@@ -12,7 +12,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 readonly mutants=ci/mutants
 readonly work=$PWD/target/mutants
 # The time limit of a case, in seconds. A case fails within its own timeout, which the switch sets
-# to 8 seconds. A spinning mutant competes for the cores and takes longer.
+# to 20 seconds. A spinning mutant competes for the cores and takes longer.
 readonly limit=75
 # Cases mostly wait.
 readonly at_once=$((2 * $(nproc)))
