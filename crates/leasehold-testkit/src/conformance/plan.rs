@@ -223,7 +223,8 @@ mod tests {
                 planned.iter().filter(|planned| planned.run.adapter == adapter).count()
             };
             assert_eq!(of(&selected, ""), of(&all, ""));
-            assert_eq!(of(&selected, "mutex"), of(&all, "mutex"));
+            // Exactly one mutex case needs a fast server.
+            assert_eq!(of(&selected, "mutex"), mutex::CASES.len() - 1);
             for exclusive in &ADAPTERS[1..] {
                 let (some, full) = (of(&selected, exclusive.name()), of(&all, exclusive.name()));
                 assert!(
