@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::service::{Postgres, client, connect};
+use crate::service::{client, connect};
 use leasehold_core::{
     AttemptIds, EnqueueOutcome, EnqueueStatus, KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry,
     Session, SessionOptions, WithdrawOutcome,
 };
-use leasehold_testkit::servers::{ProgramServer, ServerOptions};
+use leasehold_testkit::servers::{PostgresServer, ServerOptions};
 use tokio::time::sleep;
 
 const TTL: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ async fn session(backend: &Arc<dyn LockBackend>) -> Arc<dyn Session> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_advisory_lock_of_a_queue_does_not_block_renewals() {
-    let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
+    let server = PostgresServer::start(ServerOptions::default()).await;
     let backend = connect(&server.endpoint());
     let (dead, alive) = (session(&backend).await, session(&backend).await);
     let path = KeyPath::new(&Namespace::default(), Kind::Lock, "locked").unwrap();

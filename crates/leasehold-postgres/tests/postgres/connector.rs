@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use crate::service::Postgres;
 use leasehold::{Connector, ErrorKind};
 use leasehold_postgres::PostgresScheme;
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::servers::{ProgramServer, ServerOptions};
+use leasehold_testkit::servers::{PostgresServer, ServerOptions};
 use tokio::time::timeout;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
-    let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
+    let server = PostgresServer::start(ServerOptions::default()).await;
     let connector = Connector::new().with_scheme(PostgresScheme).unwrap();
     let url =
         |rest: &str| format!("postgres://leasehold@{}/team/prod?ttl=5s&database={rest}", server.endpoint());
@@ -36,7 +35,7 @@ async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
 /// Each reply takes longer than the request timeout, as with a slow disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_server_ends_no_session() {
-    let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
+    let server = PostgresServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let connector = Connector::new().with_scheme(PostgresScheme).unwrap();
     let url =

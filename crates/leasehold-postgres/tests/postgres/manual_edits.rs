@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use crate::service::{Postgres, client, connect};
+use crate::service::{client, connect};
 use leasehold_core::{Coordinator, LossReason};
-use leasehold_testkit::servers::{ProgramServer, ServerOptions};
+use leasehold_testkit::servers::{PostgresServer, ServerOptions};
 use leasehold_testkit::soon;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
 const TTL: Duration = Duration::from_secs(1);
 
-async fn coordinator(server: &ProgramServer<Postgres>) -> Coordinator {
+async fn coordinator(server: &PostgresServer) -> Coordinator {
     let builder = Coordinator::builder(connect(&server.endpoint())).ttl(TTL);
     builder.connect().await.unwrap()
 }
 
 #[tokio::test]
 async fn rejects_infinite_session_expiry() {
-    let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
+    let server = PostgresServer::start(ServerOptions::default()).await;
     let (holder, node) = (coordinator(&server).await, coordinator(&server).await);
     let guard = holder.mutex("a").lock().await.unwrap();
     let mutex = node.mutex("a");
@@ -39,7 +39,7 @@ async fn rejects_infinite_session_expiry() {
 /// The next renewal corrects any future expiry of a live session.
 #[tokio::test]
 async fn a_renewal_corrects_a_distant_session_expiry() {
-    let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
+    let server = PostgresServer::start(ServerOptions::default()).await;
     let (holder, node) = (coordinator(&server).await, coordinator(&server).await);
     let guard = holder.mutex("a").lock().await.unwrap();
     let mutex = node.mutex("a");

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::service::{Postgres, client};
+use crate::service::client;
 use leasehold_core::{
     AttemptIds, BackendError, BackendErrorKind, EnqueueOutcome, KeyPath, Kind, LockBackend, Mode, Namespace,
     NewEntry, Session, SessionOptions,
 };
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::conformance::record_behaviours;
-use leasehold_testkit::servers::{ProgramServer, ServerOptions};
+use leasehold_testkit::servers::{PostgresServer, ServerOptions};
 
 async fn open(endpoint: &str, role: &str) -> Result<Arc<dyn Session>, BackendError> {
     let config = PostgresConfig::new([endpoint]).user(role, "").database("postgres");
@@ -28,7 +28,7 @@ async fn open(endpoint: &str, role: &str) -> Result<Arc<dyn Session>, BackendErr
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     let _cited = record_behaviours("postgres", &[29]);
-    let server = ProgramServer::<Postgres>::start(ServerOptions::default()).await;
+    let server = PostgresServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
     let admin = client(&endpoint).await.unwrap();
     // The layout does not exist yet, and this role may not create it.

@@ -1,96 +1,16 @@
 //! PostgreSQL as a [`TestService`]: a dedicated server behind a proxy, with administrator access.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold_core::sync::Mutex;
 use leasehold_core::{KeyPath, LockBackend};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::contract::TestService;
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::servers::{
-    LaunchContext, Program, ProgramServer, ServerOptions, StartError, find_program,
-};
+use leasehold_testkit::servers::{PostgresServer, ServerOptions};
 use leasehold_testkit::services::{PooledServer, ServerPool};
 use tokio_postgres::{Client, Error, NoTls, types::ToSql};
-
-#[derive(Debug)]
-pub(crate) struct Postgres;
-
-/// Debian keeps the programs of each version out of `PATH`.
-fn postgres_program() -> Result<PathBuf, StartError> {
-    let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let newest =
-        versions.map(|version| version.path().join("bin/postgres")).filter(|path| path.is_file()).max();
-    let usual = newest.unwrap_or_else(|| "postgres".into());
-    find_program("PostgreSQL", "postgresql", "LEASEHOLD_POSTGRES_BIN", &usual.to_string_lossy())
-}
-
-/// Switches the user if needed, because PostgreSQL refuses to run as root.
-fn as_postgres(program: PathBuf) -> Command {
-    if std::fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0) {
-        let mut command = Command::new("setpriv");
-        command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups"]).arg(program);
-        command
-    } else {
-        Command::new(program)
-    }
-}
-
-/// Creates a data directory. `initdb` takes a second or more, so its first result is cached in
-/// cargo's target directory and copied.
-fn create_data_dir(server_dir: &LaunchContext, program: &Path) -> Result<(), StartError> {
-    static MADE: Mutex<()> = Mutex::new(());
-    let _alone = MADE.lock();
-    let version: String = program.to_string_lossy().chars().filter(char::is_ascii_alphanumeric).collect();
-    let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("data-of-{version}"));
-    if !kept.exists() {
-        let mut owned = as_postgres("true".into());
-        let owner: &[&str] = if owned.get_program() == "setpriv" { &["-o", "postgres"] } else { &[] };
-        server_dir.prepare(
-            Command::new("install").args(["-d", "-m", "700"]).args(owner).arg(server_dir.data_dir()),
-        )?;
-        server_dir.prepare(&mut owned)?;
-        let mut initdb = as_postgres(program.with_file_name("initdb"));
-        initdb.args(["--no-sync", "--wal-segsize=1", "-A", "trust", "-U", "leasehold", "-D"]);
-        server_dir.prepare(initdb.arg(server_dir.data_dir()))?;
-        let making = kept.with_extension(std::process::id().to_string());
-        server_dir.prepare(Command::new("cp").arg("-a").arg(server_dir.data_dir()).arg(&making))?;
-        // A concurrent process may have stored an equivalent copy first.
-        return server_dir.prepare(Command::new("mv").arg("-T").arg(&making).arg(&kept)).or_else(|error| {
-            server_dir.prepare(Command::new("rm").arg("-r").arg(making))?;
-            if kept.exists() { Ok(()) } else { Err(error) }
-        });
-    }
-    server_dir.prepare(Command::new("cp").arg("-a").arg(kept).arg(server_dir.data_dir()))
-}
-
-impl Program for Postgres {
-    const NAME: &'static str = "postgres";
-
-    /// SIGQUIT ends all server processes at once, without further writes. After SIGKILL, the
-    /// postmaster's children linger and block a restart.
-    const STOP_SIGNAL: &'static str = "QUIT";
-
-    fn command(server_dir: &LaunchContext) -> Result<Command, StartError> {
-        let program = postgres_program()?;
-        create_data_dir(server_dir, &program)?;
-        let mut command = as_postgres(program);
-        command.arg("-D").arg(server_dir.data_dir()).args(["-k", "", "-c", "listen_addresses=127.0.0.1"]);
-        command.args(["-p", &server_dir.port().to_string()]);
-        // Some cases open hundreds of sessions, and some machines have little memory.
-        command.args(["-c", "max_connections=500", "-c", "shared_buffers=16MB"]);
-        Ok(command)
-    }
-
-    async fn is_serving(endpoint: &str) -> bool {
-        client(endpoint).await.is_ok()
-    }
-}
 
 pub(crate) async fn client(endpoint: &str) -> Result<Client, Error> {
     let (host, port) = endpoint.split_once(':').expect("host:port");
@@ -106,16 +26,16 @@ pub(crate) fn connect(endpoint: &str) -> Arc<dyn LockBackend> {
     Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
 }
 
-static SERVER_POOL: ServerPool<ProgramServer<Postgres>> = ServerPool::new();
+static SERVER_POOL: ServerPool<PostgresServer> = ServerPool::new();
 
 struct PostgresTestService {
-    server: PooledServer<ProgramServer<Postgres>>,
+    server: PooledServer<PostgresServer>,
     proxy: Proxy,
 }
 
 pub(crate) async fn postgres() -> Arc<dyn TestService> {
     let server =
-        SERVER_POOL.reuse_or_start(reset_server, ProgramServer::start(ServerOptions::default())).await;
+        SERVER_POOL.reuse_or_start(reset_server, PostgresServer::start(ServerOptions::default())).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     // Administrator queries need the tables before the first session opens.
     let admin = client(&server.endpoint()).await.expect("it serves");
@@ -124,7 +44,7 @@ pub(crate) async fn postgres() -> Arc<dyn TestService> {
 }
 
 /// Disconnects all clients and drops the tables.
-async fn reset_server(server: &ProgramServer<Postgres>) -> Result<(), Error> {
+async fn reset_server(server: &PostgresServer) -> Result<(), Error> {
     let others = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
         WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
     let admin = client(&server.endpoint()).await?;

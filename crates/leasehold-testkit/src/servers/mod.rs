@@ -1,4 +1,4 @@
-//! Real servers for tests: the distribution's etcd, Redis and ZooKeeper, or a custom [`Program`].
+//! Real servers for tests: etcd, PostgreSQL, Redis, ZooKeeper, or a custom [`Program`].
 //!
 //! Each server has its own ports and a new data directory. The server and its data are removed when
 //! the fixture is dropped or the test process is killed. Starting a server waits until the server
@@ -19,6 +19,7 @@
 //! | variable | meaning | default |
 //! |---|---|---|
 //! | `LEASEHOLD_ETCD_BIN` | the etcd binary | `etcd` in `PATH` |
+//! | `LEASEHOLD_POSTGRES_BIN` | the PostgreSQL binary | the newest of Debian's packages |
 //! | `LEASEHOLD_REDIS_BIN` | the Redis binary | `redis-server` in `PATH` |
 //! | `LEASEHOLD_JAVA_BIN` | the Java binary | `java` in `PATH` |
 //! | `LEASEHOLD_ZOOKEEPER_CLASSPATH` | ZooKeeper's jars | those of Debian's package |
@@ -42,6 +43,7 @@ mod http;
 mod metrics;
 mod options;
 mod ports;
+mod postgres;
 mod program;
 mod redis;
 mod redis_cluster;
@@ -60,6 +62,7 @@ pub use error::StartError;
 pub use etcd::{Etcd, EtcdCluster, EtcdServer};
 pub use metrics::Metrics;
 pub use options::{ServerOptions, ServerTls, Storage};
+pub use postgres::{Postgres, PostgresServer};
 pub use program::{LaunchContext, Program, ProgramServer, ProgramService, find_program};
 pub use redis::{Redis, RedisProtocol, RedisServer};
 pub use redis_cluster::{RedisCluster, RedisNode};
