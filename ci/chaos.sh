@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs worker processes on real clusters with real faults, and checks their history:
 #
-#     ci/chaos.sh [--minutes M]   random faults on etcd, ZooKeeper and Redis; M in total (10)
+#     ci/chaos.sh [--minutes M]   random faults on every service; M in total (10)
 #     ci/chaos.sh --service etcd --fault pause-leader --seed 7 --minutes 2
 #                                 a run with one fault, two (NAME+NAME) or random faults (all)
 #     ci/chaos.sh --each          each fault on each service, and random pairs; M per run (2)

@@ -67,7 +67,8 @@ impl CommonOptions {
         fault: &str,
         seed: u64,
     ) -> Result<Options, String> {
-        let restart = if service == ServiceKind::Redis { "restart-all" } else { "rolling-restart" };
+        let is_single_server = matches!(service, ServiceKind::Redis | ServiceKind::Postgres);
+        let restart = if is_single_server { "restart-all" } else { "rolling-restart" };
         let recipes = self.recipes.clone();
         let (name, strands, workload, recipes, least_expiries): (_, _, _, _, fn(Duration) -> usize) =
             match scenario {
@@ -85,10 +86,8 @@ impl CommonOptions {
                     vec![Recipe::Mutex],
                     no_min_expiries,
                 ),
-                Scenario::Member if service == ServiceKind::Redis => {
-                    return Err(
-                        "the member scenario needs a cluster, but Redis runs as a single server".to_owned()
-                    );
+                Scenario::Member if is_single_server => {
+                    return Err("the member scenario needs a cluster: etcd or zookeeper".to_owned());
                 }
                 Scenario::Member => {
                     let faults = vec![registry::member_faults()];

@@ -12,7 +12,7 @@ use leasehold_chaos::service::ServiceKind;
 use leasehold_chaos::worker::Recipe;
 use lexopt::{Arg, Parser, ValueExt};
 
-const USAGE: &str = "usage: leasehold-chaos [--service etcd|zookeeper|redis] [--fault NAME[+NAME]|all] [--seed N] [--minutes M]
+const USAGE: &str = "usage: leasehold-chaos [--service etcd|zookeeper|redis|postgres] [--fault NAME[+NAME]|all] [--seed N] [--minutes M]
                        [--scenario faults|load|endurance|member] [--each] [--recipe mutex|rw-lock|semaphore|election]
                        [--no-fence] [--leak] [--dir DIRECTORY] [--list]";
 

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection, LONGER_THAN_A_TTL};
 use crate::seeded_rng::SeededRng;
+use crate::service::ServiceKind;
 
 /// The time for a server to exit, restart and catch up. The cluster may have no leader meanwhile.
 const RECOVERY: Duration = Duration::from_secs(10);
@@ -85,6 +86,10 @@ impl Fault for SlowFsync {
         FaultClass::Server
     }
 
+    fn services(&self) -> &'static [ServiceKind] {
+        &ServiceKind::SINGLE_PROCESS
+    }
+
     fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
         STRACE
     }
@@ -142,6 +147,10 @@ impl Fault for Eio {
         FaultClass::Server
     }
 
+    fn services(&self) -> &'static [ServiceKind] {
+        &ServiceKind::SINGLE_PROCESS
+    }
+
     fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
         STRACE
     }
@@ -185,6 +194,10 @@ impl Fault for DiskFull {
 
     fn class(&self) -> FaultClass {
         FaultClass::Server
+    }
+
+    fn services(&self) -> &'static [ServiceKind] {
+        &ServiceKind::SINGLE_PROCESS
     }
 
     fn required_programs(&self) -> &'static [(&'static str, &'static str)] {

@@ -76,6 +76,9 @@ impl Fault for ServerFault {
 
     fn services(&self) -> &'static [ServiceKind] {
         match self.selection {
+            ServerSelection::Any if matches!(self.action, ServerAction::Stopped) => {
+                &ServiceKind::SINGLE_PROCESS
+            }
             ServerSelection::Any | ServerSelection::All => &ServiceKind::ALL,
             ServerSelection::Leader | ServerSelection::Rolling => CLUSTERS,
         }

@@ -1,6 +1,7 @@
 //! Control and inspection of the services under test.
 
 mod etcd;
+mod postgres;
 mod redis;
 mod servers;
 mod zookeeper;
@@ -18,6 +19,8 @@ use crate::event_log::{EventLog, ObservedEntry};
 
 pub use etcd::EtcdService;
 pub(crate) use etcd::connect as etcd_connect;
+pub use postgres::PostgresService;
+pub(crate) use postgres::connect as postgres_connect;
 pub use redis::RedisService;
 pub use servers::Servers;
 pub use zookeeper::ZooKeeperService;
@@ -35,11 +38,18 @@ pub enum ServiceKind {
     ZooKeeper,
     /// One Redis server with an append-only file.
     Redis,
+    /// One PostgreSQL server.
+    Postgres,
 }
 
 impl ServiceKind {
     /// All services.
-    pub const ALL: [ServiceKind; 3] = [ServiceKind::Etcd, ServiceKind::ZooKeeper, ServiceKind::Redis];
+    pub const ALL: [ServiceKind; 4] =
+        [ServiceKind::Etcd, ServiceKind::ZooKeeper, ServiceKind::Redis, ServiceKind::Postgres];
+
+    /// The services with a single process per server, as pauses and disk faults require.
+    pub const SINGLE_PROCESS: [ServiceKind; 3] =
+        [ServiceKind::Etcd, ServiceKind::ZooKeeper, ServiceKind::Redis];
 
     /// Returns the name used on the command line.
     pub fn name(self) -> &'static str {
@@ -47,13 +57,14 @@ impl ServiceKind {
             ServiceKind::Etcd => "etcd",
             ServiceKind::ZooKeeper => "zookeeper",
             ServiceKind::Redis => "redis",
+            ServiceKind::Postgres => "postgres",
         }
     }
 
     /// Returns the session TTL for a run.
     pub fn ttl(self) -> Duration {
         match self {
-            ServiceKind::Etcd | ServiceKind::Redis => Duration::from_secs(3),
+            ServiceKind::Etcd | ServiceKind::Redis | ServiceKind::Postgres => Duration::from_secs(3),
             // A renewal takes two requests, a tick apart.
             ServiceKind::ZooKeeper => Duration::from_secs(4),
         }
@@ -65,7 +76,7 @@ impl FromStr for ServiceKind {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = ServiceKind::ALL.into_iter().find(|kind| kind.name() == text);
-        found.ok_or_else(|| format!("unknown service {text:?}; expected etcd, zookeeper or redis"))
+        found.ok_or_else(|| format!("unknown service {text:?}; expected etcd, zookeeper, redis or postgres"))
     }
 }
 
@@ -140,6 +151,7 @@ pub async fn start(kind: ServiceKind, options: ServerOptions) -> Box<dyn Service
         ServiceKind::Etcd => Box::new(EtcdService::start(options).await),
         ServiceKind::ZooKeeper => Box::new(ZooKeeperService::start(options).await),
         ServiceKind::Redis => Box::new(RedisService::start(options).await),
+        ServiceKind::Postgres => Box::new(PostgresService::start(options).await),
     }
 }
 

@@ -22,6 +22,7 @@ use std::time::Duration;
 use leasehold_core::{Clock, Coordinator, HolderInfo, LockBackend, Namespace};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_history::{EventKind, Recorder};
+use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::hooks::HookedBackend;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
@@ -106,6 +107,10 @@ fn connect(
             Arc::new(ZooKeeperBackend::new(config)?)
         }
         ServiceKind::Redis => Arc::new(RedisBackend::new(RedisConfig::new(plan.endpoints[0].clone()))?),
+        ServiceKind::Postgres => {
+            let config = PostgresConfig::new(&plan.endpoints).user("leasehold", "").database("postgres");
+            Arc::new(PostgresBackend::new(config)?)
+        }
     };
     let sessions = Arc::<Sessions>::default();
     let watched = SessionRecorder { recorder: recorder.clone(), sessions: Arc::clone(&sessions) };
