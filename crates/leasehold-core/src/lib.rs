@@ -57,6 +57,7 @@ pub use contract::contenders::{
     AttemptId, AttemptIds, Contender, Contenders, Mode, ParseAttemptIdError, ParseModeError,
 };
 pub use contract::fencing_token::{FencingToken, ParseTokenError};
+pub use contract::format::check_format;
 pub use contract::holder_info::HolderInfo;
 pub use contract::key_path::{KeyPath, Kind, MAX_NAME_BYTES, NameError, Namespace};
 pub use contract::recipe::Recipe;

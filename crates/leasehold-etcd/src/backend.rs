@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use etcd_client::Client;
 use leasehold_core::{
     BackendError, BackendErrorKind, Capabilities, ClientLayout, Kind, LockBackend, ServerReport, Session,
-    SessionOptions,
+    SessionOptions, check_format,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::config::{DEFAULT_REPLICA_LIMIT, EtcdConfig};
 use crate::connection::txn_batcher::TxnBatcher;
@@ -24,6 +24,9 @@ use crate::session::{EtcdSession, Lease, SessionContext};
 /// The shortest TTL that etcd grants with the default election timeout of 1 s. etcd raises a
 /// shorter TTL instead of rejecting the request.
 const MIN_TTL: Duration = Duration::from_secs(2);
+
+/// The version of the stored data. See [`check_format`].
+const FORMAT: u32 = 1;
 
 /// The etcd backend. Cheap to clone.
 ///
@@ -107,6 +110,7 @@ impl LockBackend for EtcdBackend {
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let limit = options.connect_timeout;
+        let begun = Instant::now();
         let (namespace, clock) = (&options.namespace, &options.clock);
         let replica_limit = match &self.source {
             ClientSource::Config(settings) => settings.config.replica_limit(),
@@ -146,7 +150,15 @@ impl LockBackend for EtcdBackend {
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         });
         match opened {
-            Ok(context) => Ok(Arc::new(EtcdSession::start(context))),
+            Ok(context) => {
+                check_format(
+                    Arc::new(EtcdSession::start(context)),
+                    namespace,
+                    FORMAT,
+                    limit.saturating_sub(begun.elapsed()),
+                )
+                .await
+            }
             Err(error) => Err(self.source.diagnose_tls("opening of a session", error, limit).await),
         }
     }

@@ -19,6 +19,7 @@
 //!   attempt IDs. The value lists the new head of the queue, then its successors. Each line has an
 //!   attempt, the key suffix and the create revision.
 //! - `<path>`: a register, with its value.
+//! - `<namespace>/!format`: the register for the [format version](leasehold_core::check_format).
 //! - `<namespace>/!sessions/<lease>`: the session key, which shows that the session exists. Its
 //!   create revision is the `<session>` in entry keys.
 //!

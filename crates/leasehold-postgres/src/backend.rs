@@ -7,9 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::{
     BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, Session, SessionOptions,
-    random_id,
+    check_format, random_id,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_postgres::Config;
 
 use crate::config::PostgresConfig;
@@ -23,6 +23,9 @@ const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// A year.
 const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// The version of the stored data. See [`check_format`].
+const FORMAT: u32 = 1;
 
 /// The PostgreSQL backend. Cheap to clone.
 ///
@@ -112,6 +115,7 @@ impl LockBackend for PostgresBackend {
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
         let limit = options.connect_timeout;
+        let begun = Instant::now();
         let to = Destination {
             config: self.client_config.clone(),
             name: self.endpoint().into(),
@@ -123,6 +127,7 @@ impl LockBackend for PostgresBackend {
             let message = format!("PostgreSQL at {} did not answer within {limit:?}", self.endpoint());
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })?;
-        Ok(Arc::new(PostgresSession::start(context, options.namespace)))
+        let session = Arc::new(PostgresSession::start(context, options.namespace.clone()));
+        check_format(session, &options.namespace, FORMAT, limit.saturating_sub(begun.elapsed())).await
     }
 }

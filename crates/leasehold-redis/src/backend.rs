@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use leasehold_core::{
     BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, Namespace, ServerReport,
-    Session, SessionOptions, random_id,
+    Session, SessionOptions, check_format, random_id,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::config::RedisConfig;
 use crate::connection::dialer::Dialer;
@@ -27,6 +27,9 @@ pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// A year. With a longer TTL, sums of times would not be exact in the scripts.
 pub(crate) const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// The version of the stored data. See [`check_format`].
+const FORMAT: u32 = 1;
 
 /// The Redis backend, for a single server, Sentinel or Cluster. Cheap to clone.
 ///
@@ -132,6 +135,7 @@ impl LockBackend for RedisBackend {
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
         let limit = options.connect_timeout;
+        let begun = Instant::now();
         let opening = async {
             let connection =
                 Connection::new(self.dialer.clone(), &options.namespace, limit, options.request_timeout);
@@ -139,7 +143,8 @@ impl LockBackend for RedisBackend {
             self.open(connection, &options).await
         };
         let context = timeout(limit, opening).await.unwrap_or_else(|_| Err(self.timeout_error(limit)))?;
-        Ok(Arc::new(RedisSession::start(context, options.namespace)))
+        let session = Arc::new(RedisSession::start(context, options.namespace.clone()));
+        check_format(session, &options.namespace, FORMAT, limit.saturating_sub(begun.elapsed())).await
     }
 }
 

@@ -118,6 +118,7 @@
 //!   `!<session>/…`.
 //! * `…:seq` (string): the newest sequence number. Never expires.
 //! * `…:register:<kind>/<name>` (hash): a register's version and value. Never expires.
+//! * `…:register:!format`: the register for the [format version](leasehold_core::check_format).
 //!
 //! `sessions`, `entries` and `index` expire soon after the last session, so an unused lock leaves
 //! nothing behind. Changes of a queue are published on `…:queue:<kind>/<name>`. Changes of a

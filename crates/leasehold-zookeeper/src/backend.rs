@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use leasehold_core::{
     BackendError, BackendErrorKind, Capabilities, Clock, LivenessCell, LockBackend, Namespace, ServerReport,
-    Session, SessionOptions, Severity, Timestamp,
+    Session, SessionOptions, Severity, Timestamp, check_format,
 };
 use zookeeper_client::{Client, Connector, CreateMode, Error};
 
@@ -37,6 +37,9 @@ const MAX_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 
 const OPENING: &str = "opening a session";
+
+/// The version of the stored data. See [`check_format`].
+const FORMAT: u32 = 1;
 
 /// The ZooKeeper backend.
 ///
@@ -349,12 +352,13 @@ impl LockBackend for ZooKeeperBackend {
         let connected = tokio::time::timeout(options.connect_timeout, self.connect(&options))
             .await
             .unwrap_or_else(|_| Err(self.unavailable()));
+        let remaining = options.connect_timeout.saturating_sub(begun.elapsed());
         match connected {
-            Ok(connected) => Ok(Arc::new(self.start(connected, options))),
-            Err(error) => {
-                let remaining = options.connect_timeout.saturating_sub(begun.elapsed());
-                Err(self.diagnose(error, options.connect_timeout, remaining).await)
+            Ok(connected) => {
+                let session = Arc::new(self.start(connected, options.clone()));
+                check_format(session, &options.namespace, FORMAT, remaining).await
             }
+            Err(error) => Err(self.diagnose(error, options.connect_timeout, remaining).await),
         }
     }
 }

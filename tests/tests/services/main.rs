@@ -4,4 +4,5 @@
 
 mod applications;
 mod fencing_sql;
+mod format_version;
 mod multi_lock;

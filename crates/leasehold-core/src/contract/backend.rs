@@ -49,11 +49,13 @@ use crate::util::environment::{Clock, RandomSource};
 ///    the driver: the tokio runtime for the session's background tasks. The methods may use
 ///    `tokio::spawn`, and must assume nothing else about the caller.
 /// 2. `open_session` returns within the connect timeout. If it fails or is dropped, it leaves only
-///    state that the service removes within a TTL.
+///    the format version, and state that the service removes within a TTL.
 /// 3. Every operation ends within the request timeout. The result is done, certainly not applied,
 ///    or [`Indeterminate`](crate::BackendErrorKind::Indeterminate). Only `changed`,
 ///    `predecessor_changed` and `register_changed` wait longer.
 /// 4. `Debug` output and errors never contain a secret.
+/// 5. If different builds can reach the service, `open_session` ends with
+///    [`check_format`](crate::check_format).
 #[async_trait]
 pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// Returns the backend's name for errors, such as `memory`, `etcd` or `zookeeper`.
@@ -89,8 +91,9 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     ///
     /// # Errors
     /// `Unavailable` (no server replies), `Untrusted`, `Unauthenticated`, `PermissionDenied`,
-    /// `InvalidConfig`, or `Unsupported` (the server is too old). A session that ends while opening
-    /// may be reported as `SessionLost`, which the engine treats as `Unavailable`.
+    /// `InvalidConfig`, or `Unsupported` (the server is too old, or the format differs). A session
+    /// that ends while opening may be reported as `SessionLost`, which the engine treats as
+    /// `Unavailable`.
     ///
     /// # Cancel safety
     /// The service removes any remaining state within a TTL (clause 2).

@@ -148,7 +148,7 @@ pub(crate) fn join_names(first: &str, second: &str) -> String {
 ///
 /// A normal path is `<namespace>/<kind>/<escaped name>`. Each name is escaped to a distinct single
 /// segment, so no name's path is a parent of another (`a` and `a/b` are siblings). A path contains
-/// only ASCII letters, digits, `-_.~%` and slashes between segments. It has no leading or trailing
+/// only ASCII letters, digits, `-_.~%!` and slashes between segments. It has no leading or trailing
 /// slash, and no segment is `.` or `..`.
 ///
 /// These rules do not apply to a path with a [`ForeignQueueLayout`]. Such a path is taken verbatim
@@ -191,6 +191,12 @@ impl KeyPath {
             return Err(NameError::OwnNamespace(namespace.as_str().to_owned()));
         }
         Ok(Self { text: path.to_owned(), foreign_layout: Some(layout) })
+    }
+
+    /// Returns the path of the register for the [format version](crate::check_format). No name has
+    /// this path, because `!` is escaped in names.
+    pub fn format_version(namespace: &Namespace) -> Self {
+        Self { text: format!("{}/!format", namespace.as_str()), foreign_layout: None }
     }
 
     /// Returns the layout, if the path belongs to another client.

@@ -7,6 +7,7 @@ pub(crate) mod backend_error;
 pub(crate) mod client_layout;
 pub(crate) mod contenders;
 pub(crate) mod fencing_token;
+pub(crate) mod format;
 pub(crate) mod holder_info;
 pub(crate) mod key_path;
 pub(crate) mod recipe;

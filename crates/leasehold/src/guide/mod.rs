@@ -13,6 +13,7 @@
 //! [errors]: crate::guide::errors
 //! [migrating]: crate::guide::migrating
 //! [operating]: crate::guide::operating
+//! [upgrading]: crate::guide::upgrading
 //! [walkthrough]: crate::guide::walkthrough
 //! [recipes]: crate::guide::recipes
 //! [guarantees]: crate::guide::guarantees
@@ -59,6 +60,9 @@ pub mod migrating {
 }
 pub mod operating {
     #![doc = include_str!("operating.md")]
+}
+pub mod upgrading {
+    #![doc = include_str!("upgrading.md")]
 }
 pub mod walkthrough {
     #![doc = include_str!("walkthrough.md")]

@@ -176,6 +176,7 @@ impl Service for EtcdService {
         let keys = Self::request("listing keys", client.get(format!("{namespace}/"), Some(options))).await?;
         let mut left: Vec<String> =
             keys.kvs().iter().map(|kv| String::from_utf8_lossy(kv.key()).into_owned()).collect();
+        left.retain(|key| !key.ends_with("!format"));
         let leases = Self::request("listing leases", client.leases()).await?;
         left.extend(leases.leases().iter().map(|lease| format!("lease {:x}", lease.id())));
         Ok(left)

@@ -75,10 +75,10 @@ impl Service for RedisService {
         crate::event_log::redis::start(self.server.dir().join("data"), &event_log);
     }
 
-    /// Lists all keys except the permanent counters.
+    /// Lists all keys except the counter and the format version, which are permanent.
     async fn leftovers(&self, namespace: &str) -> Result<Vec<String>, String> {
         let mut keys = self.keys(&format!("{{{namespace}}}:*")).await?;
-        keys.retain(|key| !key.ends_with(":seq"));
+        keys.retain(|key| !key.ends_with(":seq") && !key.ends_with("!format"));
         Ok(keys)
     }
 

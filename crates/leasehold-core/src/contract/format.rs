@@ -1,0 +1,97 @@
+//! The format version of a namespace, which keeps incompatible builds apart.
+//!
+//! # Implementation
+//!
+//! 1. The register `<namespace>/!format` has the format version, a space, and the name of the build
+//!    that wrote it. All future formats must keep this register readable.
+//! 2. A session writes the register only if it is absent. So of several first sessions exactly one
+//!    write succeeds, even if a write arrives late.
+//! 3. After a failed write or a lost reply, the session reads again.
+//! 4. The session reaches the engine only after the check. So a refused session has no entry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::contract::backend::{RegisterWrite, RegisterWriteOutcome, Session};
+use crate::contract::backend_error::{BackendError, BackendErrorKind};
+use crate::contract::key_path::{KeyPath, Namespace};
+use crate::util::environment::Backoff;
+
+const THIS_BUILD: &str = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
+
+/// Returns `session` if its namespace has the format `version`. A new namespace gets this version.
+///
+/// A backend for a server calls this function as the last step of
+/// [`open_session`](crate::LockBackend::open_session), with the rest of the connect timeout as
+/// `limit`. The backend raises `version` when older builds can no longer share its data.
+///
+/// # Errors
+/// `Unsupported` for another format, `Corrupt` for an unreadable version, `Unavailable` after
+/// `limit`, and the permanent errors of [`Session`]. The session is then closed, or expires.
+///
+/// # Cancel safety
+/// Dropping the future drops the session. The version may still be written.
+pub async fn check_format(
+    session: Arc<dyn Session>,
+    namespace: &Namespace,
+    version: u32,
+    limit: Duration,
+) -> Result<Arc<dyn Session>, BackendError> {
+    let (path, begun) = (KeyPath::format_version(namespace), Instant::now());
+    let mut reason = "the service did not reply within the connect timeout".to_owned();
+    let checked = timeout(limit, async {
+        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        loop {
+            match read_or_create(&*session, &path, version).await {
+                Err(error) if error.is_transient() => reason = error.to_string(),
+                checked => return checked,
+            }
+            sleep(backoff.next_delay()).await;
+        }
+    });
+    match checked.await {
+        Ok(Ok(())) => Ok(session),
+        Ok(Err(error)) => {
+            let _ = timeout(limit.saturating_sub(begun.elapsed()), session.close()).await;
+            let remedy = format!("the user needs to read and create the register {path}");
+            Err(error.with_remedy(BackendErrorKind::PermissionDenied, &remedy))
+        }
+        Err(_) => Err(BackendError::new(BackendErrorKind::Unavailable, format!("check of {path}: {reason}"))),
+    }
+}
+
+async fn read_or_create(session: &dyn Session, path: &KeyPath, version: u32) -> Result<(), BackendError> {
+    loop {
+        if let Some(stored) = session.read(path).await? {
+            return compare(path, &String::from_utf8_lossy(&stored.value), version);
+        }
+        let value = format!("{version} {THIS_BUILD}").into();
+        let write = RegisterWrite { value, if_version: Some(0), if_held: None };
+        if let RegisterWriteOutcome::Written { .. } = session.write(path, write).await? {
+            return Ok(());
+        }
+    }
+}
+
+fn compare(path: &KeyPath, stored: &str, supported: u32) -> Result<(), BackendError> {
+    let (version, writer) = stored.split_once(' ').unwrap_or((stored, "an unknown build"));
+    let writer = writer.escape_debug().take(60).collect::<String>();
+    let (kind, message, remedy) = match version.parse::<u32>() {
+        Ok(version) if version == supported => return Ok(()),
+        Ok(version) => (
+            BackendErrorKind::Unsupported,
+            format!(
+                "{path} has format {version}, written by {writer}, but {THIS_BUILD} supports only format {supported}"
+            ),
+            format!("use a version with format {version} in all processes of this namespace"),
+        ),
+        Err(_) => (
+            BackendErrorKind::Corrupt,
+            format!("{path} contains no format version"),
+            "stop all processes of this namespace and delete this register".to_owned(),
+        ),
+    };
+    Err(BackendError::new(kind, message).with_remedy(kind, &remedy))
+}
