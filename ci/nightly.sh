@@ -155,6 +155,7 @@ nightly versions 'etcd zookeeper redis' ci/versions.sh
 nightly features 'leasehold core etcd zookeeper redis' \
     ci/features.sh '' memory tracing metrics etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls
 nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/release.sh --build
+nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres' ci/platforms.sh
 nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/lower-bounds.sh
 
 [ -n "$list" ] || finish

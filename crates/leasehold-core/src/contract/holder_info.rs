@@ -14,7 +14,10 @@ pub struct HolderInfo {
 impl HolderInfo {
     /// Returns the host name and process id of this process.
     pub fn this_process() -> Self {
+        #[cfg(unix)]
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        #[cfg(not(unix))]
+        let host = std::env::var("COMPUTERNAME").unwrap_or_default();
         Self { host, pid: std::process::id(), purpose: String::new() }
     }
 

@@ -61,6 +61,7 @@
 
 mod case;
 mod document;
+mod foreign_layout;
 pub(crate) mod lines;
 mod plan;
 mod record;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use futures::future::LocalBoxFuture;
 use leasehold_core::{Capabilities, ClientLayout};
 
+use super::foreign_layout::ForeignLayoutService;
 use super::record::{CaseOutcome, CaseRun};
 use crate::contract::{self, TestService};
 use crate::mutex::adapters::{ADAPTERS, AsCohort, MutexAdapter};
-use crate::services::ForeignLayoutService;
 use crate::{mutex, recipes};
 
 /// The environment variable that enables all cases.

@@ -6,13 +6,11 @@
 //! Cancelling a start stops the server.
 
 mod etcd;
-mod foreign_layout;
 mod redis;
 mod server_pool;
 mod zookeeper;
 
 pub use etcd::EtcdTestService;
-pub use foreign_layout::ForeignLayoutService;
 pub use redis::{RedisAddress, RedisTestService};
 pub use server_pool::{PooledServer, ServerPool};
 pub use zookeeper::{ZooKeeperTestService, end_zookeeper_session};

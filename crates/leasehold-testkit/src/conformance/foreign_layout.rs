@@ -21,14 +21,14 @@ use crate::hooks::{BackendHooks, HookedBackend};
 const PATH_PREFIX: &str = "laid-out";
 
 /// A wrapper that stores the queues of a test service in another client's layout.
-pub struct ForeignLayoutService {
+pub(super) struct ForeignLayoutService {
     inner: Arc<dyn TestService>,
     layout: ClientLayout,
 }
 
 impl ForeignLayoutService {
     /// Wraps `service`. Its backends must support `layout`.
-    pub fn new(service: Arc<dyn TestService>, layout: ClientLayout) -> Self {
+    pub(super) fn new(service: Arc<dyn TestService>, layout: ClientLayout) -> Self {
         Self { inner: service, layout }
     }
 

@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# Type-checks the published libraries for macOS and Windows. Nothing is linked or run. Needs rustup.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+. ci/published.sh
+
+# All features but `zookeeper-tls`, which needs a C compiler for the target even for a check.
+features=etcd-tls,zookeeper-sasl,redis-tls,metrics,tracing
+arguments=()
+for crate in $published; do
+    [ "$crate" = leasehold-cli ] || arguments+=(--package "$crate")
+done
+for target in aarch64-apple-darwin x86_64-pc-windows-gnu; do
+    rustup target add "$target"
+    # A check does not use the C code of `ring`. This override skips its build script, which would
+    # need a C compiler for the target.
+    ring=$(cargo pkgid ring | sed 's/.*@//; s/\./_/g')
+    cargo check --locked --lib --features "$features" --target "$target" "${arguments[@]}" \
+        --config "target.$target.ring_core_${ring}_.rustc-cfg=[]"
+done
