@@ -3,7 +3,7 @@
 # registry.
 #
 #   ci/release.sh            metadata, safety, packing
-#   ci/release.sh --build    also builds each crate from its package, which takes minutes
+#   ci/release.sh --build    also builds each crate, and an application, from the packages
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -66,6 +66,30 @@ packages() {
     find "${CARGO_TARGET_DIR:-target}/package" -maxdepth 1 -name '*.crate' -printf '%s %f\n' | sort -k 2
 }
 
+# Runs the README's example as a new project, with every backend. The project has only the packages,
+# and the newest versions of their dependencies.
+consumer() (
+    target=$(realpath "${CARGO_TARGET_DIR:-target}")
+    version=$(cargo pkgid leasehold | sed 's/.*[#@]//')
+    dir=$(mktemp -d)
+    trap 'rm -rf "$dir"' EXIT
+    cargo init --quiet --vcs none --name consumer "$dir"
+    awk '/^```/ { inside = /rust/; next } inside' README.md >"$dir/src/main.rs"
+    cat >>"$dir/Cargo.toml" <<MANIFEST
+leasehold = { version = "$version", features = ["etcd", "zookeeper", "redis"] }
+leasehold-postgres = "$version"
+tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+[profile.dev]
+debug = false
+[patch.crates-io]
+MANIFEST
+    for crate in $published; do
+        tar --extract --file "$target/package/$crate-$version.crate" --touch --directory "$dir"
+        echo "$crate.path = '$crate-$version'" >>"$dir/Cargo.toml"
+    done
+    cargo run --quiet --manifest-path "$dir/Cargo.toml" --target-dir "$target/consumer" | grep 'fencing token'
+)
+
 case ${1:-} in
     '') build=(--no-verify) ;;
     --build) build=() ;;
@@ -78,3 +102,4 @@ esac
 no_unsafe_code
 metadata
 packages "${build[@]}"
+[ $# -eq 0 ] || consumer
