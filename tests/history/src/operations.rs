@@ -59,7 +59,7 @@ pub(super) struct Operation {
 }
 
 /// The ordered events of a run, indexed for the checks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct History {
     events: Vec<Event>,
     operations: Vec<Operation>,
@@ -73,14 +73,7 @@ impl History {
     /// Creates a history from ordered events, as returned by [`read_files`](super::read_files) and
     /// [`Recorder::events`](super::Recorder::events).
     pub fn new(events: Vec<Event>) -> Self {
-        let mut history = Self {
-            events: Vec::new(),
-            operations: Vec::new(),
-            by_id: HashMap::new(),
-            pauses: HashMap::new(),
-            kills: HashMap::new(),
-            malformed: Vec::new(),
-        };
+        let mut history = Self::default();
         let mut before = 0;
         for (index, event) in events.iter().enumerate() {
             if event.at < before {

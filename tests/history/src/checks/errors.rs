@@ -46,12 +46,12 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
         }
         let why = format!("{error} is not a documented error of {}", call.name());
         let events = [Some(operation.begin), operation.end].into_iter().flatten();
-        violations.push(Violation::new(input.history, ViolationKind::UndocumentedError, why, events));
+        violations.push(input.violation(ViolationKind::UndocumentedError, why, events));
     }
     for (index, event) in input.history.events().iter().enumerate() {
         if let EventKind::Panicked { message } = &event.kind {
             let why = format!("{} panicked: {message}", event.process);
-            violations.push(Violation::new(input.history, ViolationKind::Panicked, why, [index]));
+            violations.push(input.violation(ViolationKind::Panicked, why, [index]));
         }
     }
     violations

@@ -29,7 +29,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                 let why = format!("{name:?} accepted {} after a token that fences it off", access.token);
                 let events = [Some(earlier), Some(access.begin), access.accepted];
                 let events = events.into_iter().flatten();
-                violations.push(Violation::new(input.history, ViolationKind::TokenRegressed, why, events));
+                violations.push(input.violation(ViolationKind::TokenRegressed, why, events));
             }
         }
         violations.extend(needless_rejections(input, name, &resource));
@@ -100,7 +100,7 @@ fn needless_rejections(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
             let why =
                 format!("{name:?} rejected {}, although no higher token had been sent", rejection.token);
             let events = [rejection.begin, rejection.end];
-            violations.push(Violation::new(input.history, ViolationKind::NeedlessRejection, why, events));
+            violations.push(input.violation(ViolationKind::NeedlessRejection, why, events));
         }
     }
     violations

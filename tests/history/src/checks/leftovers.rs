@@ -10,7 +10,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
         let EventKind::Quiescent { left } = &event.kind else { continue };
         if !left.is_empty() {
             let why = format!("left over: {}", left.join(", "));
-            violations.push(Violation::new(input.history, ViolationKind::LeftBehind, why, [index]));
+            violations.push(input.violation(ViolationKind::LeftBehind, why, [index]));
         }
         let now = input.history.moment(index).later(input.checker.event_log_lag);
         for (name, queue) in input.queues {
@@ -20,7 +20,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                     let events =
                         [Some(entry.created), entry.removed.map(|(removed, _)| removed), Some(index)];
                     let events = events.into_iter().flatten();
-                    violations.push(Violation::new(input.history, ViolationKind::LeftBehind, why, events));
+                    violations.push(input.violation(ViolationKind::LeftBehind, why, events));
                 }
             }
         }

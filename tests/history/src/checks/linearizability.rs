@@ -155,7 +155,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
         };
         let Pending { begin, end, .. } = operations[place];
         let why = format!("the register {name:?}: {why}");
-        violations.push(Violation::new(input.history, kind, why, end.into_iter().chain([begin])));
+        violations.push(input.violation(kind, why, end.into_iter().chain([begin])));
     }
     violations
 }

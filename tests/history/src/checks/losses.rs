@@ -35,12 +35,11 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
 
 fn not_signalled(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> Option<Violation> {
     let history = input.history;
-    let removed = input.queues.get(hold.lock.as_str()).and_then(|queue| {
-        let (index, why) = queue.of_order(hold.token.order())?.removed?;
+    let removed = input.removal(hold).and_then(|(from, why)| {
+        let index = from.index;
         match why {
             RemovalCause::Expired => Some((index, "its session had expired")),
             RemovalCause::Forced => {
-                let from = history.moment(index);
                 let span = Span { from, to: from.later(input.checker.grace.max(1)) };
                 let disturbed = disturbances.iter().any(|disturbance| disturbance.overlaps(span));
                 (!disturbed).then_some((index, "its entry had been removed"))
@@ -61,7 +60,7 @@ fn not_signalled(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> 
                 told - since
             );
             let events = [Some(hold.granted), event, hold.ended].into_iter().flatten();
-            return Some(Violation::new(history, ViolationKind::LossNotSignalled, why, events));
+            return Some(input.violation(ViolationKind::LossNotSignalled, why, events));
         }
     }
     None
@@ -90,7 +89,7 @@ fn born_stale(input: &CheckInput<'_>, hold: &Hold, observed: &SessionEvents) -> 
         over.later(grace) < granted && !history.paused_between(&hold.process, *over, granted)
     })?;
     let why = format!("{} was granted {:?} though {why}", hold.process, hold.lock);
-    Some(Violation::new(history, ViolationKind::BornStale, why, event.into_iter().chain([hold.granted])))
+    Some(input.violation(ViolationKind::BornStale, why, event.into_iter().chain([hold.granted])))
 }
 
 fn revived(
@@ -108,12 +107,7 @@ fn revived(
         let lost = observed.lost.filter(|lost| lost < index);
         if late || lost.is_some() {
             let why = format!("the session {session} of {process} was reported live after its end");
-            return Some(Violation::new(
-                history,
-                ViolationKind::Revived,
-                why,
-                lost.into_iter().chain([*index]),
-            ));
+            return Some(input.violation(ViolationKind::Revived, why, lost.into_iter().chain([*index])));
         }
         until = until.max(*next);
     }

@@ -19,9 +19,11 @@ use std::collections::HashMap;
 use leasehold_core::Mode;
 
 use super::checker::Checker;
+use super::event::RemovalCause;
 use super::event_log::QueueHistory;
 use super::holds::Hold;
-use super::operations::History;
+use super::operations::{History, Moment};
+use super::violation::{Violation, ViolationKind};
 
 /// The input of every check.
 pub(super) struct CheckInput<'a> {
@@ -29,6 +31,24 @@ pub(super) struct CheckInput<'a> {
     pub(super) holds: &'a [Hold],
     pub(super) queues: &'a HashMap<&'a str, QueueHistory>,
     pub(super) checker: &'a Checker,
+}
+
+impl CheckInput<'_> {
+    /// Returns a violation with these events as evidence.
+    fn violation(
+        &self,
+        kind: ViolationKind,
+        why: String,
+        events: impl IntoIterator<Item = usize>,
+    ) -> Violation {
+        Violation::new(self.history, kind, why, events)
+    }
+
+    /// Returns the time and cause of the removal of a hold's entry, if logged.
+    fn removal(&self, hold: &Hold) -> Option<(Moment, RemovalCause)> {
+        let (removed, why) = self.queues.get(hold.lock.as_str())?.of_order(hold.token.order())?.removed?;
+        Some((self.history.moment(removed), why))
+    }
 }
 
 /// Returns `true` if these modes cannot be held together.

@@ -58,7 +58,7 @@ fn conflict(
         holders.iter().map(|(_, hold)| format!("{} ({})", hold.process, hold.token)).collect();
     let why = format!("{} consider {name:?} held at the same time", names.join(" and "));
     let events = holders.iter().flat_map(|(_, hold)| [Some(hold.granted), hold.ended]).flatten();
-    Some(Violation::new(input.history, ViolationKind::TwoHolders, why, events))
+    Some(input.violation(ViolationKind::TwoHolders, why, events))
 }
 
 /// Returns the spans in which the hold must have no conflict.
@@ -70,9 +70,7 @@ fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
         .pauses(&hold.process)
         .iter()
         .map(|pause| Span { from: pause.from, to: pause.to.later(input.checker.grace) });
-    let forced = input.queues.get(hold.lock.as_str()).and_then(|queue| {
-        let (removed, why) = queue.of_order(hold.token.order())?.removed?;
-        let removed = history.moment(removed);
+    let forced = input.removal(hold).and_then(|(removed, why)| {
         // The client may see the removal before the event log does.
         (why == RemovalCause::Forced).then(|| Span {
             from: Moment::at(removed.at.saturating_sub(input.checker.event_log_lag)),

@@ -113,7 +113,7 @@ fn find_overtakes(
         let events =
             ahead.iter().flat_map(|entry| [Some(entry.created), entry.removed.map(|(index, _)| index)]);
         let own = [query.hold.requested, query.entry.created, query.hold.granted];
-        violations.push(Violation::new(input.history, query.kind, why, events.flatten().chain(own)));
+        violations.push(input.violation(query.kind, why, events.flatten().chain(own)));
     }
     violations
 }
@@ -153,7 +153,7 @@ pub(crate) fn entries(input: &CheckInput<'_>) -> Vec<Violation> {
         };
         let why = format!("{:?} was granted to {} with an entry that {why}", hold.lock, hold.process);
         let events = event.into_iter().chain([hold.granted]);
-        violations.push(Violation::new(input.history, ViolationKind::GrantedWithoutEntry, why, events));
+        violations.push(input.violation(ViolationKind::GrantedWithoutEntry, why, events));
     }
     violations
 }

@@ -53,7 +53,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                     earlier.process, section.process, tenure.1
                 );
                 let events = [earlier.from, section.from, earlier.to, section.to];
-                violations.push(Violation::new(input.history, ViolationKind::SectionsOverlap, why, events));
+                violations.push(input.violation(ViolationKind::SectionsOverlap, why, events));
             }
             going_on.push((tenure, section));
         }

@@ -48,7 +48,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                 };
                 let why =
                     format!("an entry of {name:?} has the order {} after one with {order}", entry.order);
-                violations.push(Violation::new(input.history, kind, why, [created, entry.created]));
+                violations.push(input.violation(kind, why, [created, entry.created]));
             }
             if last.is_none_or(|(order, _)| order < entry.order) {
                 last = Some((entry.order, entry.created));
@@ -64,12 +64,7 @@ fn reused(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violation>
     for hold in holds {
         if let Some(other) = tokens.insert(hold.token, hold.granted) {
             let why = format!("two grants of {name:?} have the token {}", hold.token);
-            violations.push(Violation::new(
-                input.history,
-                ViolationKind::TokenReused,
-                why,
-                [other, hold.granted],
-            ));
+            violations.push(input.violation(ViolationKind::TokenReused, why, [other, hold.granted]));
         }
     }
     violations
@@ -111,7 +106,7 @@ fn not_rising(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violat
         .into_iter()
         .map(|(granted, (earlier, higher, token))| {
             let why = format!("{name:?} was granted with {token} after {higher}");
-            Violation::new(input.history, ViolationKind::TokenNotRising, why, [earlier, granted])
+            input.violation(ViolationKind::TokenNotRising, why, [earlier, granted])
         })
         .collect()
 }
@@ -122,7 +117,7 @@ fn passed_on_before_loss_signal(input: &CheckInput<'_>, hold: &Hold, highest: Fe
     let granted = input.history.moment(hold.granted);
     hold.token.sub_order() > 0
         && highest.order() > hold.token.order()
-        && removal(input, hold).is_some_and(|(removed, why)| {
+        && input.removal(hold).is_some_and(|(removed, why)| {
             why == RemovalCause::Forced
                 && removed < granted.later(input.checker.event_log_lag)
                 && granted < removed.later(input.checker.grace)
@@ -132,18 +127,12 @@ fn passed_on_before_loss_signal(input: &CheckInput<'_>, hold: &Hold, highest: Fe
 /// Returns `true` if the entry may have been removed for an allowed cause before the grant
 /// returned.
 fn removed_before_grant_returned(input: &CheckInput<'_>, hold: &Hold, granted: Moment) -> bool {
-    removal(input, hold).is_some_and(|(removed, why)| {
+    input.removal(hold).is_some_and(|(removed, why)| {
         let allowed =
             why == RemovalCause::Forced || why == RemovalCause::Expired && !input.checker.mutual_exclusion;
         // The event log may see the removal later than the contenders.
         allowed && removed < granted.later(input.checker.event_log_lag)
     })
-}
-
-/// Returns the time and cause of the entry's removal, if logged.
-fn removal(input: &CheckInput<'_>, hold: &Hold) -> Option<(Moment, RemovalCause)> {
-    let (removed, why) = input.queues.get(hold.lock.as_str())?.of_order(hold.token.order())?.removed?;
-    Some((input.history.moment(removed), why))
 }
 
 fn highest_at(holds: &[&Hold], granted: usize) -> FencingToken {

@@ -166,12 +166,7 @@ fn lost_updates(input: &CheckInput<'_>, name: &str, writes: &BTreeMap<u64, &Acce
         let why = format!("a write of {name:?} made version {version} and was based on {based_on}");
         let replaced = writes.get(&(version - 1)).map(|replaced| replaced.accepted.unwrap_or(replaced.begin));
         let events = [Some(access.begin), access.accepted, replaced];
-        violations.push(Violation::new(
-            input.history,
-            ViolationKind::LostUpdate,
-            why,
-            events.into_iter().flatten(),
-        ));
+        violations.push(input.violation(ViolationKind::LostUpdate, why, events.into_iter().flatten()));
     }
     violations
 }
@@ -201,7 +196,7 @@ fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
         {
             let why =
                 format!("{name:?} was at version {highest}, and an access found it at {version} afterwards");
-            violations.push(Violation::new(input.history, ViolationKind::WentBack, why, [index, begin, end]));
+            violations.push(input.violation(ViolationKind::WentBack, why, [index, begin, end]));
         }
     }
     violations
@@ -230,12 +225,7 @@ fn values(
             continue;
         };
         let events = [Some(index), Some(access.begin), access.accepted];
-        violations.push(Violation::new(
-            input.history,
-            ViolationKind::Unexplained,
-            why,
-            events.into_iter().flatten(),
-        ));
+        violations.push(input.violation(ViolationKind::Unexplained, why, events.into_iter().flatten()));
     }
     violations
 }

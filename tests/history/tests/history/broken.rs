@@ -3,6 +3,11 @@
 use std::collections::BTreeSet;
 
 use leasehold_core::Mode;
+use leasehold_history::ViolationKind::{
+    BornStale, GrantedWithoutEntry, LeftBehind, LossNotSignalled, Malformed, NotLinearizable, NotSeen,
+    Overtaken, Panicked, Revived, Stuck, TokenNotRising, TokenReused, TryOvertook, TwoHolders,
+    UndocumentedError,
+};
 use leasehold_history::{Call, Checker, EventKind, History, Outcome, RemovalCause, ViolationKind};
 
 use crate::fences::hold_after_pause;
@@ -24,56 +29,56 @@ pub(crate) fn assert_rejected(cases: &[Case]) {
 #[test]
 fn overlapping_holders() {
     assert_rejected(&[
-        ("two hold a mutex", &[ViolationKind::TwoHolders], |s| {
+        ("two hold a mutex", &[TwoHolders], |s| {
             s.lock("a", 1);
             s.lock("b", 2);
         }),
-        ("a reader beside a writer", &[ViolationKind::TwoHolders], |s| {
+        ("a reader beside a writer", &[TwoHolders], |s| {
             s.lock("a", 1);
             s.lock_as("b", S, 2);
         }),
-        ("a writer beside a reader", &[ViolationKind::TwoHolders], |s| {
+        ("a writer beside a reader", &[TwoHolders], |s| {
             s.lock_as("a", S, 1);
             s.lock("b", 2);
         }),
-        ("one permit too many", &[ViolationKind::TwoHolders], |s| {
+        ("one permit too many", &[TwoHolders], |s| {
             s.lock_as("a", P, 1);
             s.lock_as("b", Mode::Permits { count: 2, limit: 3, granted: false }, 2);
             s.lock_as("c", P, 3);
         }),
-        ("the pause ended long ago", &[ViolationKind::TwoHolders], |s| {
+        ("the pause ended long ago", &[TwoHolders], |s| {
             s.lock("a", 1);
             s.pause("a").wait(100).resume("a").wait(500);
             s.lock("b", 2);
         }),
-        ("the holder resumes and keeps holding", &[ViolationKind::TwoHolders], |s| {
+        ("the holder resumes and keeps holding", &[TwoHolders], |s| {
             s.lock("a", 1);
             s.pause("a");
             s.lock("b", 2);
             s.resume("a").wait(500);
             s.lock("c", 3);
         }),
-        ("an unrelated process was paused", &[ViolationKind::TwoHolders], |s| {
+        ("an unrelated process was paused", &[TwoHolders], |s| {
             s.lock("a", 1);
             s.pause("c");
             s.lock("b", 2);
         }),
-        ("the deadline is later than the next grant", &[ViolationKind::TwoHolders], |s| {
+        ("the deadline is later than the next grant", &[TwoHolders], |s| {
             s.lock_until("a", 1, 1_000);
             s.wait(900);
             s.lock("b", 2);
         }),
-        ("the release comes after the next grant", &[ViolationKind::TwoHolders], |s| {
+        ("the release comes after the next grant", &[TwoHolders], |s| {
             let a = s.lock("a", 1);
             s.lock("b", 2);
             s.release(a);
         }),
-        ("a grant without an entry", &[ViolationKind::GrantedWithoutEntry], |s| {
+        ("a grant without an entry", &[GrantedWithoutEntry], |s| {
             s.entry(1, X).entry_removed(1, RemovalCause::Withdrawn);
             s.lock("a", 2);
             s.quiescent(&[]);
         }),
-        ("a grant of an entry that has expired", &[ViolationKind::GrantedWithoutEntry], |s| {
+        ("a grant of an entry that has expired", &[GrantedWithoutEntry], |s| {
             let asked = s.invoke_acquire("a", X);
             s.entry(1, X).entry_removed(1, RemovalCause::Expired).wait(200);
             s.grant(asked, 1);
@@ -84,39 +89,35 @@ fn overlapping_holders() {
 #[test]
 fn tokens() {
     assert_rejected(&[
-        ("a token is lower than one before", &[ViolationKind::TokenNotRising], |s| {
+        ("a token is lower than one before", &[TokenNotRising], |s| {
             let a = s.lock("a", 2);
             s.release(a);
             s.lock("b", 1);
         }),
-        ("a waiter is granted with a lower token", &[ViolationKind::TokenNotRising], |s| {
+        ("a waiter is granted with a lower token", &[TokenNotRising], |s| {
             let b = s.invoke_acquire("b", X);
             let a = s.lock("a", 2);
             s.release(a);
             s.grant(b, 1);
         }),
-        ("a withdrawn entry is granted after its successor", &[ViolationKind::TokenNotRising], |s| {
+        ("a withdrawn entry is granted after its successor", &[TokenNotRising], |s| {
             let b = s.invoke_acquire("b", X);
             s.entry(1, X).entry(2, X).entry_removed(1, RemovalCause::Withdrawn);
             let a = s.lock("a", 2);
             s.release(a);
             s.grant(b, 1);
         }),
-        (
-            "the forced removal comes only after the grant",
-            &[ViolationKind::Overtaken, ViolationKind::TokenNotRising],
-            |s| {
-                let b = s.invoke_acquire("b", X);
-                s.entry(1, X).entry(2, X);
-                let a = s.lock("a", 2);
-                s.release(a);
-                let b = s.grant(b, 1);
-                s.entry_removed(1, RemovalCause::Forced).lost(b);
-            },
-        ),
+        ("the forced removal comes only after the grant", &[Overtaken, TokenNotRising], |s| {
+            let b = s.invoke_acquire("b", X);
+            s.entry(1, X).entry(2, X);
+            let a = s.lock("a", 2);
+            s.release(a);
+            let b = s.grant(b, 1);
+            s.entry_removed(1, RemovalCause::Forced).lost(b);
+        }),
         (
             "a cohort passes its turn on long after its entry was removed by force",
-            &[ViolationKind::GrantedWithoutEntry, ViolationKind::TokenNotRising],
+            &[GrantedWithoutEntry, TokenNotRising],
             |s| {
                 s.entry(1, X).entry(2, X);
                 let first = s.lock("a", 1);
@@ -127,25 +128,25 @@ fn tokens() {
                 s.grant_turn(next, 1, 1);
             },
         ),
-        ("a token is reused", &[ViolationKind::TokenReused], |s| {
+        ("a token is reused", &[TokenReused], |s| {
             let a = s.lock("a", 1);
             s.release(a);
             s.lock("b", 1);
         }),
-        ("two readers with one token", &[ViolationKind::TokenReused], |s| {
+        ("two readers with one token", &[TokenReused], |s| {
             s.lock_as("a", S, 1);
             s.lock_as("b", S, 1);
         }),
-        ("permits with falling numbers", &[ViolationKind::TokenNotRising], |s| {
+        ("permits with falling numbers", &[TokenNotRising], |s| {
             s.lock_as("a", P, 2);
             s.lock_as("b", P, 1);
         }),
-        ("two entries with one order", &[ViolationKind::TokenReused], |s| {
+        ("two entries with one order", &[TokenReused], |s| {
             s.entry(1, X);
             let (lock, entry) = ("L".into(), "another".into());
             s.record("tap", EventKind::EntryCreated { lock, entry, order: 1, position: 2, mode: X });
         }),
-        ("an entry with a lower order", &[ViolationKind::TokenNotRising], |s| {
+        ("an entry with a lower order", &[TokenNotRising], |s| {
             s.entry(2, X).entry_removed(2, RemovalCause::Withdrawn).entry(1, X);
         }),
     ]);
@@ -154,50 +155,46 @@ fn tokens() {
 #[test]
 fn losses() {
     assert_rejected(&[
-        ("a passed deadline is never signalled", &[ViolationKind::LossNotSignalled], |s| {
+        ("a passed deadline is never signalled", &[LossNotSignalled], |s| {
             s.lock_until("a", 1, 100);
             s.wait(500).quiescent(&[]);
         }),
-        ("a loss is signalled late", &[ViolationKind::LossNotSignalled], |s| {
+        ("a loss is signalled late", &[LossNotSignalled], |s| {
             let a = s.lock_until("a", 1, 100);
             s.wait(500).lost(a);
         }),
-        ("a loss is signalled late after a pause", &[ViolationKind::LossNotSignalled], |s| {
+        ("a loss is signalled late after a pause", &[LossNotSignalled], |s| {
             let a = s.lock_until("a", 1, 100);
             s.pause("a").wait(500).resume("a").wait(200).lost(a);
         }),
-        ("an expiry is signalled late", &[ViolationKind::LossNotSignalled], |s| {
+        ("an expiry is signalled late", &[LossNotSignalled], |s| {
             s.entry(1, X);
             let a = s.lock("a", 1);
             s.entry_removed(1, RemovalCause::Expired).wait(500).lost(a);
         }),
-        ("a forced removal is signalled late", &[ViolationKind::LossNotSignalled], |s| {
+        ("a forced removal is signalled late", &[LossNotSignalled], |s| {
             s.entry(1, X);
             let a = s.lock("a", 1);
             s.entry_removed(1, RemovalCause::Forced).wait(500).lost(a);
         }),
-        ("a session is renewed after its deadline", &[ViolationKind::Revived], |s| {
+        ("a session is renewed after its deadline", &[Revived], |s| {
             s.live("a", 100).wait(500).live("a", 100);
         }),
-        ("a session is renewed after its loss", &[ViolationKind::Revived], |s| {
+        ("a session is renewed after its loss", &[Revived], |s| {
             s.live("a", 100).session_lost("a").live("a", 100);
         }),
-        (
-            "a renewal after the deadline keeps nothing",
-            &[ViolationKind::Revived, ViolationKind::LossNotSignalled],
-            |s| {
-                s.lock_until("a", 1, 100);
-                s.wait(500).live("a", 1_000).quiescent(&[]);
-            },
-        ),
-        ("granted after the deadline", &[ViolationKind::BornStale], |s| {
+        ("a renewal after the deadline keeps nothing", &[Revived, LossNotSignalled], |s| {
+            s.lock_until("a", 1, 100);
+            s.wait(500).live("a", 1_000).quiescent(&[]);
+        }),
+        ("granted after the deadline", &[BornStale], |s| {
             s.live("a", 100);
             let asked = s.invoke_acquire("a", X);
             s.wait(500);
             let a = s.grant_in(asked, 1, Some("s"));
             s.lost(a);
         }),
-        ("granted by a session that is lost", &[ViolationKind::BornStale], |s| {
+        ("granted by a session that is lost", &[BornStale], |s| {
             s.live("a", 10_000);
             let asked = s.invoke_acquire("a", X);
             s.session_lost("a").wait(100);
@@ -209,55 +206,47 @@ fn losses() {
 #[test]
 fn queues() {
     assert_rejected(&[
-        (
-            "a waiter overtakes its predecessor",
-            &[ViolationKind::Overtaken, ViolationKind::TokenNotRising],
-            |s| {
-                let (a, b) = (s.invoke_acquire("a", X), s.invoke_acquire("b", X));
-                s.entry(1, X).entry(2, X);
-                let b = s.grant(b, 2);
-                s.release(b).entry_removed(2, RemovalCause::Withdrawn);
-                s.grant(a, 1);
-            },
-        ),
-        ("a reader overtakes a waiting writer", &[ViolationKind::Overtaken], |s| {
+        ("a waiter overtakes its predecessor", &[Overtaken, TokenNotRising], |s| {
+            let (a, b) = (s.invoke_acquire("a", X), s.invoke_acquire("b", X));
+            s.entry(1, X).entry(2, X);
+            let b = s.grant(b, 2);
+            s.release(b).entry_removed(2, RemovalCause::Withdrawn);
+            s.grant(a, 1);
+        }),
+        ("a reader overtakes a waiting writer", &[Overtaken], |s| {
             s.entry(1, S).entry(2, X).entry(3, S);
             s.lock_as("a", S, 1);
             s.invoke_acquire("b", X);
             s.lock_as("c", S, 3);
         }),
-        ("a small request overtakes a large one", &[ViolationKind::Overtaken], |s| {
+        ("a small request overtakes a large one", &[Overtaken], |s| {
             let all = Mode::Permits { count: 3, limit: 3, granted: false };
             s.entry(1, P).entry(2, all).entry(3, P);
             s.lock_as("a", P, 1);
             s.invoke_acquire("b", all);
             s.lock_as("c", P, 3);
         }),
-        ("the queue is ordered by position, not by token", &[ViolationKind::Overtaken], |s| {
-            let created = |order, position| {
-                let (lock, entry) = ("L".into(), format!("{order}"));
-                EventKind::EntryCreated { lock, entry, order, position, mode: X }
-            };
-            s.record("tap", created(1, 8)).record("tap", created(2, 7));
+        ("the queue is ordered by position, not by token", &[Overtaken], |s| {
+            s.entry_at(1, 8, X).entry_at(2, 7, X);
             s.lock("a", 1);
         }),
-        ("a try waits and is granted", &[ViolationKind::TryOvertook], |s| {
+        ("a try waits and is granted", &[TryOvertook], |s| {
             s.entry(1, X);
             let a = s.lock("a", 1);
             let b = s.invoke_try("b");
             s.entry(2, X).release(a).entry_removed(1, RemovalCause::Withdrawn);
             s.grant(b, 2);
         }),
-        ("an entry is left", &[ViolationKind::LeftBehind], |s| {
+        ("an entry is left", &[LeftBehind], |s| {
             s.entry(1, X);
             let a = s.lock("a", 1);
             s.release(a).quiescent(&[]);
         }),
-        ("a cancelled request leaves an entry", &[ViolationKind::LeftBehind], |s| {
+        ("a cancelled request leaves an entry", &[LeftBehind], |s| {
             let asked = s.invoke_acquire("a", X);
             s.info(asked, "Cancelled").entry(1, X).quiescent(&[]);
         }),
-        ("a watch is left", &[ViolationKind::LeftBehind], |s| {
+        ("a watch is left", &[LeftBehind], |s| {
             s.quiescent(&["watch of L"]);
         }),
     ]);
@@ -266,33 +255,33 @@ fn queues() {
 #[test]
 fn progress_and_errors() {
     assert_rejected(&[
-        ("a waiter is forgotten", &[ViolationKind::Stuck], |s| {
+        ("a waiter is forgotten", &[Stuck], |s| {
             s.invoke_acquire("a", X);
             s.wait(6_000).quiescent(&[]);
         }),
-        ("a waiter is forgotten after the fault", &[ViolationKind::Stuck], |s| {
+        ("a waiter is forgotten after the fault", &[Stuck], |s| {
             s.invoke_acquire("a", X);
             s.fault(1).wait(60_000).heal(1).wait(6_000).quiescent(&[]);
         }),
-        ("a release hangs", &[ViolationKind::Stuck], |s| {
+        ("a release hangs", &[Stuck], |s| {
             let a = s.lock("a", 1);
             let release = s.invoke("a", Call::Release { hold: a.op });
             s.wait(6_000).ok(release, Outcome::Done);
         }),
-        ("an error that makes no sense there", &[ViolationKind::UndocumentedError], |s| {
+        ("an error that makes no sense there", &[UndocumentedError], |s| {
             let asked = s.invoke_acquire("a", X);
             s.fail(asked, "Corrupt");
         }),
-        ("an uncertain downgrade reported as a failure", &[ViolationKind::UndocumentedError], |s| {
+        ("an uncertain downgrade reported as a failure", &[UndocumentedError], |s| {
             let a = s.lock("a", 1);
             let downgrade = s.invoke("a", Call::Downgrade { hold: a.op });
             s.fail(downgrade, "Lost");
         }),
-        ("an uncertain outcome reported as a failure", &[ViolationKind::UndocumentedError], |s| {
+        ("an uncertain outcome reported as a failure", &[UndocumentedError], |s| {
             let asked = s.invoke_register_write("a", "one", None);
             s.fail(asked, "Indeterminate");
         }),
-        ("a panic", &[ViolationKind::Panicked], |s| {
+        ("a panic", &[Panicked], |s| {
             s.record("a", EventKind::Panicked { message: "index out of bounds".into() });
         }),
     ]);
@@ -301,38 +290,38 @@ fn progress_and_errors() {
 #[test]
 fn registers() {
     assert_rejected(&[
-        ("an old value is read", &[ViolationKind::NotLinearizable], |s| {
+        ("an old value is read", &[NotLinearizable], |s| {
             s.register_write("a", "one", 1).register_write("a", "two", 2).register_read("b", 1, "one");
         }),
-        ("a value comes and goes", &[ViolationKind::NotLinearizable], |s| {
+        ("a value comes and goes", &[NotLinearizable], |s| {
             s.register_write("a", "one", 1);
             let two = s.invoke_register_write("a", "two", None);
             s.info(two, "Indeterminate").register_read("b", 2, "two").register_read("b", 1, "one");
         }),
-        ("versions fall", &[ViolationKind::NotLinearizable], |s| {
+        ("versions fall", &[NotLinearizable], |s| {
             s.register_write("a", "one", 5).register_write("a", "two", 4);
         }),
-        ("both of two compare-and-sets win", &[ViolationKind::NotLinearizable], |s| {
+        ("both of two compare-and-sets win", &[NotLinearizable], |s| {
             s.register_write("a", "one", 1);
             let (b, c) =
                 (s.invoke_register_write("b", "b", Some(1)), s.invoke_register_write("c", "c", Some(1)));
             s.ok(b, Outcome::Written { version: 2 }).ok(c, Outcome::Written { version: 3 });
         }),
-        ("a compare-and-set fails without a conflict", &[ViolationKind::NotLinearizable], |s| {
+        ("a compare-and-set fails without a conflict", &[NotLinearizable], |s| {
             s.register_write("a", "one", 1);
             let b = s.invoke_register_write("b", "b", Some(1));
             s.ok(b, Outcome::VersionDiffers);
         }),
-        ("a failed write shows", &[ViolationKind::NotLinearizable], |s| {
+        ("a failed write shows", &[NotLinearizable], |s| {
             let a = s.invoke_register_write("a", "one", None);
             s.fail(a, "Unavailable").register_read("b", 1, "one");
         }),
-        ("an unanswered write takes effect twice", &[ViolationKind::NotLinearizable], |s| {
+        ("an unanswered write takes effect twice", &[NotLinearizable], |s| {
             let a = s.invoke_register_write("a", "one", None);
             s.info(a, "Indeterminate").register_read("b", 1, "one");
             s.register_write("b", "two", 2).register_read("b", 3, "one");
         }),
-        ("two readers disagree on the order", &[ViolationKind::NotLinearizable], |s| {
+        ("two readers disagree on the order", &[NotLinearizable], |s| {
             let (one, two) =
                 (s.invoke_register_write("a", "one", None), s.invoke_register_write("b", "two", None));
             s.register_read("c", 1, "one").register_read("c", 2, "two").register_read("d", 1, "one");
@@ -344,30 +333,30 @@ fn registers() {
 #[test]
 fn malformed_histories() {
     assert_rejected(&[
-        ("an end without a beginning", &[ViolationKind::Malformed], |s| {
+        ("an end without a beginning", &[Malformed], |s| {
             s.record("a", EventKind::Fail { op: 9, error: "Closed".into() });
         }),
-        ("two ends", &[ViolationKind::Malformed], |s| {
+        ("two ends", &[Malformed], |s| {
             let asked = s.invoke_acquire("a", X);
             s.info(asked, "Cancelled");
             s.grant(asked, 1);
         }),
-        ("two operations of one number", &[ViolationKind::Malformed], |s| {
+        ("two operations of one number", &[Malformed], |s| {
             let call = Call::RegisterRead { register: "V".into() };
             s.record("a", EventKind::Invoke { op: 1, call: call.clone() })
                 .record("a", EventKind::Invoke { op: 1, call });
         }),
-        ("the outcome of another operation", &[ViolationKind::Malformed], |s| {
+        ("the outcome of another operation", &[Malformed], |s| {
             let asked = s.invoke_acquire("a", X);
             s.ok(asked, Outcome::Written { version: 1 });
         }),
-        ("a release of nothing", &[ViolationKind::Malformed], |s| {
+        ("a release of nothing", &[Malformed], |s| {
             s.invoke("a", Call::Release { hold: 77 });
         }),
-        ("a process resumes without a pause", &[ViolationKind::Malformed], |s| {
+        ("a process resumes without a pause", &[Malformed], |s| {
             s.resume("a");
         }),
-        ("time runs backwards", &[ViolationKind::Malformed], |s| {
+        ("time runs backwards", &[Malformed], |s| {
             s.invoke_acquire("a", X);
             s.invoke_acquire("b", X);
             s.events[1].at = 1;
@@ -381,7 +370,7 @@ fn fence_run_without_stale_rejections_fails() {
     let a = script.lock("a", 1);
     script.write(a, 0, 1).release(a);
     let once = checker().expect_stale_rejections(1);
-    assert_eq!(kinds(&once, script.events.clone()), BTreeSet::from([ViolationKind::NotSeen]));
+    assert_eq!(kinds(&once, script.events.clone()), BTreeSet::from([NotSeen]));
 
     let mut script = Script::default();
     let (a, b) = (script.lock("a", 1), hold_after_pause(&mut script, "a", "b", 2));

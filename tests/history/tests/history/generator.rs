@@ -145,21 +145,27 @@ impl Generator {
             let hold = Hold { shared: mode != X, ..hold };
             self.workers[worker].stage = WorkerState::Holding { hold, order, seen: None };
         } else if self.rng.u8(0..10) == 0 {
-            self.script.info(asked, "Cancelled");
-            self.leave(order, RemovalCause::Withdrawn);
-            self.workers[worker].stage = WorkerState::Idle;
+            self.cancel(worker, asked, order);
         }
+    }
+
+    fn cancel(&mut self, worker: usize, asked: PendingOp, order: u64) {
+        self.script.info(asked, "Cancelled");
+        self.leave(order, RemovalCause::Withdrawn);
+        self.workers[worker].stage = WorkerState::Idle;
+    }
+
+    fn release(&mut self, worker: usize, hold: Hold, order: u64) {
+        let release = self.script.invoke(hold.process, Call::Release { hold: hold.op });
+        self.leave(order, RemovalCause::Withdrawn);
+        self.script.ok(release, Outcome::Done);
+        self.workers[worker].stage = WorkerState::Idle;
     }
 
     fn hold(&mut self, worker: usize, hold: Hold, order: u64, seen: Option<u64>) {
         let fenced = self.usage != Workload::Permits;
         match self.rng.u8(0..10) {
-            0 | 1 => {
-                let release = self.script.invoke(hold.process, Call::Release { hold: hold.op });
-                self.leave(order, RemovalCause::Withdrawn);
-                self.script.ok(release, Outcome::Done);
-                self.workers[worker].stage = WorkerState::Idle;
-            }
+            0 | 1 => self.release(worker, hold, order),
             2 => {
                 self.script.pause(hold.process);
                 self.workers[worker].stage = WorkerState::Paused { hold };
@@ -282,17 +288,8 @@ impl Generator {
         for worker in 0..self.workers.len() {
             while !matches!(self.workers[worker].stage, WorkerState::Idle) {
                 match self.workers[worker].stage {
-                    WorkerState::Waiting { asked, order, .. } => {
-                        self.script.info(asked, "Cancelled");
-                        self.leave(order, RemovalCause::Withdrawn);
-                        self.workers[worker].stage = WorkerState::Idle;
-                    }
-                    WorkerState::Holding { hold, order, .. } => {
-                        let release = self.script.invoke(hold.process, Call::Release { hold: hold.op });
-                        self.leave(order, RemovalCause::Withdrawn);
-                        self.script.ok(release, Outcome::Done);
-                        self.workers[worker].stage = WorkerState::Idle;
-                    }
+                    WorkerState::Waiting { asked, order, .. } => self.cancel(worker, asked, order),
+                    WorkerState::Holding { hold, order, .. } => self.release(worker, hold, order),
                     WorkerState::Paused { hold } => self.wake(worker, hold),
                     WorkerState::Idle => {}
                 }

@@ -13,56 +13,33 @@ type Mutation = fn(&mut Vec<Event>, &mut Rng) -> Option<()>;
 
 const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
     ("an access with an older token", ViolationKind::TokenRegressed, |events, rng| {
-        let ok = pick(events, rng, |events, index| {
-            accepted(events, index)
-                && events[..index].iter().any(|e| wrote(e, 1))
-                && begins(events, index).is_some()
+        let ok = pick(events, rng, |index| {
+            accepted(events, index) && events[..index].iter().any(|e| wrote(e, 1))
         })?;
-        let begin = begins(events, ok)?;
-        match &mut events[begin].kind {
-            EventKind::Invoke {
-                call: Call::Read { token: old, .. } | Call::Write { token: old, .. },
-                ..
-            } => {
-                *old = token(0);
-            }
-            _ => return None,
-        }
+        let (Call::Read { token: old, .. } | Call::Write { token: old, .. }) = call_mut(events, ok)? else {
+            return None;
+        };
+        *old = token(0);
         Some(())
     }),
     ("a stale access passes", ViolationKind::TokenRegressed, |events, rng| {
-        let fail = pick(
-            events,
-            rng,
-            |events, index| matches!(&events[index].kind, EventKind::Fail { error, .. } if error == STALE),
-        )?;
+        let is_stale = |event: &Event| matches!(&event.kind, EventKind::Fail { error, .. } if error == STALE);
+        let fail = pick(events, rng, |index| is_stale(&events[index]))?;
         let (version, value) = newest(&events[..fail]);
         let EventKind::Fail { op, .. } = events[fail].kind else { return None };
         events[fail].kind = EventKind::Ok { op, outcome: Outcome::Value { version, value } };
         Some(())
     }),
     ("a write based on an older version", ViolationKind::LostUpdate, |events, rng| {
-        let ok = pick(events, rng, |events, index| {
-            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Written { version: 2.. }, .. })
-                && begins(events, index).is_some_and(|begin| is_write(&events[begin]))
-        })?;
-        let begin = begins(events, ok)?;
-        let EventKind::Invoke { call: Call::Write { based_on, .. }, .. } = &mut events[begin].kind else {
-            return None;
-        };
+        let ok = pick(events, rng, |index| version_written(events, index) >= Some(2))?;
+        let Call::Write { based_on, .. } = call_mut(events, ok)? else { return None };
         *based_on -= 1;
         Some(())
     }),
     ("a write that did not happen was answered", ViolationKind::WentBack, |events, rng| {
-        let ok = pick(events, rng, |events, index| {
-            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Value { version: 2.., .. }, .. })
-                && events[..index].iter().any(|e| {
-                    matches!(e.kind, EventKind::Ok { outcome: Outcome::Value { version: 2.., .. }, .. })
-                })
-        })?;
-        let EventKind::Ok { outcome: Outcome::Value { version, .. }, .. } = &mut events[ok].kind else {
-            return None;
-        };
+        let first = events.iter().position(|event| version_read(event) >= Some(2))?;
+        let ok = pick(events, rng, |index| index > first && version_read(&events[index]) >= Some(2))?;
+        let Outcome::Value { version, .. } = outcome_mut(&mut events[ok])? else { return None };
         *version = 0;
         Some(())
     }),
@@ -70,21 +47,14 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         if unanswered_write(events) {
             return None;
         }
-        let ok = pick(events, rng, |events, index| {
-            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Written { .. }, .. })
-                && begins(events, index).is_some_and(|begin| is_write(&events[begin]))
-        })?;
+        let ok = pick(events, rng, |index| version_written(events, index).is_some())?;
         let EventKind::Ok { op, .. } = events[ok].kind else { return None };
         events[ok].kind = EventKind::Fail { op, error: "Unavailable".into() };
         Some(())
     }),
     ("another value", ViolationKind::Unexplained, |events, rng| {
-        let ok = pick(events, rng, |events, index| {
-            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Value { version: 1.., .. }, .. })
-        })?;
-        let EventKind::Ok { outcome: Outcome::Value { value, .. }, .. } = &mut events[ok].kind else {
-            return None;
-        };
+        let ok = pick(events, rng, |index| version_read(&events[index]) >= Some(1))?;
+        let Outcome::Value { value, .. } = outcome_mut(&mut events[ok])? else { return None };
         *value = 7_777_777;
         Some(())
     }),
@@ -92,15 +62,12 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         if unanswered_write(events) {
             return None;
         }
-        let ok = pick(events, rng, |events, index| {
-            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Written { .. }, .. })
-                && begins(events, index).is_some_and(|begin| is_write(&events[begin]))
-                // A read comes before the next write.
-                && events[index..].iter().find(|e| is_write(e) || shows(e).is_some()).is_some_and(|e| shows(e).is_some())
+        let ok = pick(events, rng, |index| {
+            // A read comes before the next write.
+            let next = events[index..].iter().find(|e| is_write(e) || shows(e).is_some());
+            version_written(events, index).is_some() && next.and_then(shows).is_some()
         })?;
-        let EventKind::Ok { outcome: Outcome::Written { version: made }, .. } = events[ok].kind else {
-            return None;
-        };
+        let made = version_written(events, ok)?;
         let writes: BTreeSet<_> =
             events.iter().filter(|event| is_write(event)).filter_map(operation).collect();
         for event in &mut events[ok + 1..] {
@@ -125,9 +92,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         Some(())
     }),
     ("the newest is rejected", ViolationKind::NeedlessRejection, |events, rng| {
-        let ok = pick(events, rng, |events, index| {
-            matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Value { .. }, .. })
-        })?;
+        let ok = pick(events, rng, |index| version_read(&events[index]).is_some())?;
         let EventKind::Ok { op, .. } = events[ok].kind else { return None };
         events[ok].kind = EventKind::Fail { op, error: STALE.into() };
         Some(())
@@ -146,7 +111,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         Some(())
     }),
     ("a holder never had an entry", ViolationKind::GrantedWithoutEntry, |events, rng| {
-        let ok = pick(events, rng, |events, index| granted(&events[index]).is_some())?;
+        let ok = pick(events, rng, |index| granted(&events[index]).is_some())?;
         let gone = granted(&events[ok])?.order().to_string();
         events.retain(|event| match &event.kind {
             EventKind::EntryCreated { entry, .. } | EventKind::EntryRemoved { entry, .. } => *entry != gone,
@@ -197,7 +162,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         Some(())
     }),
     ("a try that waited", ViolationKind::TryOvertook, |events, rng| {
-        let ok = pick(events, rng, |events, index| {
+        let ok = pick(events, rng, |index| {
             let (Some(token), Some(begin)) = (granted(&events[index]), begins(events, index)) else {
                 return false;
             };
@@ -219,16 +184,12 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
                 })
             })
         })?;
-        let begin = begins(events, ok)?;
-        let EventKind::Invoke { call: Call::Acquire { only_if_free, .. }, .. } = &mut events[begin].kind
-        else {
-            return None;
-        };
+        let Call::Acquire { only_if_free, .. } = call_mut(events, ok)? else { return None };
         *only_if_free = true;
         Some(())
     }),
     ("a loss is not signalled", ViolationKind::LossNotSignalled, |events, rng| {
-        let lost = pick(events, rng, |events, index| {
+        let lost = pick(events, rng, |index| {
             // Another pause would extend the time allowed for the notification.
             let again = |event: &Event| matches!(&event.kind, EventKind::Paused { whom } if *whom == events[index].process);
             matches!(events[index].kind, EventKind::Lost { .. })
@@ -239,7 +200,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         Some(())
     }),
     ("a session comes back", ViolationKind::Revived, |events, rng| {
-        let lost = pick(events, rng, |events, index| matches!(events[index].kind, EventKind::Lost { .. }))?;
+        let lost = pick(events, rng, |index| matches!(events[index].kind, EventKind::Lost { .. }))?;
         let process = events[lost].process.clone();
         let session = events[..lost].iter().rev().find_map(|event| match &event.kind {
             EventKind::SessionLive { session, .. } if event.process == process => Some(session.clone()),
@@ -253,7 +214,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         Some(())
     }),
     ("a grant of a lost session", ViolationKind::BornStale, |events, rng| {
-        let ok = pick(events, rng, |events, index| {
+        let ok = pick(events, rng, |index| {
             begins(events, index).is_some_and(|begin| {
                 granted(&events[index]).is_some() && events[index].at - events[begin].at > 100_000_000
             })
@@ -269,8 +230,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         Some(())
     }),
     ("an entry stays", ViolationKind::LeftBehind, |events, rng| {
-        let gone =
-            pick(events, rng, |events, index| matches!(events[index].kind, EventKind::EntryRemoved { .. }))?;
+        let gone = pick(events, rng, |index| matches!(events[index].kind, EventKind::EntryRemoved { .. }))?;
         events.remove(gone);
         Some(())
     }),
@@ -280,7 +240,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         Some(())
     }),
     ("an operation takes too long", ViolationKind::Stuck, |events, rng| {
-        let begin = pick(events, rng, |events, index| {
+        let begin = pick(events, rng, |index| {
             matches!(events[index].kind, EventKind::Invoke { .. })
                 && events[index + 1].process == events[index].process
                 && no_process_is_paused(&events[..=index])
@@ -294,7 +254,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         Some(())
     }),
     ("an error that makes no sense", ViolationKind::UndocumentedError, |events, rng| {
-        let info = pick(events, rng, |events, index| matches!(events[index].kind, EventKind::Info { .. }))?;
+        let info = pick(events, rng, |index| matches!(events[index].kind, EventKind::Info { .. }))?;
         let EventKind::Info { error, .. } = &mut events[info].kind else { return None };
         *error = "Corrupt".into();
         Some(())
@@ -306,39 +266,33 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
         Some(())
     }),
     ("a register's old value", ViolationKind::NotLinearizable, |events, rng| {
-        let ok = pick(events, rng, |events, index| {
+        let ok = pick(events, rng, |index| {
             matches!(
                 events[index].kind,
                 EventKind::Ok { outcome: Outcome::Register { version: 9.., .. }, .. }
-            ) && events.len() > index
+            )
         })?;
-        let EventKind::Ok { outcome: Outcome::Register { version, value }, .. } = &mut events[ok].kind else {
-            return None;
-        };
-        (*version, *value) = (0, None);
+        *outcome_mut(&mut events[ok])? = Outcome::Register { version: 0, value: None };
         Some(())
     }),
     ("a register's version falls", ViolationKind::NotLinearizable, |events, rng| {
-        let ok = pick(events, rng, |events, index| {
+        let ok = pick(events, rng, |index| {
             matches!(events[index].kind, EventKind::Ok { outcome: Outcome::Written { version: 9.. }, .. })
                 && begins(events, index).is_some_and(|begin| !is_write(&events[begin]))
         })?;
-        let EventKind::Ok { outcome: Outcome::Written { version }, .. } = &mut events[ok].kind else {
-            return None;
-        };
-        *version = 1;
+        *outcome_mut(&mut events[ok])? = Outcome::Written { version: 1 };
         Some(())
     }),
     ("an operation ends twice", ViolationKind::Malformed, |events, rng| {
-        let end = pick(events, rng, |events, index| matches!(events[index].kind, EventKind::Ok { .. }))?;
+        let end = pick(events, rng, |index| matches!(events[index].kind, EventKind::Ok { .. }))?;
         events.insert(end, events[end].clone());
         Some(())
     }),
 ];
 
 /// Returns a random index that satisfies `fits`.
-fn pick(events: &[Event], rng: &mut Rng, fits: impl Fn(&[Event], usize) -> bool) -> Option<usize> {
-    let places: Vec<_> = (0..events.len()).filter(|index| fits(events, *index)).collect();
+fn pick(events: &[Event], rng: &mut Rng, fits: impl Fn(usize) -> bool) -> Option<usize> {
+    let places: Vec<_> = (0..events.len()).filter(|index| fits(*index)).collect();
     rng.choice(places)
 }
 
@@ -353,6 +307,28 @@ fn begins(events: &[Event], end: usize) -> Option<usize> {
         event.process == events[end].process
             && matches!(&event.kind, EventKind::Invoke { op: begun, .. } if begun == op)
     })
+}
+
+/// Returns the request of the operation ending at `end`.
+fn call_mut(events: &mut [Event], end: usize) -> Option<&mut Call> {
+    let EventKind::Invoke { call, .. } = &mut events[begins(events, end)?].kind else { return None };
+    Some(call)
+}
+
+fn outcome_mut(event: &mut Event) -> Option<&mut Outcome> {
+    let EventKind::Ok { outcome, .. } = &mut event.kind else { return None };
+    Some(outcome)
+}
+
+fn version_read(event: &Event) -> Option<u64> {
+    let EventKind::Ok { outcome: Outcome::Value { version, .. }, .. } = event.kind else { return None };
+    Some(version)
+}
+
+/// Returns the new version if `end` confirms a write of the resource.
+fn version_written(events: &[Event], end: usize) -> Option<u64> {
+    let EventKind::Ok { outcome: Outcome::Written { version }, .. } = events[end].kind else { return None };
+    is_write(&events[begins(events, end)?]).then_some(version)
 }
 
 fn is_write(event: &Event) -> bool {
@@ -395,13 +371,7 @@ fn shows(event: &Event) -> Option<(u64, u64)> {
 
 /// Returns `true` if the resource accepted the access after its first write.
 fn accepted(events: &[Event], end: usize) -> bool {
-    match events[end].kind {
-        EventKind::Ok { outcome: Outcome::Value { version, .. }, .. } => version > 0,
-        EventKind::Ok { outcome: Outcome::Written { version }, .. } => {
-            version > 1 && begins(events, end).is_some_and(|begin| is_write(&events[begin]))
-        }
-        _ => false,
-    }
+    version_read(&events[end]) >= Some(1) || version_written(events, end) >= Some(2)
 }
 
 fn wrote(event: &Event, version: u64) -> bool {
@@ -428,7 +398,7 @@ fn granted_mut(event: &mut Event) -> Option<&mut leasehold_core::FencingToken> {
 
 /// Picks two grants, the second requested after the first returned.
 fn two_grants(events: &[Event], rng: &mut Rng) -> Option<(usize, usize)> {
-    let other = pick(events, rng, |events, index| granted(&events[index]).is_some())?;
+    let other = pick(events, rng, |index| granted(&events[index]).is_some())?;
     let begin = begins(events, other)?;
     let one = (0..begin).rev().find(|index| granted(&events[*index]).is_some())?;
     Some((one, other))

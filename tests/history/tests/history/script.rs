@@ -188,8 +188,12 @@ impl Script {
     // The event log.
 
     pub(crate) fn entry(&mut self, order: u64, mode: Mode) -> &mut Self {
+        self.entry_at(order, order, mode)
+    }
+
+    pub(crate) fn entry_at(&mut self, order: u64, position: u64, mode: Mode) -> &mut Self {
         let (lock, entry) = ("L".into(), order.to_string());
-        self.record("tap", EventKind::EntryCreated { lock, entry, order, position: order, mode })
+        self.record("tap", EventKind::EntryCreated { lock, entry, order, position, mode })
     }
 
     pub(crate) fn entry_removed(&mut self, order: u64, why: RemovalCause) -> &mut Self {

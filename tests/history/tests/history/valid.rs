@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use leasehold_core::Mode;
+use leasehold_history::ViolationKind::{Overtaken, TokenNotRising, TryOvertook, TwoHolders};
 use leasehold_history::{Call, Checker, EventKind, History, Outcome, RemovalCause};
 
-use crate::script::{P, S, Script, X, checker};
+use crate::script::{P, S, Script, X, checker, kinds};
 
 type Case = (&'static str, fn(&mut Script));
 
@@ -218,18 +219,13 @@ fn queues() {
             s.entry(1, X);
             let a = s.grant(a, 1);
             s.release(a);
-            let token = leasehold_core::FencingToken::new(0, 1, 1);
-            s.ok(b, Outcome::Granted { token, session: None });
+            s.grant_turn(b, 1, 1);
         }),
         ("positions restart after the queue's directory is deleted", |s| {
-            let created = |order, position| {
-                let (lock, entry) = ("L".into(), format!("{order}"));
-                EventKind::EntryCreated { lock, entry, order, position, mode: X }
-            };
-            s.record("tap", created(1, 8));
+            s.entry_at(1, 8, X);
             let a = s.lock("a", 1);
             s.release(a).entry_removed(1, RemovalCause::Withdrawn);
-            s.record("tap", created(2, 0));
+            s.entry_at(2, 0, X);
             let b = s.lock("b", 2);
             s.release(b).entry_removed(2, RemovalCause::Withdrawn).quiescent(&[]);
         }),
@@ -272,7 +268,6 @@ fn disabled_checks_report_no_violations() {
         let report = checker.check(&history);
         report.violations.iter().map(|violation| violation.kind).collect::<Vec<_>>()
     };
-    use leasehold_history::ViolationKind::{Overtaken, TokenNotRising, TwoHolders};
     assert_eq!(kinds(Checker::new().without_mutual_exclusion().without_order()), [TokenNotRising]);
     let mut strict = kinds(Checker::new());
     strict.sort_unstable();
@@ -282,7 +277,6 @@ fn disabled_checks_report_no_violations() {
 /// This can happen after a jump of the service's expiry clock.
 #[test]
 fn grant_of_expired_entry_may_return_after_the_next_grant() {
-    use leasehold_history::ViolationKind::TokenNotRising;
     let mut script = Script::default();
     let b = script.invoke_acquire("b", X);
     script.entry(1, X).entry_removed(1, RemovalCause::Expired).entry(2, X);
@@ -290,10 +284,7 @@ fn grant_of_expired_entry_may_return_after_the_next_grant() {
     script.release(a).entry_removed(2, RemovalCause::Withdrawn);
     let b = script.grant(b, 1);
     script.lost(b);
-    let history = History::new(script.events);
-    let rises = |checker: Checker| {
-        !checker.check(&history).violations.iter().any(|violation| violation.kind == TokenNotRising)
-    };
+    let rises = |checker| !kinds(&checker, script.events.clone()).contains(&TokenNotRising);
     assert!(rises(Checker::new().without_mutual_exclusion()));
     assert!(!rises(Checker::new()));
 }
@@ -301,17 +292,15 @@ fn grant_of_expired_entry_may_return_after_the_next_grant() {
 /// The successor is granted at the removal, but the event log sees the removal later.
 #[test]
 fn a_forced_removal_may_be_seen_after_the_grants_around_it() {
-    use leasehold_history::ViolationKind::TokenNotRising;
     let mut script = Script::default();
     let b = script.invoke_acquire("b", X);
     script.entry(1, X).entry(2, X);
     let a = script.lock("a", 2);
     let b = script.grant(b, 1);
     script.wait(20).entry_removed(1, RemovalCause::Forced).lost(b).release(a);
-    let history = History::new(script.events);
     let rises = |tap_lag| {
         let checker = Checker::new().event_log_lag(Duration::from_millis(tap_lag));
-        !checker.check(&history).violations.iter().any(|violation| violation.kind == TokenNotRising)
+        !kinds(&checker, script.events.clone()).contains(&TokenNotRising)
     };
     assert!(rises(100));
     assert!(!rises(10));
@@ -319,7 +308,6 @@ fn a_forced_removal_may_be_seen_after_the_grants_around_it() {
 
 #[test]
 fn try_may_read_the_queue_after_creating_its_entry() {
-    use leasehold_history::ViolationKind::{Overtaken, TryOvertook};
     let tries = |leaves_in_time: bool| {
         let mut script = Script::default();
         script.entry(1, X);
@@ -344,16 +332,13 @@ fn try_may_read_the_queue_after_creating_its_entry() {
 
 #[test]
 fn try_passes_an_expired_entry_that_is_logged_late() {
-    use leasehold_history::ViolationKind::TryOvertook;
     let overtakes = |why| {
         let mut script = Script::default();
         let lost = script.entry(1, X).lock("a", 1);
         let b = script.invoke_try("b");
         script.entry(2, X).wait(5).entry_removed(1, why).lost(lost);
         script.grant(b, 2);
-        let checked =
-            Checker::new().event_log_lag(Duration::from_millis(10)).check(&History::new(script.events));
-        checked.violations.iter().any(|violation| violation.kind == TryOvertook)
+        kinds(&Checker::new().event_log_lag(Duration::from_millis(10)), script.events).contains(&TryOvertook)
     };
     assert!(!overtakes(RemovalCause::Expired));
     assert!(overtakes(RemovalCause::Withdrawn), "the predecessor existed at the time of the try");
