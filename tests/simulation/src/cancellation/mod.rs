@@ -20,7 +20,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, RandomSource};
+use leasehold_core::{Coordinator, Error, RandomSource};
 use leasehold_memory::{Fault, MemoryService, Operation};
 use leasehold_testkit::polls::poll_times;
 use tokio::runtime::Handle;
@@ -29,25 +29,24 @@ use tokio::time::sleep;
 use crate::run::runtime;
 use crate::simulation::queues;
 
-type OperationFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+/// An asynchronous function of a process's coordinator.
+type Action<T> = fn(&Coordinator) -> Pin<Box<dyn Future<Output = Result<T, Error>> + Send + '_>>;
 
 /// One operation of a recipe.
 struct Case {
-    recipe: &'static str,
-    operation: &'static str,
+    name: &'static str,
     /// Runs the operation on `node`, with any setup, such as the acquisition before a release.
-    operate: fn(Fixture) -> OperationFuture<()>,
+    operate: Action<()>,
     /// Makes `other` hold a conflicting lock, if the operation can wait.
-    obstacle: Option<fn(Fixture) -> OperationFuture<Obstacle>>,
+    obstacle: Option<Action<Obstacle>>,
     /// Returns `true` if `other` succeeds afterwards.
-    next: fn(Fixture) -> OperationFuture<bool>,
+    next: Action<bool>,
 }
 
 /// A guard that blocks the operation until dropped.
 type Obstacle = Box<dyn Any + Send>;
 
 /// Two processes.
-#[derive(Clone)]
 struct Fixture {
     service: MemoryService,
     node: Coordinator,
@@ -110,12 +109,10 @@ pub fn enumerate_cancellations() -> CancellationReport {
     let mut all = CancellationReport::default();
     for case in cases::all() {
         all.operations += 1;
-        for obstacle in [None, case.obstacle] {
-            for injected in INJECTED_FAULTS {
-                enumerate(&case, obstacle, injected, &mut all);
-            }
-            if case.obstacle.is_none() {
-                break;
+        for injected in INJECTED_FAULTS {
+            enumerate(&case, None, injected, &mut all);
+            if case.obstacle.is_some() {
+                enumerate(&case, case.obstacle, injected, &mut all);
             }
         }
     }
@@ -124,22 +121,23 @@ pub fn enumerate_cancellations() -> CancellationReport {
 
 fn enumerate(
     case: &Case,
-    obstacle: Option<fn(Fixture) -> OperationFuture<Obstacle>>,
+    obstacle: Option<Action<Obstacle>>,
     injected: InjectedFault,
     all: &mut CancellationReport,
 ) {
+    let name = case.name;
     for polls in 0.. {
         let (ended, problem) = runtime(polls as u64).block_on(drop_at(case, obstacle, injected, polls));
         if let Some(problem) = problem {
             let setting = if obstacle.is_some() { "held" } else { "free" };
-            all.failures.push(format!("{case}, {setting}, {injected}, dropped at poll {polls}: {problem}"));
+            all.failures.push(format!("{name}, {setting}, {injected}, dropped at poll {polls}: {problem}"));
         }
         if ended {
             return;
         }
         all.cancellations += 1;
         if polls == MAX_POLLS {
-            return all.failures.push(format!("{case}, {injected}: the operation never completes"));
+            return all.failures.push(format!("{name}, {injected}: the operation never completes"));
         }
     }
 }
@@ -147,13 +145,13 @@ fn enumerate(
 /// Returns `true` if the operation completed, and any problem found afterwards.
 async fn drop_at(
     case: &Case,
-    obstacle: Option<fn(Fixture) -> OperationFuture<Obstacle>>,
+    obstacle: Option<Action<Obstacle>>,
     injected: InjectedFault,
     polls: usize,
 ) -> (bool, Option<String>) {
     let fixture = Fixture::new().await;
     if let Some(obstacle) = obstacle {
-        let obstacle = obstacle(fixture.clone()).await;
+        let obstacle = obstacle(&fixture.other).await.expect("nothing is in the way");
         tokio::spawn(async move {
             sleep(OBSTACLE_DURATION).await;
             drop(obstacle);
@@ -165,7 +163,7 @@ async fn drop_at(
             injected.operation == Some(call.operation) && met.fetch_add(1, Ordering::Relaxed) < FAULTY_CALLS;
         if is_met { injected.fault } else { Fault::None }
     });
-    let ended = poll_times((case.operate)(fixture.clone()), polls, POLL_INTERVAL).await.is_some();
+    let ended = poll_times((case.operate)(&fixture.node), polls, POLL_INTERVAL).await.is_some();
     sleep(SETTLE_TIME).await;
     fixture.service.clear_on_call();
     (ended, fixture.problem(case).await)
@@ -187,10 +185,9 @@ impl Fixture {
                 return Some(format!("{path}: {left:?} is left"));
             }
         }
-        let next = tokio::time::timeout(SETTLE_TIME, (case.next)(self.clone())).await;
-        match next {
-            Ok(true) => {}
-            Ok(false) => return Some("the next contender fails".to_owned()),
+        match tokio::time::timeout(SETTLE_TIME, (case.next)(&self.other)).await {
+            Ok(Ok(true)) => {}
+            Ok(failure) => return Some(format!("the next contender fails: {failure:?}")),
             Err(_) => return Some("the next contender is blocked".to_owned()),
         }
         for coordinator in [&self.node, &self.other] {
@@ -215,12 +212,6 @@ async fn connect(service: &MemoryService, seed: u64) -> Coordinator {
         .expect("nothing is in the way")
 }
 
-impl fmt::Display for Case {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.recipe, self.operation)
-    }
-}
-
 impl fmt::Display for InjectedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.operation {
@@ -233,15 +224,10 @@ impl fmt::Display for InjectedFault {
 /// Enumerates an operation that leaks its guard, to test the check itself.
 pub fn enumerate_a_leak() -> CancellationReport {
     let leaky = Case {
-        recipe: "mutex",
-        operation: "lock, and forget",
-        operate: |fixture| {
-            Box::pin(async move {
-                std::mem::forget(fixture.node.mutex("m0").lock().await);
-            })
-        },
+        name: "mutex lock, and forget",
+        operate: |node| Box::pin(async { node.mutex("m0").lock().await.map(std::mem::forget) }),
         obstacle: None,
-        next: |_scene| Box::pin(async { true }),
+        next: |_| Box::pin(async { Ok(true) }),
     };
     let mut all = CancellationReport::default();
     enumerate(&leaky, None, INJECTED_FAULTS[0], &mut all);
