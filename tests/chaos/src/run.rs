@@ -222,7 +222,6 @@ fn all_exemptions<'a>(pauses: bool, faults: impl Iterator<Item = &'a dyn Fault>)
         pauses.then(|| registry::by_name("pause").map(|make| make().exemptions()).unwrap_or_default());
     faults.map(Fault::exemptions).chain(pause).fold(Exemptions::default(), |all, one| Exemptions {
         only_the_fence: all.only_the_fence || one.only_the_fence,
-        two_holders: all.two_holders || one.two_holders,
         event_log_lag: all.event_log_lag.max(one.event_log_lag),
         recovery: all.recovery.max(one.recovery),
     })
@@ -282,16 +281,7 @@ async fn inject_faults(
         let rng = SeededRng::for_actor(options.seed, &format!("strand {number}"));
         run_fault_loop(context, faults, rng, FaultInterval { min_ms: 500, max_ms: 3500 }, until)
     });
-    tokio::join!(pauses, run_concurrently(fault_loops));
-}
-
-async fn run_concurrently(futures: impl Iterator<Item = impl Future<Output = ()>>) {
-    let mut futures: Vec<_> = futures.map(Box::pin).collect();
-    std::future::poll_fn(|context| {
-        futures.retain_mut(|future| future.as_mut().poll(context).is_pending());
-        if futures.is_empty() { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
-    })
-    .await;
+    tokio::join!(pauses, futures_util::future::join_all(fault_loops));
 }
 
 /// Waits until the service keeps nothing of the workers, including killed workers. Records any

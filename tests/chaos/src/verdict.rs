@@ -81,9 +81,7 @@ impl Verdict {
     pub fn is_sound(&self) -> bool {
         self.report.is_sound() && self.problems.is_empty()
     }
-}
 
-impl Verdict {
     /// Returns a single-line summary.
     pub fn line(&self) -> String {
         let report = &self.report;
@@ -179,7 +177,7 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
         .event_log_lag(EVENT_LOG_LAG + evidence.exemptions.event_log_lag)
         .progress_within(progress_bound(options, &evidence.exemptions))
         .also_documented("try", "Lost");
-    if options.service == ServiceKind::Redis || evidence.exemptions.two_holders {
+    if options.service == ServiceKind::Redis {
         checker = checker.without_mutual_exclusion();
     }
     if options.service == ServiceKind::ZooKeeper {
@@ -226,6 +224,12 @@ fn command(options: &Options) -> String {
     );
     if options.recipes.len() == 1 && options.scenario == Scenario::Faults {
         command.push_str(&format!(" --recipe {}", options.recipes[0].name()));
+    }
+    if !options.fenced {
+        command.push_str(" --no-fence");
+    }
+    if options.leaks {
+        command.push_str(" --leak");
     }
     command
 }

@@ -38,7 +38,7 @@ async fn without_a_fence_pauses_break_the_resource() {
     assert!(!verdict.is_sound() && verdict.report.stale_rejections == 0, "{verdict}");
     let said = verdict.to_string();
     assert!(
-        said.contains("ci/chaos.sh --service etcd --fault pause --seed 7"),
+        said.contains("ci/chaos.sh --service etcd --fault pause --seed 7") && said.ends_with(" --no-fence"),
         "the verdict shows the command to repeat the run: {said}"
     );
     let history = std::fs::read_to_string(options.dir.join("w0.jsonl")).unwrap();

@@ -1,4 +1,4 @@
-//! Forced removal of sessions and entries.
+//! Forced removal of sessions, entries and queues, and compaction of etcd's history.
 
 use std::time::Duration;
 
@@ -7,68 +7,88 @@ use async_trait::async_trait;
 use super::fault::{Fault, FaultClass, FaultContext, Injection};
 use crate::event_log::ObservedEntry;
 use crate::seeded_rng::SeededRng;
+use crate::service::ServiceKind;
 
-/// A forced end of a session: revokes an etcd lease, or closes a ZooKeeper session from a second
-/// connection.
-#[derive(Debug, Default)]
-pub(super) struct EndSession {
-    session: String,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AdminAction {
+    /// Revokes an etcd lease, or closes a ZooKeeper session from a second connection.
+    EndSession,
+    DeleteEntry,
+    /// Deletes a queue's entries and then its directory, as ZooKeeper deletes an empty container.
+    DeleteQueue,
+    /// Compacts etcd's history up to the current revision, while clients watch.
+    Compact,
 }
 
-/// A forced deletion of an entry.
-#[derive(Debug, Default)]
-pub(super) struct DeleteEntry {
+/// An administrator's request.
+#[derive(Debug)]
+pub(super) struct AdminFault {
+    action: AdminAction,
+    /// An entry of the target. A compaction has none.
     entry: Option<ObservedEntry>,
 }
 
-fn any_entry(context: &FaultContext, rng: &mut SeededRng) -> Option<ObservedEntry> {
-    let entries = context.event_log.entries();
-    (!entries.is_empty()).then(|| rng.one_of(&entries).clone())
+impl AdminFault {
+    pub(super) fn new(action: AdminAction) -> Self {
+        Self { action, entry: None }
+    }
 }
 
 #[async_trait]
-impl Fault for EndSession {
+impl Fault for AdminFault {
     fn name(&self) -> &'static str {
-        "end-session"
+        match self.action {
+            AdminAction::EndSession => "end-session",
+            AdminAction::DeleteEntry => "delete-entry",
+            AdminAction::DeleteQueue => "delete-queue",
+            AdminAction::Compact => "compact",
+        }
     }
 
     fn class(&self) -> FaultClass {
         FaultClass::Admin
     }
 
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
-        self.session = any_entry(context, rng)?.session;
-        Some(Injection { target: format!("session {}", self.session), duration: Duration::ZERO })
-    }
-
-    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
-        context.event_log.force_session(&self.session);
-        // May fail during a server fault. The request then takes effect later or never.
-        let _ = context.service.end_session(&self.session).await;
-    }
-}
-
-#[async_trait]
-impl Fault for DeleteEntry {
-    fn name(&self) -> &'static str {
-        "delete-entry"
-    }
-
-    fn class(&self) -> FaultClass {
-        FaultClass::Admin
+    fn services(&self) -> &'static [ServiceKind] {
+        if self.action == AdminAction::Compact { &[ServiceKind::Etcd] } else { &ServiceKind::ALL }
     }
 
     async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
-        let entry = any_entry(context, rng)?;
-        let target = format!("{} {}", entry.lock, entry.entry);
-        self.entry = Some(entry);
+        let mut choose_entry = || {
+            let entries = context.event_log.entries();
+            self.entry = (!entries.is_empty()).then(|| rng.one_of(&entries).clone());
+            self.entry.clone()
+        };
+        let target = match self.action {
+            AdminAction::EndSession => format!("session {}", choose_entry()?.session),
+            AdminAction::DeleteEntry => choose_entry().map(|it| format!("{} {}", it.lock, it.entry))?,
+            AdminAction::DeleteQueue => choose_entry()?.lock,
+            AdminAction::Compact => "the history".into(),
+        };
         Some(Injection { target, duration: Duration::ZERO })
     }
 
     async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
-        if let Some(entry) = self.entry.take() {
-            context.event_log.force_entry(&entry);
-            let _ = context.service.delete_entry(&entry).await;
-        }
+        // May fail during a server fault. The request then takes effect later or never.
+        let _ = match (self.action, &self.entry) {
+            (AdminAction::EndSession, Some(entry)) => {
+                context.event_log.force_session(&entry.session);
+                context.service.end_session(&entry.session).await
+            }
+            (AdminAction::DeleteEntry, Some(entry)) => delete_entry(context, entry).await,
+            (AdminAction::DeleteQueue, Some(ObservedEntry { lock, .. })) => {
+                for entry in context.event_log.entries().iter().filter(|entry| entry.lock == *lock) {
+                    let _ = delete_entry(context, entry).await;
+                }
+                context.service.delete_directory(lock).await
+            }
+            (AdminAction::Compact, _) => context.service.compact().await,
+            (_, None) => unreachable!("`choose_target` has chosen an entry"),
+        };
     }
+}
+
+async fn delete_entry(context: &FaultContext, entry: &ObservedEntry) -> Result<(), String> {
+    context.event_log.force_entry(entry);
+    context.service.delete_entry(entry).await
 }

@@ -19,8 +19,6 @@ const RECOVERY: Duration = Duration::from_secs(10);
 /// Large enough for every service to start: etcd preallocates two segments of 64 MB.
 const SMALL_DISK_SIZE: Storage = Storage::Small(200);
 
-const STRACE: &[(&str, &str)] = &[("strace", "strace")];
-
 /// Reserves the servers and picks a target, usually the leader.
 async fn target(context: &FaultContext, rng: &mut SeededRng) -> Option<(usize, OwnedMutexGuard<()>)> {
     let reserved = context.reserve_servers()?;
@@ -59,27 +57,41 @@ fn is_running(context: &FaultContext, server: usize) -> bool {
     context.service.servers().pid(server).is_some_and(leasehold_testkit::process::is_running)
 }
 
-/// Each sync takes longer.
-#[derive(Debug, Default)]
-pub(super) struct SlowFsync {
-    /// A fixed delay, applied for longer than any TTL. With `None`, a random delay of up to a TTL
-    /// applies for some seconds.
-    always_by: Option<Duration>,
-    target: Option<(usize, OwnedMutexGuard<()>)>,
-    by: Duration,
-    fault: Option<SyncFault>,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DiskState {
+    /// Each sync takes up to a TTL longer, for some seconds.
+    Slow,
+    /// Each sync has this delay, for longer than any TTL.
+    SlowBy(Duration),
+    /// Each sync fails until the server exits.
+    Failing,
+    /// The disk is full for some seconds. The server may exit.
+    Full,
 }
 
-impl SlowFsync {
-    pub(super) fn by(delay: Duration) -> Self {
-        Self { always_by: Some(delay), ..Self::default() }
+/// A fault of one server's disk.
+#[derive(Debug)]
+pub(super) struct DiskFault {
+    state: DiskState,
+    target: Option<(usize, OwnedMutexGuard<()>)>,
+    delay: Option<Duration>,
+    sync_fault: Option<SyncFault>,
+}
+
+impl DiskFault {
+    pub(super) fn new(state: DiskState) -> Self {
+        Self { state, target: None, delay: None, sync_fault: None }
     }
 }
 
 #[async_trait]
-impl Fault for SlowFsync {
+impl Fault for DiskFault {
     fn name(&self) -> &'static str {
-        "slow-fsync"
+        match self.state {
+            DiskState::Slow | DiskState::SlowBy(_) => "slow-fsync",
+            DiskState::Failing => "eio",
+            DiskState::Full => "disk-full",
+        }
     }
 
     fn class(&self) -> FaultClass {
@@ -91,7 +103,11 @@ impl Fault for SlowFsync {
     }
 
     fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
-        STRACE
+        if self.state == DiskState::Full { &[("mount", "mount")] } else { &[("strace", "strace")] }
+    }
+
+    fn prepare(&self, options: ServerOptions) -> ServerOptions {
+        if self.state == DiskState::Full { options.storage(SMALL_DISK_SIZE) } else { options }
     }
 
     fn exemptions(&self) -> Exemptions {
@@ -101,132 +117,36 @@ impl Fault for SlowFsync {
     async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
         let (server, reserved) = target(context, rng).await?;
         self.target = Some((server, reserved));
-        let lasts = match self.always_by {
-            Some(delay) => {
-                self.by = delay;
-                rng.millis(LONGER_THAN_A_TTL)
-            }
-            None => {
-                let ttl = u64::try_from(context.ttl.as_millis()).unwrap_or(u64::MAX);
-                self.by = rng.millis(20..=ttl);
-                rng.millis(1_000..=8_000)
-            }
+        let ttl = u64::try_from(context.ttl.as_millis()).unwrap_or(u64::MAX);
+        let (delay, lasts) = match self.state {
+            DiskState::Slow => (Some(rng.millis(20..=ttl)), 1_000..=8_000),
+            DiskState::SlowBy(delay) => (Some(delay), LONGER_THAN_A_TTL),
+            DiskState::Failing => (None, 500..=4_000),
+            DiskState::Full => (None, 1_000..=6_000),
         };
-        Some(Injection { target: format!("server {server} by {:?}", self.by), duration: lasts })
+        self.delay = delay;
+        let by = delay.map(|delay| format!(" by {delay:?}")).unwrap_or_default();
+        Some(Injection { target: format!("server {server}{by}"), duration: rng.millis(lasts) })
     }
 
     async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
         let Some((server, _)) = &self.target else { return };
-        if let Some(pid) = context.service.servers().pid(*server) {
-            self.fault = Some(SyncFault::slow(pid, self.by).await);
-        }
-    }
-
-    async fn heal(&mut self, context: &FaultContext) {
-        self.fault = None;
-        if let Some((server, _reserved)) = self.target.take() {
-            recover_server(context, server).await;
-        }
-    }
-}
-
-/// Each sync fails until the server exits.
-#[derive(Debug, Default)]
-pub(super) struct Eio {
-    target: Option<(usize, OwnedMutexGuard<()>)>,
-    fault: Option<SyncFault>,
-}
-
-#[async_trait]
-impl Fault for Eio {
-    fn name(&self) -> &'static str {
-        "eio"
-    }
-
-    fn class(&self) -> FaultClass {
-        FaultClass::Server
-    }
-
-    fn services(&self) -> &'static [ServiceKind] {
-        &ServiceKind::SINGLE_PROCESS
-    }
-
-    fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
-        STRACE
-    }
-
-    fn exemptions(&self) -> Exemptions {
-        Exemptions { event_log_lag: RECOVERY, recovery: RECOVERY, ..Exemptions::default() }
-    }
-
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
-        let (server, reserved) = target(context, rng).await?;
-        self.target = Some((server, reserved));
-        Some(Injection { target: format!("server {server}"), duration: rng.millis(500..=4_000) })
-    }
-
-    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
-        let Some((server, _)) = &self.target else { return };
-        if let Some(pid) = context.service.servers().pid(*server) {
-            self.fault = Some(SyncFault::failing(pid).await);
-        }
-    }
-
-    async fn heal(&mut self, context: &FaultContext) {
-        self.fault = None;
-        if let Some((server, _reserved)) = self.target.take() {
-            recover_server(context, server).await;
-        }
-    }
-}
-
-/// The disk is full for some seconds. The server may exit.
-#[derive(Debug, Default)]
-pub(super) struct DiskFull {
-    target: Option<(usize, OwnedMutexGuard<()>)>,
-}
-
-#[async_trait]
-impl Fault for DiskFull {
-    fn name(&self) -> &'static str {
-        "disk-full"
-    }
-
-    fn class(&self) -> FaultClass {
-        FaultClass::Server
-    }
-
-    fn services(&self) -> &'static [ServiceKind] {
-        &ServiceKind::SINGLE_PROCESS
-    }
-
-    fn required_programs(&self) -> &'static [(&'static str, &'static str)] {
-        &[("mount", "mount")]
-    }
-
-    fn prepare(&self, options: ServerOptions) -> ServerOptions {
-        options.storage(SMALL_DISK_SIZE)
-    }
-
-    fn exemptions(&self) -> Exemptions {
-        Exemptions { event_log_lag: RECOVERY, recovery: RECOVERY, ..Exemptions::default() }
-    }
-
-    async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
-        let (server, reserved) = target(context, rng).await?;
-        self.target = Some((server, reserved));
-        Some(Injection { target: format!("server {server}"), duration: rng.millis(1_000..=6_000) })
-    }
-
-    async fn inject(&mut self, context: &FaultContext, _rng: &mut SeededRng) {
-        if let Some((server, _)) = &self.target {
+        if self.state == DiskState::Full {
             fill_disk(&context.service.servers().dir(*server));
+        } else if let Some(pid) = context.service.servers().pid(*server) {
+            self.sync_fault = Some(match self.delay {
+                Some(delay) => SyncFault::slow(pid, delay).await,
+                None => SyncFault::failing(pid).await,
+            });
         }
     }
 
     async fn heal(&mut self, context: &FaultContext) {
+        self.sync_fault = None;
         if let Some((server, _reserved)) = self.target.take() {
-            free_disk(&context.service.servers().dir(server));
+            if self.state == DiskState::Full {
+                free_disk(&context.service.servers().dir(server));
+            }
             recover_server(context, server).await;
         }
     }

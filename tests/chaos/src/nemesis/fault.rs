@@ -65,8 +65,6 @@ pub enum FaultClass {
 pub struct Exemptions {
     /// `true` if only the fence protects the resource. The run must then have a stale rejection.
     pub only_the_fence: bool,
-    /// `true` if conflicting holds may overlap.
-    pub two_holders: bool,
     /// The additional delay allowed for the event log.
     pub event_log_lag: Duration,
     /// The additional time allowed for progress after the fault.

@@ -7,7 +7,6 @@ mod clock_jumps;
 mod connections;
 mod disks;
 pub mod fault;
-mod maintenance;
 mod partitions;
 mod pauses;
 pub mod registry;

@@ -3,12 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::admin::{DeleteEntry, EndSession};
+use super::admin::{AdminAction, AdminFault};
 use super::clock_jumps::ClockJump;
 use super::connections::{ConnectionFault, ConnectionFaultKind};
-use super::disks::{DiskFull, Eio, SlowFsync};
+use super::disks::{DiskFault, DiskState};
 use super::fault::{Fault, FaultClass};
-use super::maintenance::{Compact, DeleteQueue};
 use super::partitions::{MemberRole, Partition};
 use super::pauses::{Kill, Pause};
 use super::servers::{ServerAction, ServerFault, ServerSelection};
@@ -37,14 +36,14 @@ const FAULTS: &[FaultFactory] = &[
     || Box::new(ServerFault::new(ServerAction::Stopped, ServerSelection::Leader)),
     || Box::new(Partition::of(MemberRole::Leader)),
     || Box::new(Partition::of(MemberRole::Follower)),
-    || Box::<SlowFsync>::default(),
-    || Box::<Eio>::default(),
-    || Box::<DiskFull>::default(),
+    || Box::new(DiskFault::new(DiskState::Slow)),
+    || Box::new(DiskFault::new(DiskState::Failing)),
+    || Box::new(DiskFault::new(DiskState::Full)),
     || Box::<ClockJump>::default(),
-    || Box::<EndSession>::default(),
-    || Box::<DeleteEntry>::default(),
-    || Box::<DeleteQueue>::default(),
-    || Box::<Compact>::default(),
+    || Box::new(AdminFault::new(AdminAction::EndSession)),
+    || Box::new(AdminFault::new(AdminAction::DeleteEntry)),
+    || Box::new(AdminFault::new(AdminAction::DeleteQueue)),
+    || Box::new(AdminFault::new(AdminAction::Compact)),
 ];
 
 /// Faults of a single cluster member, which must not cause the loss of a lock. Freezes take too
@@ -56,7 +55,7 @@ const MEMBER_FAULTS: &[FaultFactory] = &[
     || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::Leader)),
     || Box::new(ServerFault::new(ServerAction::Killed, ServerSelection::Rolling)),
     || Box::new(ServerFault::new(ServerAction::Replaced, ServerSelection::Any)),
-    || Box::new(SlowFsync::by(Duration::from_secs(1))),
+    || Box::new(DiskFault::new(DiskState::SlowBy(Duration::from_secs(1)))),
     || Box::new(Partition::of(MemberRole::Leader)),
     || Box::new(Partition::of(MemberRole::Follower)),
 ];

@@ -89,18 +89,13 @@ impl Fault for ServerFault {
     }
 
     async fn choose_target(&mut self, context: &FaultContext, rng: &mut SeededRng) -> Option<Injection> {
-        self.reserved = Some(context.reserve_servers()?);
+        let reserved = context.reserve_servers()?;
         self.server = match self.selection {
             ServerSelection::Any => rng.below(Self::count(context)),
-            ServerSelection::Leader => match context.service.servers().leader().await {
-                Some(leader) => leader,
-                None => {
-                    self.reserved = None;
-                    return None;
-                }
-            },
+            ServerSelection::Leader => context.service.servers().leader().await?,
             ServerSelection::Rolling | ServerSelection::All => 0,
         };
+        self.reserved = Some(reserved);
         let target = match self.selection {
             ServerSelection::Rolling | ServerSelection::All => "all servers".to_owned(),
             ServerSelection::Any | ServerSelection::Leader => format!("server {}", self.server),
