@@ -24,6 +24,7 @@
 //! - [Linearizability](Invariant::Linearizability) (`register_read`, `register_write`): some order
 //!   of the operations explains a versioned register's results.
 
+mod acquisition;
 mod as_text;
 mod call;
 mod checker;
@@ -39,6 +40,7 @@ mod timeline;
 mod violation;
 pub mod wgl;
 
+pub use acquisition::{Acquire, LockTarget};
 pub use call::{CANCELLED, Call, Outcome, STALE};
 pub use checker::Checker;
 pub use event::{Event, EventKind, OpId, RemovalCause};

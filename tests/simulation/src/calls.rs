@@ -1,6 +1,5 @@
 //! Faults of single calls.
 
-use std::fmt;
 use std::time::Duration;
 
 use leasehold_memory::{Fault, Operation};
@@ -89,15 +88,7 @@ impl CallFault {
             Self::StaleRead => Fault::Stale,
         }
     }
-}
 
-impl fmt::Display for CallFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl CallFault {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Error => "error",

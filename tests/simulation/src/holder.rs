@@ -1,12 +1,10 @@
 //! A hold, from the request through the work to the release.
 
-use std::future::Future;
 use std::ops::Deref;
-use std::pin::Pin;
 use std::time::Duration;
 
 use leasehold_core::{Error, ErrorKind, Guard, Held, Mode, ReleaseError};
-use leasehold_history::{CANCELLED, Call, OpId, Outcome, STALE};
+use leasehold_history::{Acquire, CANCELLED, Call, LockTarget, OpId, Outcome, STALE};
 use leasehold_testkit::polls::poll_times;
 use tokio::time::sleep;
 
@@ -15,25 +13,8 @@ use crate::resource::Content;
 use crate::step::{AcquireStyle, HoldEnd, HoldPlan, Work};
 use crate::worker::Actor;
 
-/// A function that acquires a lock with a timeout. `None` waits forever, and zero is a try.
-pub(crate) type Acquire<'a, G> = Box<
-    dyn Fn(Option<Duration>) -> Pin<Box<dyn Future<Output = Result<Option<G>, Error>> + Send + 'a>>
-        + Send
-        + Sync
-        + 'a,
->;
-
 /// The time allowed to signal a loss to a running process. The library's longest timer is a second.
 const SIGNALLED_WITHIN: Duration = Duration::from_millis(1100);
-
-/// A lock and the requested mode.
-#[derive(Clone)]
-pub(crate) struct LockTarget {
-    pub(crate) path: String,
-    pub(crate) mode: Mode,
-    /// `true` if the lock protects a resource.
-    pub(crate) guards: bool,
-}
 
 impl Actor {
     /// Acquires the lock and records the outcome.
@@ -47,35 +28,46 @@ impl Actor {
         G: Deref<Target = Held>,
     {
         let only_if_free = matches!(ask, AcquireStyle::Try);
-        let op = self.recorder().invoke(Call::Acquire {
-            lock: target.path.clone(),
-            mode: target.mode,
-            only_if_free,
-        });
-        let Some(asked) = self.request_lock(ask, acquire).await else {
-            self.recorder().info(op, CANCELLED);
-            return None;
-        };
-        match asked {
-            Ok(Some(guard)) => {
+        let op = self.recorder().invoke_acquire(target, only_if_free);
+        match self.request_lock(ask, acquire).await {
+            Some(Ok(Some(guard))) => {
                 self.granted(op, target, &guard);
-                Some((op, guard))
+                return Some((op, guard));
             }
-            Ok(None) => {
+            Some(Ok(None)) => {
                 self.simulation.log.count("busy");
-                if only_if_free {
-                    self.recorder().ok(op, Outcome::Busy);
-                } else {
-                    self.recorder().info(op, CANCELLED);
-                }
-                None
+                self.recorder().busy(op, only_if_free);
             }
-            Err(error) => {
-                self.recorder().fail(op, format!("{:?}", error.kind()));
-                self.check_error(&error, &[ErrorKind::Unavailable]);
-                None
-            }
+            Some(Err(error)) => self.failed(op, &error),
+            None => self.recorder().info(op, CANCELLED),
         }
+        None
+    }
+
+    /// Acquires the lock, and holds it as planned.
+    pub(crate) async fn use_lock<G>(
+        &self,
+        target: LockTarget,
+        ask: AcquireStyle,
+        hold: &HoldPlan,
+        acquire: Acquire<'_, G>,
+    ) where
+        G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
+    {
+        if let Some(held) = self.acquire(&target, ask, acquire).await {
+            self.hold(held, &target, hold).await;
+        }
+    }
+
+    /// Records a failure without effect. Only an unavailable service may cause such a failure.
+    pub(crate) fn failed(&self, op: OpId, error: &Error) {
+        self.recorder().fail(op, format!("{:?}", error.kind()));
+        self.check_error(error, &[ErrorKind::Unavailable]);
+    }
+
+    /// Records a broken promise that this process observed.
+    pub(crate) fn violated(&self, promise: &'static str, what: std::fmt::Arguments<'_>) {
+        self.simulation.log.record_violation(promise, format_args!("{}: {what}", self.incarnation.name));
     }
 
     /// Requests the lock. Returns `None` if the future was dropped.
@@ -101,23 +93,14 @@ impl Actor {
     pub(crate) fn granted(&self, op: OpId, target: &LockTarget, held: &Held) {
         let token = held.fencing_token();
         let believed = held.is_held();
-        self.log(format_args!(
-            "granted {} {token}, {}",
-            target.path,
-            if believed { "held" } else { "lost by now" }
-        ));
+        let state = if believed { "held" } else { "lost by now" };
+        self.log(format_args!("granted {} {token}, {state}", target.path));
         self.simulation.log.count("grants");
         let session = self.simulation.exclusion.session_of(&target.path, token.order());
         self.recorder().ok(op, Outcome::Granted { token, session });
         self.simulation.hold_ends.track_hold(op, self.recorder(), held);
         if believed {
-            self.simulation.exclusion.granted(
-                &target.path,
-                held,
-                target.mode,
-                &self.incarnation.name,
-                &self.simulation.log,
-            );
+            self.simulation.exclusion.granted(target, held, &self.incarnation.name, &self.simulation.log);
         } else {
             self.simulation.log.count("granted_stale");
         }
@@ -143,18 +126,15 @@ impl Actor {
         }
         let release = self.recorder().invoke(Call::Release { hold: op });
         match end {
-            HoldEnd::Release | HoldEnd::UntilLost(_) => match guard.release().await {
-                Ok(()) => self.recorder().ok(release, Outcome::Done),
-                Err(ReleaseError::Lost(error)) => {
-                    self.recorder().fail(release, format!("{:?}", error.kind()));
-                    self.simulation.log.count("released_lost");
+            HoldEnd::Release | HoldEnd::UntilLost(_) => {
+                let released = guard.release().await;
+                self.recorder().released(release, &released);
+                match released {
+                    Ok(()) => {}
+                    Err(ReleaseError::Lost(_)) => self.simulation.log.count("released_lost"),
+                    Err(_) => self.simulation.log.count("released_unknown"),
                 }
-                // `Unknown`, or a future variant.
-                Err(_) => {
-                    self.recorder().info(release, "Unknown");
-                    self.simulation.log.count("released_unknown");
-                }
-            },
+            }
             HoldEnd::Drop => {
                 drop(guard);
                 self.recorder().info(release, CANCELLED);
@@ -168,10 +148,7 @@ impl Actor {
             }
         }
         if held.is_held() {
-            self.simulation.log.record_violation(
-                "E1",
-                format_args!("{}: {} is held after its end", self.incarnation.name, target.path),
-            );
+            self.violated("E1", format_args!("{} is held after its end", target.path));
         }
     }
 
@@ -190,11 +167,7 @@ impl Actor {
             if let Some(late) = self.simulation.exclusion.overdue(&target.path, held)
                 && late.min(running) > SIGNALLED_WITHIN
             {
-                let name = &self.incarnation.name;
-                self.simulation.log.record_violation(
-                    "S4",
-                    format_args!("{name}: {} was lost {late:?} ago, without a signal", target.path),
-                );
+                self.violated("S4", format_args!("{} was lost {late:?} ago, without a signal", target.path));
                 return;
             }
             if over.is_elapsed() {
@@ -213,7 +186,7 @@ impl Actor {
             }
             match *work {
                 Work::Rest(time) => sleep(Duration::from_millis(time)).await,
-                Work::Read(_) | Work::Write(_) if !target.guards => {}
+                Work::Read(_) | Work::Write(_) if !target.has_resource() => {}
                 Work::Read(time) => {
                     // The process may be paused between the check and the access.
                     tokio::task::yield_now().await;
@@ -239,18 +212,10 @@ impl Actor {
         let op = self.recorder().invoke(Call::Read { resource: target.path.clone(), token, shared });
         let content = self.simulation.resource(&target.path).read(token, shared);
         sleep(Duration::from_millis(time)).await;
-        match content {
-            Ok(content) => {
-                let Content { version, value } = content;
-                self.simulation.log.count("reads");
-                self.recorder().ok(op, Outcome::Value { version, value });
-                Some(content)
-            }
-            Err(stale) => {
-                self.stale(op, target, &stale);
-                None
-            }
-        }
+        let content = content.inspect_err(|stale| self.stale(op, target, stale)).ok()?;
+        self.simulation.log.count("reads");
+        self.recorder().ok(op, Outcome::Value { version: content.version, value: content.value });
+        Some(content)
     }
 
     async fn write(&self, held: &Held, target: &LockTarget, seen: Content, time: Millis) -> Option<Content> {
@@ -259,17 +224,10 @@ impl Actor {
         let op = self.recorder().invoke(Call::Write { resource, token, based_on, value });
         let written =
             self.simulation.write(&target.path, token, (based_on, value), Duration::from_millis(time)).await;
-        match written {
-            Ok(version) => {
-                self.simulation.log.count("writes");
-                self.recorder().ok(op, Outcome::Written { version });
-                Some(Content { version, value })
-            }
-            Err(stale) => {
-                self.stale(op, target, &stale);
-                None
-            }
-        }
+        let version = written.inspect_err(|stale| self.stale(op, target, stale)).ok()?;
+        self.simulation.log.count("writes");
+        self.recorder().ok(op, Outcome::Written { version });
+        Some(Content { version, value })
     }
 
     fn stale(&self, op: OpId, target: &LockTarget, stale: &leasehold_core::fencing::StaleToken) {
@@ -286,7 +244,7 @@ impl Actor {
             && self.incarnation.shutdowns.load(std::sync::atomic::Ordering::Relaxed) > 0;
         self.simulation.log.count("errors");
         if !closed && !allowed.contains(&kind) {
-            self.simulation.log.record_violation("E1", format_args!("{}: {error}", self.incarnation.name));
+            self.violated("E1", format_args!("{error}"));
         }
     }
 

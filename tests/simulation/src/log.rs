@@ -13,15 +13,16 @@ pub(crate) struct Log {
     state: Mutex<LogState>,
 }
 
+/// The content of a log.
 #[derive(Default)]
-struct LogState {
-    hash: DefaultHasher,
+pub(crate) struct LogState {
+    pub(crate) hash: DefaultHasher,
     line: String,
     /// All lines, if requested.
-    lines: Option<Vec<String>>,
-    counts: Counts,
-    faults: Counts,
-    violations: Vec<Violation>,
+    pub(crate) lines: Option<Vec<String>>,
+    pub(crate) counts: Counts,
+    pub(crate) faults: Counts,
+    pub(crate) violations: Vec<Violation>,
 }
 
 /// Counters by name.
@@ -40,15 +41,6 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.promise, self.description)
     }
-}
-
-/// The final content of a log.
-pub(crate) struct LogSummary {
-    pub(crate) hash: u64,
-    pub(crate) lines: Vec<String>,
-    pub(crate) counts: Counts,
-    pub(crate) faults: Counts,
-    pub(crate) violations: Vec<Violation>,
 }
 
 impl Log {
@@ -77,15 +69,8 @@ impl Log {
     }
 
     /// Returns the content and clears the log.
-    pub(crate) fn take(&self) -> LogSummary {
-        let state = std::mem::take(&mut *self.state.lock());
-        LogSummary {
-            hash: state.hash.finish(),
-            lines: state.lines.unwrap_or_default(),
-            counts: state.counts,
-            faults: state.faults,
-            violations: state.violations,
-        }
+    pub(crate) fn take(&self) -> LogState {
+        std::mem::take(&mut *self.state.lock())
     }
 }
 

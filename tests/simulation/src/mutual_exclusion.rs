@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use leasehold_core::sync::Mutex;
 use leasehold_core::{Clock, FencingToken, Held, Liveness, LivenessCell, Mode, Timestamp};
+use leasehold_history::LockTarget;
 use leasehold_memory::{EntryEvent, EntryEventKind, RemovalReason};
 
 use crate::log::Log;
@@ -46,6 +47,7 @@ struct LockState {
     entries: BTreeMap<String, u64>,
     orders: BTreeMap<u64, String>,
     holds: Vec<TrackedHold>,
+    meetings: u64,
     /// The orders of entries removed without their owner's knowledge.
     forced: BTreeSet<u64>,
     highest: Option<FencingToken>,
@@ -93,6 +95,7 @@ impl ExclusionChecker {
             EntryEventKind::Created { order, session, .. } => {
                 lock.orders.insert(order, session.to_string());
                 lock.entries.insert(attempt, order);
+                lock.meetings += u64::from(lock.entries.len() > 1);
             }
             EntryEventKind::Removed(why) => {
                 let Some(order) = lock.entries.remove(&attempt) else { return };
@@ -143,7 +146,8 @@ impl ExclusionChecker {
     }
 
     /// Checks a grant that the process considers held.
-    pub(crate) fn granted(&self, path: &str, held: &Held, mode: Mode, process: &Arc<str>, log: &Log) {
+    pub(crate) fn granted(&self, target: &LockTarget, held: &Held, process: &Arc<str>, log: &Log) {
+        let (path, mode) = (target.path.as_str(), target.mode);
         let mut state = self.state.lock();
         let now = self.clock.now();
         let lies = state.early_expiry_allowed;
@@ -193,6 +197,11 @@ impl ExclusionChecker {
             log.count("two_believers_by_force");
         }
         lock.holds.push(TrackedHold { held: held.clone(), mode, process: Arc::clone(process), cell });
+    }
+
+    /// Returns the number of entries created while the queue had another entry.
+    pub(crate) fn meetings(&self, path: &str) -> u64 {
+        self.state.lock().locks.get(path).map_or(0, |lock| lock.meetings)
     }
 
     /// Returns the session of an entry.

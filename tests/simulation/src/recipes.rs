@@ -8,10 +8,9 @@ use leasehold_history::{CANCELLED, Call, Outcome};
 use leasehold_testkit::polls::poll_times;
 use tokio::time::{sleep, timeout};
 
-use crate::holder::LockTarget;
 use crate::simulation::{Simulation, path};
 use crate::step::{BarrierStep, HoldEnd, RegisterStep};
-use crate::worker::Actor;
+use crate::worker::{Actor, lock_target};
 
 /// The allowed errors of single requests.
 const REQUEST_ERRORS: [ErrorKind; 2] = [ErrorKind::Unavailable, ErrorKind::Indeterminate];
@@ -39,10 +38,7 @@ impl Actor {
                 self.recorder().ok(op, Outcome::Register { version, value });
                 version
             }
-            Err(error) => {
-                self.recorder().fail(op, format!("{:?}", error.kind()));
-                return self.check_error(&error, &[ErrorKind::Unavailable]);
-            }
+            Err(error) => return self.failed(op, &error),
         };
         if let RegisterStep::CompareAndSet = step {
             self.write_register(coordinator, &name, Some(version)).await;
@@ -64,10 +60,7 @@ impl Actor {
                 self.simulation.log.count("indeterminate");
                 self.recorder().info(op, "Indeterminate");
             }
-            Err(error) => {
-                self.recorder().fail(op, format!("{:?}", error.kind()));
-                self.check_error(&error, &[ErrorKind::Unavailable]);
-            }
+            Err(error) => self.failed(op, &error),
         }
     }
 
@@ -120,15 +113,9 @@ impl Actor {
         if let Some(time) = wait {
             match poll_at_most(polls, latch.wait_for(Duration::from_millis(time))).await {
                 Some(Ok(true)) => {
-                    let counted = {
-                        let tallies = self.simulation.tallies();
-                        tallies.counted_down + tallies.perhaps_counted_down
-                    };
+                    let counted = self.simulation.tallies().counted_down;
                     if counted < COUNT.into() && !self.simulation.data_lost.load(Ordering::Relaxed) {
-                        let name = &self.incarnation.name;
-                        self.simulation
-                            .log
-                            .record_violation("Latch", format_args!("{name} passed after {counted}"));
+                        self.violated("Latch", format_args!("passed after {counted}"));
                     }
                     self.simulation.log.count("latch_passed");
                 }
@@ -137,17 +124,13 @@ impl Actor {
             }
             return;
         }
-        self.simulation.tallies().perhaps_counted_down += 1;
+        self.simulation.tallies().counted_down += 1;
         match poll_at_most(polls, latch.count_down()).await {
             None => self.simulation.log.count("dropped"),
-            Some(Ok(_)) => {
-                let mut tallies = self.simulation.tallies();
-                tallies.perhaps_counted_down -= 1;
-                tallies.counted_down += 1;
-            }
+            Some(Ok(_)) => {}
             Some(Err(error)) => {
                 if error.kind() != ErrorKind::Indeterminate {
-                    self.simulation.tallies().perhaps_counted_down -= 1;
+                    self.simulation.tallies().counted_down -= 1;
                 }
                 self.check_error(&error, &REQUEST_ERRORS);
             }
@@ -181,9 +164,7 @@ impl Actor {
                 let result = completion.result().to_vec();
                 let recorded = tallies.completed.entry(occurrence).or_insert_with(|| result.clone());
                 if twice || *recorded != result {
-                    let name = &self.incarnation.name;
-                    let what = format!("{name}: {occurrence} was completed twice: {recorded:?}, {result:?}");
-                    self.simulation.log.record_violation("Once", format_args!("{what}"));
+                    self.violated("Once", format_args!("{occurrence} ran twice: {recorded:?}, {result:?}"));
                 }
             }
             Some(Ok(Err(error))) => self.check_error(&error, &[]),
@@ -204,23 +185,15 @@ impl Actor {
         polls: Option<usize>,
     ) {
         let group = coordinator.group("g");
-        let place =
-            LockTarget { path: path(Kind::Group, "g").to_string(), mode: Mode::Shared, guards: false };
-        let op = self.recorder().invoke(Call::Acquire {
-            lock: place.path.clone(),
-            mode: place.mode,
-            only_if_free: false,
-        });
+        let place = lock_target(Kind::Group, "g", Mode::Shared);
+        let op = self.recorder().invoke_acquire(&place, false);
         let membership = match poll_at_most(polls, group.join("member")).await {
             None => {
                 self.simulation.log.count("dropped");
                 return self.recorder().info(op, CANCELLED);
             }
             Some(Ok(membership)) => membership,
-            Some(Err(error)) => {
-                self.recorder().fail(op, format!("{:?}", error.kind()));
-                return self.check_error(&error, &[ErrorKind::Unavailable]);
-            }
+            Some(Err(error)) => return self.failed(op, &error),
         };
         self.granted(op, &place, &membership);
         if let Err(error) = membership.set_value("changed").await {
@@ -286,9 +259,9 @@ impl Actor {
         const PARTIES: u32 = 2;
         let barrier = coordinator.double_barrier("d", PARTIES);
         let time = Duration::from_millis(acquire_timeout);
-        self.simulation.tallies().entering += 1;
+        let meetings = || self.simulation.exclusion.meetings(path(Kind::DoubleBarrier, "d").as_str());
+        let meetings_before = meetings();
         let entered = timeout(time, poll_at_most(polls, barrier.enter())).await;
-        let entering = self.simulation.tallies().entering;
         let inside = match entered {
             Ok(Some(Ok(inside))) => inside,
             Ok(Some(Err(error))) => {
@@ -298,10 +271,9 @@ impl Actor {
             Ok(None) | Err(_) => return self.simulation.log.count("dropped"),
         };
         self.simulation.log.count("double_barrier_passed");
-        if entering < PARTIES.into() {
-            self.simulation
-                .log
-                .record_violation("Barrier", format_args!("{} is alone inside", self.incarnation.name));
+        // This party's entry must have existed together with another entry.
+        if meetings() == meetings_before {
+            self.violated("Barrier", format_args!("alone inside"));
         }
         sleep(Duration::from_millis(acquire_timeout % 50)).await;
         match timeout(time, inside.leave()).await {

@@ -15,6 +15,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::hash::Hasher;
 use std::panic::PanicHookInfo;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
@@ -80,8 +81,8 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
     counts.extend(verdict.counts);
     counts.extend(Some(("stale_look", simulation.service.stale_reads())).filter(|(_, looks)| *looks > 0));
     Outcome {
-        hash: logged.hash,
-        lines: logged.lines,
+        hash: logged.hash.finish(),
+        lines: logged.lines.unwrap_or_default(),
         counts,
         faults: logged.faults,
         violations,
@@ -164,16 +165,16 @@ async fn play(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
     sleep(Duration::from_millis(simulation.plan.settings.horizon.saturating_sub(now))).await;
 }
 
+/// Runs `action` after `time`, even if all processes are paused.
+fn after(time: Millis, action: impl FnOnce() + Send + 'static) {
+    tokio::spawn(async move {
+        sleep(Duration::from_millis(time)).await;
+        action();
+    });
+}
+
 fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], what: Disturbance) {
-    let service = &simulation.service;
-    let lasting = |process: usize, time: Millis, begin: fn(&Incarnation), end: fn(&Incarnation)| {
-        let incarnation = processes[process].incarnation();
-        begin(&incarnation);
-        tokio::spawn(async move {
-            sleep(Duration::from_millis(time)).await;
-            end(&incarnation);
-        });
-    };
+    let service = simulation.service.clone();
     match what {
         Disturbance::Pause { process, time } => pause(simulation, &processes[process].incarnation(), time),
         Disturbance::Crash { process, back_after, wakes_after } => {
@@ -183,28 +184,18 @@ fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], what: Disturb
             shut_down(simulation, &processes[process].incarnation(), grace, Some(back_after));
         }
         Disturbance::Cut { process, time } => {
-            lasting(
-                process,
-                time,
-                |incarnation| incarnation.backend.cut(),
-                |incarnation| incarnation.backend.heal(),
-            );
+            let incarnation = processes[process].incarnation();
+            incarnation.backend.cut();
+            after(time, move || incarnation.backend.heal());
         }
         Disturbance::CutReplies { process, time } => {
-            lasting(
-                process,
-                time,
-                |incarnation| incarnation.backend.cut_replies(),
-                |incarnation| incarnation.backend.heal(),
-            );
+            let incarnation = processes[process].incarnation();
+            incarnation.backend.cut_replies();
+            after(time, move || incarnation.backend.heal());
         }
         Disturbance::ServicePause { time } => {
             service.pause();
-            let service = service.clone();
-            tokio::spawn(async move {
-                sleep(Duration::from_millis(time)).await;
-                service.resume();
-            });
+            after(time, move || service.resume());
         }
         Disturbance::Restart => service.restart(),
         Disturbance::LeaderChange { more } => {
@@ -239,11 +230,7 @@ fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], what: Disturb
         Disturbance::Unrelayed { time } => {
             simulation.exclusion.allow_early_expiry();
             service.relay_renewals(false);
-            let service = service.clone();
-            tokio::spawn(async move {
-                sleep(Duration::from_millis(time)).await;
-                service.relay_renewals(true);
-            });
+            after(time, move || service.relay_renewals(true));
         }
     }
 }
@@ -257,10 +244,7 @@ fn pause(simulation: &Arc<Simulation>, incarnation: &Arc<Incarnation>, time: Mil
     }
     incarnation.pause_control.pause();
     let (simulation, incarnation) = (Arc::clone(simulation), Arc::clone(incarnation));
-    tokio::spawn(async move {
-        sleep(Duration::from_millis(time)).await;
-        resume(&simulation, &incarnation);
-    });
+    after(time, move || resume(&simulation, &incarnation));
 }
 
 /// Ends one of the process's pauses.
@@ -389,11 +373,8 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
 
 fn check_quiescence(simulation: &Simulation) {
     // The watches of a dead process never end.
-    let no_crash = !simulation
-        .plan
-        .scheduled_faults
-        .iter()
-        .any(|scheduled| matches!(scheduled.disturbance, Disturbance::Crash { .. }));
+    let no_crash =
+        !verdict::has_scheduled_fault(&simulation.plan, |what| matches!(what, Disturbance::Crash { .. }));
     if no_crash && !simulation.service.is_empty() {
         simulation.log.record_violation("L1", format_args!("a session, an entry or a watch is left"));
     }

@@ -44,13 +44,11 @@ pub(crate) struct Simulation {
 pub(crate) struct Tallies {
     pub(crate) added: i64,
     pub(crate) perhaps_added: i64,
+    /// The count-downs that may have taken effect.
     pub(crate) counted_down: u64,
-    pub(crate) perhaps_counted_down: u64,
     /// The recorded result of each completed occurrence.
     pub(crate) completed: BTreeMap<u64, Vec<u8>>,
     pub(crate) completed_here: BTreeMap<u64, usize>,
-    /// The number of attempts to enter the double barrier.
-    pub(crate) entering: u64,
 }
 
 impl Simulation {
@@ -237,7 +235,7 @@ impl CallFaultInjector {
             call.session.as_deref().unwrap_or("-"),
             call.path.as_ref().map_or("-", KeyPath::as_str),
             call.attempt.map(|attempt| attempt.to_string()).unwrap_or_default(),
-            fault.map(|(kind, fault)| format!(" {kind} {fault:?}")).unwrap_or_default(),
+            fault.map(|(kind, fault)| format!(" {} {fault:?}", kind.name())).unwrap_or_default(),
         ));
         self.log.count("calls");
         fault.map_or(Fault::None, |(_, fault)| fault)

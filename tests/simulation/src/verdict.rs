@@ -71,7 +71,7 @@ pub(crate) fn judge(plan: &Plan, events: &[Event]) -> Verdict {
     Verdict { violations, counts }
 }
 
-fn has_scheduled_fault(plan: &Plan, is: impl Fn(&Disturbance) -> bool) -> bool {
+pub(crate) fn has_scheduled_fault(plan: &Plan, is: impl Fn(&Disturbance) -> bool) -> bool {
     plan.scheduled_faults.iter().any(|scheduled| is(&scheduled.disturbance))
 }
 

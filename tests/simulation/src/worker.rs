@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::{Coordinator, ErrorKind, Held, Kind, Mode, Recipe, RwLockWriteGuard};
-use leasehold_history::{CANCELLED, Call, Outcome};
+use leasehold_history::{CANCELLED, Call, LockTarget, Outcome, acquiring};
 use tokio::time::{sleep, timeout};
 
-use crate::holder::{Acquire, LockTarget};
 use crate::process::{Connected, Incarnation, Process};
 use crate::simulation::{MUTEXES, Simulation, path};
 use crate::step::{AcquireStyle, HoldPlan, Step};
@@ -23,23 +22,6 @@ pub(crate) struct Actor {
     /// The worker's number in the plan. `index` is its number within the process.
     pub(crate) number: usize,
     pub(crate) index: usize,
-}
-
-/// An acquisition as a function of its timeout.
-macro_rules! acquiring {
-    ($lock:ident . $forever:ident ($($argument:expr),*), $try:ident, $try_for:ident) => {{
-        let lock = &$lock;
-        let acquire: Acquire<'_, _> = Box::new(move |max_wait: Option<Duration>| {
-            Box::pin(async move {
-                match max_wait {
-                    None => lock.$forever($($argument),*).await.map(Some),
-                    Some(Duration::ZERO) => lock.$try($($argument),*).await,
-                    Some(time) => lock.$try_for($($argument,)* time).await,
-                }
-            })
-        });
-        acquire
-    }};
 }
 
 impl Actor {
@@ -76,26 +58,18 @@ impl Actor {
                 if let Some((min, max)) = *limits {
                     mutex = mutex.min_hold(Duration::from_millis(min)).max_hold(Duration::from_millis(max));
                 }
-                let target = mutex_target(*name);
                 let acquire = acquiring!(mutex.lock(), try_lock, try_lock_for);
-                if let Some(held) = self.acquire(&target, *ask, acquire).await {
-                    self.hold(held, &target, hold).await;
-                }
+                self.use_lock(mutex_target(*name), *ask, hold, acquire).await;
             }
             Step::Cohort { name, ask, hold } => {
-                let (mutex, target) = (&cohorts[*name], mutex_target(*name));
+                let mutex = &cohorts[*name];
                 let acquire = acquiring!(mutex.lock(), try_lock, try_lock_for);
-                if let Some(held) = self.acquire(&target, *ask, acquire).await {
-                    self.hold(held, &target, hold).await;
-                }
+                self.use_lock(mutex_target(*name), *ask, hold, acquire).await;
             }
             Step::Read { ask, hold } => {
-                let (lock, target) =
-                    (coordinator.rw_lock("rw"), lock_target(Kind::RwLock, "rw", Mode::Shared));
+                let lock = coordinator.rw_lock("rw");
                 let acquire = acquiring!(lock.read(), try_read, try_read_for);
-                if let Some(held) = self.acquire(&target, *ask, acquire).await {
-                    self.hold(held, &target, hold).await;
-                }
+                self.use_lock(lock_target(Kind::RwLock, "rw", Mode::Shared), *ask, hold, acquire).await;
             }
             Step::Write { ask, hold, downgrade } => {
                 self.write_step(coordinator, *ask, hold, *downgrade).await
@@ -103,12 +77,9 @@ impl Actor {
             Step::Permits { count, ask, hold } => {
                 let (semaphore, count) = (coordinator.semaphore("s", LIMIT), *count);
                 let mode = Mode::Permits { count, limit: LIMIT, granted: false };
-                let target = LockTarget { guards: false, ..lock_target(Kind::Semaphore, "s", mode) };
                 let acquire =
                     acquiring!(semaphore.acquire_many(count), try_acquire_many, try_acquire_many_for);
-                if let Some(held) = self.acquire(&target, *ask, acquire).await {
-                    self.hold(held, &target, hold).await;
-                }
+                self.use_lock(lock_target(Kind::Semaphore, "s", mode), *ask, hold, acquire).await;
             }
             Step::Campaign { ask, hold, proclaim } => {
                 let (election, target) =
@@ -131,9 +102,7 @@ impl Actor {
             }
             Step::Join { stay, end, polls } => self.join_step(coordinator, *stay, *end, *polls).await,
             Step::Stay { time, polls } => self.persistent_membership_step(coordinator, *time, *polls).await,
-            Step::Pass { max_wait: acquire_timeout, polls } => {
-                self.double_barrier_step(coordinator, *acquire_timeout, *polls).await
-            }
+            Step::Pass { max_wait, polls } => self.double_barrier_step(coordinator, *max_wait, *polls).await,
             Step::Admin { name, force } => self.admin_step(coordinator, *name, *force).await,
             Step::Observe { time } => self.observe_step(coordinator, *time).await,
         }
@@ -155,21 +124,15 @@ impl Actor {
         if !downgrade {
             return self.end((op, guard), &target, hold.end).await;
         }
-        let change = self.recorder().invoke(Call::Downgrade { hold: op });
         // Readers may be granted as soon as the request is sent.
         self.simulation.exclusion.downgraded(&target.path, &held);
         target.mode = Mode::Shared;
-        match guard.downgrade().await {
+        match self.recorder().downgrade(op, guard).await {
             Ok(guard) => {
                 self.simulation.log.count("downgrades");
-                self.recorder().ok(change, Outcome::Done);
                 self.hold((op, guard), &target, hold).await;
             }
-            Err(error) => {
-                // Readers may have been granted before the loss.
-                self.recorder().info(change, format!("{:?}", error.kind()));
-                self.check_error(&error, &[ErrorKind::Lost]);
-            }
+            Err(error) => self.check_error(&error, &[ErrorKind::Lost]),
         }
     }
 
@@ -178,10 +141,7 @@ impl Actor {
         let multi = leasehold_core::MultiLock::new().member("it", mutex(1)).member("it", mutex(0));
         let places = [mutex_target(0), mutex_target(1)];
         let only_if_free = matches!(ask, AcquireStyle::Try);
-        let ops = places.each_ref().map(|target| {
-            let (lock, mode) = (target.path.clone(), target.mode);
-            self.recorder().invoke(Call::Acquire { lock, mode, only_if_free })
-        });
+        let ops = places.each_ref().map(|target| self.recorder().invoke_acquire(target, only_if_free));
         let acquire = acquiring!(multi.lock(), try_lock, try_lock_for);
         let guard = match self.request_lock(ask, acquire).await {
             None => return ops.iter().for_each(|op| self.recorder().info(*op, CANCELLED)),
@@ -190,29 +150,19 @@ impl Actor {
                 // A try does not reacquire a lost member.
                 return self.check_error(&error, &[ErrorKind::Unavailable, ErrorKind::Lost]);
             }
-            Some(Ok(None)) => {
-                return ops.iter().for_each(|op| match ask {
-                    AcquireStyle::Try => self.recorder().ok(*op, Outcome::Busy),
-                    _ => self.recorder().info(*op, CANCELLED),
-                });
-            }
+            Some(Ok(None)) => return ops.iter().for_each(|op| self.recorder().busy(*op, only_if_free)),
             Some(Ok(Some(guard))) => guard,
         };
         let members: Vec<Held> = guard.held().members().iter().map(|member| member.held()).collect();
-        let releases: Vec<_> = std::iter::zip(&members, &places)
-            .zip(ops)
-            .map(|((held, target), op)| {
-                self.granted(op, target, held);
-                op
-            })
-            .collect();
+        for ((held, target), op) in std::iter::zip(&members, &places).zip(ops) {
+            self.granted(op, target, held);
+        }
         for (held, target) in std::iter::zip(&members, &places) {
             if guard.held().is_held() {
                 self.work(held, target, &hold.work).await;
             }
         }
-        let releases: Vec<_> =
-            releases.into_iter().map(|op| self.recorder().invoke(Call::Release { hold: op })).collect();
+        let releases = ops.map(|hold| self.recorder().invoke(Call::Release { hold }));
         let released = guard.release().await;
         for op in releases {
             match &released {
@@ -249,9 +199,7 @@ impl Actor {
                 let token = leader.map(|leader| leader.fencing_token());
                 self.log(format_args!("sees leader {token:?}"));
                 if token.is_some() && token < highest {
-                    self.simulation
-                        .log
-                        .record_violation("S3", format_args!("leader {token:?} was shown after {highest:?}"));
+                    self.violated("S3", format_args!("leader {token:?} was shown after {highest:?}"));
                 }
                 highest = highest.max(token);
             }
@@ -265,6 +213,6 @@ fn mutex_target(name: usize) -> LockTarget {
     lock_target(Kind::Lock, MUTEXES[name], Mode::Exclusive)
 }
 
-fn lock_target(kind: Kind, name: &str, mode: Mode) -> LockTarget {
-    LockTarget { path: path(kind, name).to_string(), mode, guards: true }
+pub(crate) fn lock_target(kind: Kind, name: &str, mode: Mode) -> LockTarget {
+    LockTarget { path: path(kind, name).to_string(), mode }
 }

@@ -3,41 +3,35 @@
 use std::time::Duration;
 
 use leasehold_core::{Held, Mode};
-use leasehold_history::{Call, OpId, Outcome, STALE};
+use leasehold_history::{Call, LockTarget, OpId, Outcome, STALE};
 use tokio::time::sleep;
 
 use super::Io;
-use super::holder::{Actor, LockTarget};
+use super::holder::Actor;
 use crate::resource::{Request, Response};
-
-/// The last observed state of a register.
-#[derive(Debug, Clone, Copy)]
-struct Content {
-    version: u64,
-}
 
 impl Actor {
     /// Reads the resource, then accesses it once or twice more. Only some holders check `is_held`
     /// before these accesses. The fence must reject the remaining stale holders.
     pub(super) async fn work(&mut self, held: &Held, target: &LockTarget) -> Io<()> {
         let careful = self.rng.percent(25);
-        if !target.guards {
+        if !target.has_resource() {
             self.sleep_randomly().await;
             return Ok(());
         }
-        let Some(mut content) = self.read(held, target).await? else { return Ok(()) };
+        let Some(mut version) = self.read(held, target).await? else { return Ok(()) };
         for _ in 0..1 + self.rng.below(2) {
             self.sleep_randomly().await;
             if careful && !held.is_held() {
                 return Ok(());
             }
             let next = if target.mode == Mode::Exclusive {
-                self.write(held, target, content).await?
+                self.write(held, target, version).await?
             } else {
                 self.read(held, target).await?
             };
             let Some(next) = next else { return Ok(()) };
-            content = next;
+            version = next;
         }
         Ok(())
     }
@@ -50,7 +44,7 @@ impl Actor {
         }
     }
 
-    async fn read(&mut self, held: &Held, target: &LockTarget) -> Io<Option<Content>> {
+    async fn read(&mut self, held: &Held, target: &LockTarget) -> Io<Option<u64>> {
         let (token, shared) = (held.fencing_token(), target.mode == Mode::Shared);
         let op = self.recorder.invoke(Call::Read { resource: target.path.clone(), token, shared });
         let register = target.path.clone();
@@ -59,8 +53,8 @@ impl Actor {
         self.record_response(op, answer, |version, value| Outcome::Value { version, value })
     }
 
-    async fn write(&mut self, held: &Held, target: &LockTarget, seen: Content) -> Io<Option<Content>> {
-        let (token, based_on) = (held.fencing_token(), seen.version);
+    async fn write(&mut self, held: &Held, target: &LockTarget, based_on: u64) -> Io<Option<u64>> {
+        let token = held.fencing_token();
         // A random value identifies the write that a later read sees.
         let value = self.rng.number();
         let resource = target.path.clone();
@@ -71,16 +65,17 @@ impl Actor {
         self.record_response(op, answer, |version, _| Outcome::Written { version })
     }
 
+    /// Returns the register's version, or `None` if the access was rejected.
     fn record_response(
         &self,
         op: OpId,
         answer: Response,
         outcome: impl FnOnce(u64, u64) -> Outcome,
-    ) -> Io<Option<Content>> {
+    ) -> Io<Option<u64>> {
         match answer {
             Response::Accepted { version, value } => {
                 self.recorder.ok(op, outcome(version, value));
-                Ok(Some(Content { version }))
+                Ok(Some(version))
             }
             Response::Stale { .. } => {
                 self.recorder.fail(op, STALE);

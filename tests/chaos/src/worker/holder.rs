@@ -1,14 +1,12 @@
 //! A hold, from the request to the release.
 
-use std::future::Future;
 use std::ops::Deref;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use leasehold_core::{Coordinator, Error, ErrorKind, Guard, Held, LossReason, Mode, ReleaseError};
-use leasehold_history::{CANCELLED, Call, EventKind, OpId, Outcome, Recorder};
+use leasehold_core::{Coordinator, Error, ErrorKind, Guard, Held, LossReason, ReleaseError};
+use leasehold_history::{Acquire, CANCELLED, Call, EventKind, LockTarget, OpId, Outcome, Recorder};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -18,32 +16,6 @@ use super::recording::Sessions;
 use crate::resource::ResourceClient;
 use crate::seeded_rng::SeededRng;
 
-/// A function that acquires a lock with a timeout. `None` waits forever, and zero is a try.
-pub(super) type Acquire<'a, G> = Box<
-    dyn Fn(Option<Duration>) -> Pin<Box<dyn Future<Output = Result<Option<G>, Error>> + Send + 'a>>
-        + Send
-        + Sync
-        + 'a,
->;
-
-/// An acquisition as a function of its timeout.
-macro_rules! acquiring {
-    ($lock:ident . $forever:ident ($($argument:expr),*), $try:ident, $try_for:ident) => {{
-        let lock = &$lock;
-        let acquire: $crate::worker::holder::Acquire<'_, _> = Box::new(move |max_wait: Option<std::time::Duration>| {
-            Box::pin(async move {
-                match max_wait {
-                    None => lock.$forever($($argument),*).await.map(Some),
-                    Some(std::time::Duration::ZERO) => lock.$try($($argument),*).await,
-                    Some(time) => lock.$try_for($($argument,)* time).await,
-                }
-            })
-        });
-        acquire
-    }};
-}
-pub(super) use acquiring;
-
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AcquireStyle {
     Forever,
@@ -51,15 +23,6 @@ pub(super) enum AcquireStyle {
     For(Duration),
     /// The future is dropped after this time.
     Dropped(Duration),
-}
-
-/// A lock and the requested mode.
-#[derive(Debug, Clone)]
-pub(super) struct LockTarget {
-    pub(super) path: String,
-    pub(super) mode: Mode,
-    /// `true` if the lock protects a resource.
-    pub(super) guards: bool,
 }
 
 /// One task of a worker process.
@@ -85,9 +48,8 @@ impl Actor {
     where
         G: Deref<Target = Held>,
     {
-        let (lock, mode, only_if_free) =
-            (target.path.clone(), target.mode, matches!(style, AcquireStyle::Try));
-        let op = self.recorder.invoke(Call::Acquire { lock, mode, only_if_free });
+        let only_if_free = matches!(style, AcquireStyle::Try);
+        let op = self.recorder.invoke_acquire(target, only_if_free);
         let asked = async {
             match style {
                 AcquireStyle::Forever => Some(acquire(None).await),
@@ -103,21 +65,27 @@ impl Actor {
         match asked {
             Some(Ok(Some(guard))) => {
                 self.granted(op, target, &guard);
-                Some((op, guard))
+                return Some((op, guard));
             }
-            Some(Ok(None)) if only_if_free => {
-                self.recorder.ok(op, Outcome::Busy);
-                None
-            }
-            Some(Ok(None)) | None => {
-                self.recorder.info(op, CANCELLED);
-                None
-            }
-            Some(Err(error)) => {
-                self.failed(op, &error).await;
-                None
-            }
+            Some(Ok(None)) => self.recorder.busy(op, only_if_free),
+            Some(Err(error)) => self.failed(op, &error).await,
+            None => self.recorder.info(op, CANCELLED),
         }
+        None
+    }
+
+    /// Acquires the lock and, after a grant, holds it.
+    pub(super) async fn use_lock<G>(
+        &mut self,
+        target: LockTarget,
+        style: AcquireStyle,
+        acquire: Acquire<'_, G>,
+    ) -> Io<()>
+    where
+        G: Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
+    {
+        let Some(held) = self.acquire(&target, style, acquire).await else { return Ok(()) };
+        self.hold(held, &target).await
     }
 
     async fn failed(&mut self, op: OpId, error: &Error) {
@@ -149,25 +117,13 @@ impl Actor {
     {
         let held = Held::clone(&guard);
         self.work(&held, target).await?;
-        self.end((op, guard)).await;
-        Ok(())
-    }
-
-    pub(super) async fn end<G>(&mut self, (op, guard): (OpId, G))
-    where
-        G: Guard<ReleaseError = ReleaseError>,
-    {
-        let dropped = self.rng.percent(20);
         let release = self.recorder.invoke(Call::Release { hold: op });
-        if dropped {
+        if self.rng.percent(20) {
             drop(guard);
-            return self.recorder.info(release, CANCELLED);
+            self.recorder.info(release, CANCELLED);
+        } else {
+            self.recorder.released(release, &guard.release().await);
         }
-        match guard.release().await {
-            Ok(()) => self.recorder.ok(release, Outcome::Done),
-            Err(ReleaseError::Lost(error)) => self.recorder.fail(release, format!("{:?}", error.kind())),
-            // `Unknown`, or a future variant.
-            Err(_) => self.recorder.info(release, "Unknown"),
-        }
+        Ok(())
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use leasehold_core::{KeyPath, Kind, Mode, Namespace, RwLockWriteGuard};
-use leasehold_history::{Call, Outcome};
+use leasehold_history::{LockTarget, acquiring};
 use tokio::time::sleep;
 
 use super::Io;
-use super::holder::{AcquireStyle, Actor, LockTarget, acquiring};
+use super::holder::{AcquireStyle, Actor};
 use super::plan::Recipe;
 
 /// The permits of a semaphore.
@@ -46,45 +46,29 @@ impl Actor {
         let style = self.random_acquire_style();
         match recipe {
             Recipe::Mutex => {
-                let (lock, target) =
-                    (self.coordinator.mutex(&name), self.lock_target(Kind::Lock, &name, Mode::Exclusive));
+                let lock = self.coordinator.mutex(&name);
                 let acquire = acquiring!(lock.lock(), try_lock, try_lock_for);
-                if let Some(held) = self.acquire(&target, style, acquire).await {
-                    self.hold(held, &target).await?;
-                }
+                self.use_lock(self.lock_target(Kind::Lock, &name, Mode::Exclusive), style, acquire).await
             }
             Recipe::RwLock if self.rng.percent(60) => {
-                let (lock, target) =
-                    (self.coordinator.rw_lock(&name), self.lock_target(Kind::RwLock, &name, Mode::Shared));
+                let lock = self.coordinator.rw_lock(&name);
                 let acquire = acquiring!(lock.read(), try_read, try_read_for);
-                if let Some(held) = self.acquire(&target, style, acquire).await {
-                    self.hold(held, &target).await?;
-                }
+                self.use_lock(self.lock_target(Kind::RwLock, &name, Mode::Shared), style, acquire).await
             }
-            Recipe::RwLock => self.write_round(&name, style).await?,
+            Recipe::RwLock => self.write_round(&name, style).await,
             Recipe::Semaphore => {
                 let (lock, count) =
                     (self.coordinator.semaphore(&name, LIMIT), 1 + u32::from(self.rng.percent(30)));
                 let mode = Mode::Permits { count, limit: LIMIT, granted: false };
-                // Holders overlap by design: their tokens fence nothing.
-                let target = LockTarget { guards: false, ..self.lock_target(Kind::Semaphore, &name, mode) };
                 let acquire = acquiring!(lock.acquire_many(count), try_acquire_many, try_acquire_many_for);
-                if let Some(held) = self.acquire(&target, style, acquire).await {
-                    self.hold(held, &target).await?;
-                }
+                self.use_lock(self.lock_target(Kind::Semaphore, &name, mode), style, acquire).await
             }
             Recipe::Election => {
-                let (lock, target) = (
-                    self.coordinator.election(&name),
-                    self.lock_target(Kind::Election, &name, Mode::Exclusive),
-                );
+                let lock = self.coordinator.election(&name);
                 let acquire = acquiring!(lock.campaign("candidate"), try_campaign, try_campaign_for);
-                if let Some(held) = self.acquire(&target, style, acquire).await {
-                    self.hold(held, &target).await?;
-                }
+                self.use_lock(self.lock_target(Kind::Election, &name, Mode::Exclusive), style, acquire).await
             }
         }
-        Ok(())
     }
 
     /// Runs a writer's round, sometimes with a downgrade.
@@ -100,20 +84,9 @@ impl Actor {
         }
         let held = guard.held();
         self.work(&held, &target).await?;
-        let change = self.recorder.invoke(Call::Downgrade { hold: op });
-        // Readers may be granted as soon as the request is sent.
         target.mode = Mode::Shared;
-        match guard.downgrade().await {
-            Ok(guard) => {
-                self.recorder.ok(change, Outcome::Done);
-                self.hold((op, guard), &target).await
-            }
-            Err(error) => {
-                // Readers may have been granted before the loss.
-                self.recorder.info(change, format!("{:?}", error.kind()));
-                Ok(())
-            }
-        }
+        let Ok(guard) = self.recorder.downgrade(op, guard).await else { return Ok(()) };
+        self.hold((op, guard), &target).await
     }
 
     fn random_acquire_style(&mut self) -> AcquireStyle {
@@ -126,12 +99,8 @@ impl Actor {
     }
 
     fn lock_target(&self, kind: Kind, name: &str, mode: Mode) -> LockTarget {
-        LockTarget { path: path(&self.plan.namespace, kind, name), mode, guards: true }
+        let namespace = Namespace::parse(&self.plan.namespace).expect("the namespace of a plan can be used");
+        let path = KeyPath::new(&namespace, kind, name).expect("the names of the rounds can be used");
+        LockTarget { path: path.to_string(), mode }
     }
-}
-
-/// Returns a lock's name in the history.
-fn path(namespace: &str, kind: Kind, name: &str) -> String {
-    let namespace = Namespace::parse(namespace).expect("the namespace of a plan can be used");
-    KeyPath::new(&namespace, kind, name).expect("the names of the rounds can be used").to_string()
 }
