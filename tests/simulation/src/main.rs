@@ -2,11 +2,11 @@
 //! and prints the minimised plan of the first failing seed.
 
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use leasehold_core::sync::Mutex;
-use leasehold_simulation::{Counts, Plan, Violation, minimise, run};
+use leasehold_simulation::{Counts, Outcome, Plan, Violation, minimise, run};
 use lexopt::{Arg, Parser, ValueExt};
 
 /// Every n-th seed runs twice, to check determinism.
@@ -102,24 +102,24 @@ fn options() -> Result<Options, lexopt::Error> {
 const REPEATABLE: &str = "repeatable";
 
 fn run_all(options: &Options) -> Total {
-    let (next, total, stop) =
-        (AtomicU64::new(options.from), Mutex::new(Total::default()), AtomicBool::new(false));
+    let (next, total) = (AtomicU64::new(options.from), Mutex::new(Total::default()));
     std::thread::scope(|scope| {
         for _ in 0..options.threads.max(1) {
             scope.spawn(|| {
-                let mut mine = Total::default();
-                loop {
+                // More failures add no information.
+                while total.lock().failed.len() < 5 {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= options.from + options.seeds || stop.load(Ordering::Relaxed) {
+                    if seed >= options.from + options.seeds {
                         break;
                     }
-                    mine.run(seed, options.verbose);
-                    // More failures add no information.
-                    if mine.failed.len() >= 5 {
-                        stop.store(true, Ordering::Relaxed);
+                    let outcome = run_seed(seed, options.verbose);
+                    let mut total = total.lock();
+                    add(&mut total.counts, outcome.counts);
+                    add(&mut total.faults, outcome.faults);
+                    if !outcome.violations.is_empty() {
+                        total.failed.push((seed, outcome.violations));
                     }
                 }
-                total.lock().add(mine);
             });
         }
     });
@@ -128,29 +128,17 @@ fn run_all(options: &Options) -> Total {
     total
 }
 
-impl Total {
-    fn run(&mut self, seed: u64, verbose: bool) {
-        let plan = Plan::from_seed(seed);
-        let mut outcome = run(&plan, verbose);
-        if verbose {
-            println!("{plan}{}", outcome.lines.join("\n"));
-        }
-        if seed.is_multiple_of(RERUN_EVERY) && run(&plan, false).hash != outcome.hash {
-            let what = "a second run of the seed differed".to_owned();
-            outcome.violations.push(Violation { promise: REPEATABLE.to_owned(), description: what });
-        }
-        add(&mut self.counts, outcome.counts);
-        add(&mut self.faults, outcome.faults);
-        if !outcome.violations.is_empty() {
-            self.failed.push((seed, outcome.violations));
-        }
+fn run_seed(seed: u64, verbose: bool) -> Outcome {
+    let plan = Plan::from_seed(seed);
+    let mut outcome = run(&plan, verbose);
+    if verbose {
+        println!("{plan}{}", outcome.lines.join("\n"));
     }
-
-    fn add(&mut self, other: Self) {
-        add(&mut self.counts, other.counts);
-        add(&mut self.faults, other.faults);
-        self.failed.extend(other.failed);
+    if seed.is_multiple_of(RERUN_EVERY) && run(&plan, false).hash != outcome.hash {
+        let what = "a second run of the seed differed".to_owned();
+        outcome.violations.push(Violation { promise: REPEATABLE.to_owned(), description: what });
     }
+    outcome
 }
 
 fn add(to: &mut Counts, more: Counts) {
