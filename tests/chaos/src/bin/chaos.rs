@@ -4,78 +4,50 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::Parser;
 use leasehold_chaos::nemesis::registry;
 use leasehold_chaos::run::{Options, run};
 use leasehold_chaos::scenario::{CommonOptions, Scenario};
 use leasehold_chaos::seeded_rng::SeededRng;
 use leasehold_chaos::service::ServiceKind;
 use leasehold_chaos::worker::Recipe;
-use lexopt::{Arg, Parser, ValueExt};
-
-const USAGE: &str = "usage: leasehold-chaos [--service etcd|zookeeper|redis|postgres] [--fault NAME[+NAME]|all] [--seed N] [--minutes M]
-                       [--scenario faults|load|endurance|member] [--each] [--recipe mutex|rw-lock|semaphore|election]
-                       [--no-fence] [--leak] [--dir DIRECTORY] [--list]";
 
 /// The number of random fault pairs that `--each` runs per service.
 const PAIRS: usize = 5;
 
+/// Injects faults into real clusters and worker processes, and checks the histories.
+#[derive(Parser)]
+#[command(args_override_self = true)]
 struct Arguments {
+    /// A single service instead of all
+    #[arg(long)]
     service: Option<ServiceKind>,
+    /// faults, load, endurance or member
+    #[arg(long, default_value = "faults")]
     scenario: Scenario,
+    #[arg(long, value_name = "NAME[+NAME]|all")]
     fault: Option<String>,
+    #[arg(long)]
     seed: Option<u64>,
+    #[arg(long)]
     minutes: Option<f64>,
-    recipes: Vec<Recipe>,
-    fenced: bool,
-    leaks: bool,
+    #[arg(long)]
+    recipe: Option<Recipe>,
+    #[arg(long)]
+    no_fence: bool,
+    #[arg(long)]
+    leak: bool,
+    #[arg(long, default_value = "target/chaos")]
     dir: PathBuf,
+    #[arg(long)]
     each: bool,
+    #[arg(long)]
     list: bool,
-}
-
-fn parse_arguments() -> Result<Arguments, lexopt::Error> {
-    let mut line = Arguments {
-        service: None,
-        scenario: Scenario::Faults,
-        fault: None,
-        seed: None,
-        minutes: None,
-        recipes: Recipe::ALL.to_vec(),
-        fenced: true,
-        leaks: false,
-        dir: PathBuf::from("target/chaos"),
-        each: false,
-        list: false,
-    };
-    let mut arguments = Parser::from_env();
-    while let Some(argument) = arguments.next()? {
-        match argument {
-            Arg::Long("service") => line.service = Some(arguments.value()?.parse()?),
-            Arg::Long("scenario") => line.scenario = arguments.value()?.parse()?,
-            Arg::Long("fault") => line.fault = Some(arguments.value()?.string()?),
-            Arg::Long("seed") => line.seed = Some(arguments.value()?.parse()?),
-            Arg::Long("minutes") => line.minutes = Some(arguments.value()?.parse()?),
-            Arg::Long("recipe") => line.recipes = vec![arguments.value()?.parse()?],
-            Arg::Long("no-fence") => line.fenced = false,
-            Arg::Long("leak") => line.leaks = true,
-            Arg::Long("dir") => line.dir = arguments.value()?.into(),
-            Arg::Long("each") => line.each = true,
-            Arg::Long("list") => line.list = true,
-            other => return Err(other.unexpected()),
-        }
-    }
-    Ok(line)
 }
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> ExitCode {
-    let line = match parse_arguments() {
-        Ok(line) => line,
-        Err(error) => {
-            eprintln!("leasehold-chaos: {error}\n{USAGE}");
-            return ExitCode::from(2);
-        }
-    };
+    let line = Arguments::parse();
     if line.list {
         list();
         return ExitCode::SUCCESS;
@@ -135,9 +107,9 @@ fn runs(line: Arguments) -> Result<Vec<Options>, String> {
     };
     let common = CommonOptions {
         time: Duration::from_secs_f64(minutes * 60.0 / shared),
-        recipes: line.recipes,
-        fenced: line.fenced,
-        leaks: line.leaks,
+        recipes: line.recipe.map_or(Recipe::ALL.to_vec(), |recipe| vec![recipe]),
+        fenced: !line.no_fence,
+        leaks: line.leak,
         dir: line.dir,
         programs: programs.parent().ok_or("the executable has no parent directory")?.to_owned(),
     };

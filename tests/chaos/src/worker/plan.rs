@@ -1,5 +1,4 @@
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
@@ -43,16 +42,16 @@ pub struct WorkerPlan {
 }
 
 /// A recipe under test.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Recipe {
-    /// [`Mutex`](leasehold_core::Mutex)
+    /// A mutex.
     Mutex,
-    /// [`RwLock`](leasehold_core::RwLock)
+    /// A read/write lock.
     RwLock,
-    /// [`Semaphore`](leasehold_core::Semaphore)
+    /// A semaphore.
     Semaphore,
-    /// [`Election`](leasehold_core::Election)
+    /// An election.
     Election,
 }
 
@@ -68,15 +67,5 @@ impl Recipe {
             Recipe::Semaphore => "semaphore",
             Recipe::Election => "election",
         }
-    }
-}
-
-impl FromStr for Recipe {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let found = Recipe::ALL.into_iter().find(|recipe| recipe.name() == text);
-        found
-            .ok_or_else(|| format!("unknown recipe {text:?}; expected mutex, rw-lock, semaphore or election"))
     }
 }

@@ -4,26 +4,43 @@
 //! report to standard output. Exit status: 0 without violations, 1 with violations, 2 if the check
 //! could not run.
 
-use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::Parser;
 use leasehold_history::{Checker, History, read_files, timeline};
 
-const USAGE: &str = "usage: leasehold-check-history [OPTIONS] FILE...
-
-  --grace-ms N                  maximum delay until a process is notified of a loss
-  --tap-lag-ms N                maximum delay of the event log
-  --progress-ms N               maximum duration of an operation while no fault is active
-  --expect-stale-rejections N   fail unless a fenced resource rejected at least N accesses
-  --without-exclusive-belief    the service does not promise mutual exclusion
-  --without-order               the service does not promise grants in FIFO order
-  --timeline FILE               also draw the history, as SVG";
+#[derive(Parser)]
+struct Arguments {
+    /// Maximum delay until a process is notified of a loss
+    #[arg(long, default_value_t)]
+    grace_ms: u64,
+    /// Maximum delay of the event log
+    #[arg(long, default_value_t)]
+    tap_lag_ms: u64,
+    /// Maximum duration of an operation while no fault is active
+    #[arg(long)]
+    progress_ms: Option<u64>,
+    /// Fail unless a fenced resource rejected at least this many accesses
+    #[arg(long, default_value_t)]
+    expect_stale_rejections: usize,
+    /// The service does not promise mutual exclusion
+    #[arg(long)]
+    without_exclusive_belief: bool,
+    /// The service does not promise grants in FIFO order
+    #[arg(long)]
+    without_order: bool,
+    /// Also draw the history into this SVG file
+    #[arg(long)]
+    timeline: Option<PathBuf>,
+    #[arg(required = true)]
+    files: Vec<PathBuf>,
+}
 
 fn main() -> ExitCode {
-    match run(std::env::args_os().skip(1)) {
+    match run(Arguments::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(message) => {
@@ -34,50 +51,28 @@ fn main() -> ExitCode {
 }
 
 /// Returns `true` if the history has no violation.
-fn run(mut arguments: impl Iterator<Item = OsString>) -> Result<bool, String> {
-    let mut checker = Checker::new();
-    let mut files: Vec<PathBuf> = Vec::new();
-    let mut picture: Option<PathBuf> = None;
-    while let Some(argument) = arguments.next() {
-        let option = argument.to_str().filter(|text| text.starts_with("--")).map(str::to_owned);
-        let Some(option) = option else {
-            files.push(argument.into());
-            continue;
-        };
-        let mut value = || arguments.next().ok_or_else(|| format!("{option} needs a value\n{USAGE}"));
-        let mut number = || {
-            let value = value()?;
-            let number = value.to_str().and_then(|text| text.parse::<u64>().ok());
-            number.ok_or_else(|| format!("{option} needs a number, not {}", value.display()))
-        };
-        checker = match option.as_str() {
-            "--grace-ms" => checker.grace(Duration::from_millis(number()?)),
-            "--tap-lag-ms" => checker.event_log_lag(Duration::from_millis(number()?)),
-            "--progress-ms" => checker.progress_within(Duration::from_millis(number()?)),
-            "--expect-stale-rejections" => {
-                let at_least = usize::try_from(number()?).map_err(|error| error.to_string())?;
-                checker.expect_stale_rejections(at_least)
-            }
-            "--without-exclusive-belief" => checker.without_mutual_exclusion(),
-            "--without-order" => checker.without_order(),
-            "--timeline" => {
-                picture = Some(value()?.into());
-                checker
-            }
-            _ => return Err(format!("unknown option {option}\n{USAGE}")),
-        };
+fn run(arguments: Arguments) -> Result<bool, String> {
+    let mut checker = Checker::new()
+        .grace(Duration::from_millis(arguments.grace_ms))
+        .event_log_lag(Duration::from_millis(arguments.tap_lag_ms))
+        .expect_stale_rejections(arguments.expect_stale_rejections);
+    if let Some(bound) = arguments.progress_ms {
+        checker = checker.progress_within(Duration::from_millis(bound));
     }
-    if files.is_empty() {
-        return Err(format!("no file given\n{USAGE}"));
+    if arguments.without_exclusive_belief {
+        checker = checker.without_mutual_exclusion();
     }
-    let events = read_files(&files).map_err(|error| match std::error::Error::source(&error) {
+    if arguments.without_order {
+        checker = checker.without_order();
+    }
+    let events = read_files(&arguments.files).map_err(|error| match std::error::Error::source(&error) {
         Some(source) => format!("{error}: {source}"),
         None => error.to_string(),
     })?;
     let history = History::new(events);
     let report = checker.check(&history);
     println!("{report}");
-    if let Some(path) = picture {
+    if let Some(path) = arguments.timeline {
         fs::write(&path, timeline(&history)).map_err(|error| format!("{}: {error}", path.display()))?;
     }
     Ok(report.is_sound())
