@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::{AttemptIds, Coordinator, EnqueueOutcome, Kind, NewEntry};
+use leasehold_core::{AttemptIds, Coordinator, EnqueueOutcome, NewEntry};
 use leasehold_testkit::polls::poll_times;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions};
@@ -74,7 +74,7 @@ async fn rejected_batch_is_retried_one_by_one() {
     let session = open(&server.endpoint(), TTL).await;
     let ids = AttemptIds::new().unwrap();
     let enqueues = (0..QUEUES).map(|name| {
-        let queue = session.queue(&path(Kind::Lock, &format!("{name}")));
+        let queue = session.queue(&lock(&format!("{name}")));
         // Together, the values exceed etcd's request size limit.
         let entry = NewEntry { value: vec![b'x'; 100_000].into(), ..entry(ids.next()) };
         async move { queue.enqueue(entry).await }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use etcd_client::WatchOptions;
-use leasehold_core::{AttemptIds, EnqueueOutcome, EnqueueStatus, Kind, NewEntry};
+use leasehold_core::{AttemptIds, EnqueueOutcome, NewEntry};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, Metrics, ServerOptions};
@@ -16,14 +16,14 @@ use crate::fixture::*;
 /// cancel) and a listing.
 const WATCHED_FROM: Duration = Duration::from_millis(50);
 
-/// Returns the number of renewals. Each renewal also reads the session's key.
-fn renewals(metrics: &Metrics) -> f64 {
-    metrics.with("grpc_server_msg_received_total", &[("grpc_method", "LeaseKeepAlive")])
+/// Returns the number of range reads that are not part of a renewal.
+fn listings(metrics: &Metrics) -> usize {
+    received(metrics, "Range").saturating_sub(renewals(metrics))
 }
 
 #[tokio::test]
 async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
-    const ROUNDS: u64 = 20;
+    const ROUNDS: usize = 20;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let coordinator = coordinator(&server.endpoint()).await;
     let before = server.metrics().await;
@@ -31,33 +31,28 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     for _ in 0..ROUNDS {
         let begun = Instant::now();
         coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
-        long_holds += u64::from(begun.elapsed() >= WATCHED_FROM);
+        long_holds += usize::from(begun.elapsed() >= WATCHED_FROM);
     }
     let after = server.metrics().await;
-    let count = |metrics: &Metrics, method| {
-        metrics.with("grpc_server_msg_received_total", &[("grpc_method", method)]) as u64
-    };
-    let counted = |method| count(&after, method) - count(&before, method);
+    let counted = |method| received(&after, method) - received(&before, method);
     assert_eq!(counted("Txn"), ROUNDS * 2);
     for none in ["DeleteRange", "Put", "LeaseGrant", "LeaseRevoke"] {
         assert_eq!(counted(none), 0, "{none}");
     }
     // Allow for the watch on the session's key, and for long holds on a busy machine.
-    assert!(count(&after, "Watch") <= 1 + 2 * long_holds);
-    assert!(count(&after, "Range") <= 1 + renewals(&after) as u64 + long_holds);
+    assert!(received(&after, "Watch") <= 1 + 2 * long_holds);
+    assert!(listings(&after) <= 1 + long_holds);
 }
 
 #[tokio::test]
 async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     let _cited = record_behaviours("etcd", &[71]);
     // A session also watches its own key, over the same stream.
-    const WATCHES: f64 = 2.0;
+    const WATCHES: usize = 2;
     const WAITERS: usize = 1_000;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let session = open(&proxy.endpoint(), TTL).await;
-    let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    let (session, queue, ids) = open_queue(&proxy.endpoint(), TTL).await;
     let mut attempts = Vec::new();
     for _ in 0..WAITERS {
         attempts.push(enqueue(&*queue, &ids).await);
@@ -65,27 +60,24 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for pair in attempts.windows(2) {
         let (ahead, own, granted) = (pair[0], pair[1], granted.clone());
-        let queue = session.queue(&path(Kind::Lock, "a"));
+        let queue = session.queue(&lock("a"));
         tokio::spawn(async move {
             queue.changed(entry_interest(ahead)).await.unwrap();
             granted.send(own).unwrap();
         });
     }
     assert_eq!(contenders(&*queue).await, attempts);
-    let waiting = server.metrics().await;
-    assert_eq!(waiting.sum("etcd_debugging_mvcc_watch_stream_total"), 1.0);
-    assert_eq!(waiting.sum("etcd_debugging_mvcc_watcher_total"), WATCHES);
+    assert_eq!(server.metrics().await.sum("etcd_debugging_mvcc_watch_stream_total"), 1.0);
+    assert_eq!(watchers(&server).await, WATCHES);
     assert_eq!(proxy.connections(), 1);
     for pair in attempts.windows(2) {
-        queue.withdraw(pair[0], EnqueueStatus::Confirmed).await.unwrap();
+        withdraw(&*queue, pair[0]).await;
         let next = timeout(Duration::from_secs(60), grants.recv()).await.expect("the next waiter is woken");
         assert_eq!(next, Some(pair[1]));
     }
-    let after = server.metrics().await;
-    let ranges = after.with("grpc_server_msg_received_total", &[("grpc_method", "Range")]);
     // A renewal in flight may be counted without its read, or the reverse.
-    let others = ranges - renewals(&after);
-    assert!((others - WATCHES).abs() <= 1.0, "expected one listing per watch: {others}");
+    let listed = listings(&server.metrics().await);
+    assert!(listed.abs_diff(WATCHES) <= 1, "expected one listing per watch: {listed}");
     assert!(grants.try_recv().is_err(), "a waiter was woken twice");
 }
 
@@ -109,14 +101,11 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
     }
     let coordinators = timeout(Duration::from_secs(60), tasks.join_all()).await.expect("no waiter hangs");
     let metrics = server.metrics().await;
-    let received =
-        |method| metrics.with("grpc_server_msg_received_total", &[("grpc_method", method)]) as usize;
     // Each session's first transaction creates the session's key.
-    assert_eq!(received("Txn"), SESSIONS * (1 + ROUNDS * 2));
+    assert_eq!(received(&metrics, "Txn"), SESSIONS * (1 + ROUNDS * 2));
     // Each session watches the queue and its own key. Long holds on a busy machine add watches.
-    assert!(received("Watch") < ROUNDS, "{} watches", received("Watch"));
-    let listings = received("Range") - renewals(&metrics) as usize;
-    assert!(listings < ROUNDS, "{listings} listings");
+    let (watches, listings) = (received(&metrics, "Watch"), listings(&metrics));
+    assert!(watches < ROUNDS && listings < ROUNDS, "{watches} watches, {listings} listings");
     drop(coordinators);
 }
 
@@ -141,8 +130,7 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
     }
     timeout(Duration::from_secs(60), tasks.join_all()).await.expect("no waiter hangs");
     let all = WatchOptions::new().with_prefix().with_start_revision(1);
-    let mut history =
-        admin(&server).await.watch(format!("{}/", path(Kind::Lock, "a")), Some(all)).await.unwrap();
+    let mut history = admin(&server).await.watch(format!("{}/", lock("a")), Some(all)).await.unwrap();
     let (mut keys, mut changes) = (HashSet::new(), 0);
     while changes < SESSIONS * TASKS * ROUNDS * 2 {
         let answer = timeout(Duration::from_secs(10), history.message()).await.expect("all events arrive");
@@ -161,17 +149,13 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (holder, other) = (coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await);
     let _permit = holder.semaphore("a", 1).acquire().await.unwrap();
-    let count = |metrics: &Metrics, method| {
-        metrics.with("grpc_server_msg_received_total", &[("grpc_method", method)]) as usize
-    };
-    let listings = |metrics: &Metrics| count(metrics, "Range").saturating_sub(renewals(metrics) as usize);
     // Each session watches its own key, and the holder soon watches its entry. Each watch lists
     // once.
     let watched = 3;
     let settled = async {
         loop {
             let metrics = server.metrics().await;
-            if count(&metrics, "Watch") == watched && listings(&metrics) >= watched {
+            if received(&metrics, "Watch") == watched && listings(&metrics) >= watched {
                 return metrics;
             }
             sleep(Duration::from_millis(20)).await;
@@ -185,7 +169,7 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     assert_eq!(mismatch.kind(), leasehold::ErrorKind::Mismatch);
     let after = server.metrics().await;
     for method in ["Watch", "Txn"] {
-        assert_eq!(count(&after, method), count(&before, method), "{method}");
+        assert_eq!(received(&after, method), received(&before, method), "{method}");
     }
     // A renewal in flight may be counted without its read, or the reverse.
     let listed = listings(&after) - listings(&before);
@@ -195,22 +179,19 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
 #[tokio::test]
 async fn unused_watch_is_cancelled() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let session = open(&server.endpoint(), TTL).await;
-    let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    let (_session, queue, ids) = open_queue(&server.endpoint(), TTL).await;
     enqueue(&*queue, &ids).await;
     contenders(&*queue).await;
-    let watchers = async || server.metrics().await.sum("etcd_debugging_mvcc_watcher_total");
     // The second watch is on the session's key.
-    assert_eq!(watchers().await, 2.0);
+    assert_eq!(watchers(&server).await, 2);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert_eq!(watchers().await, 2.0, "an idle watch stays open for a while");
+    assert_eq!(watchers(&server).await, 2, "an idle watch stays open for a while");
     tokio::time::sleep(Duration::from_secs(9)).await;
-    assert_eq!(watchers().await, 1.0);
+    assert_eq!(watchers(&server).await, 1);
     // The next read reopens the watch and misses nothing.
     enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await.len(), 2);
-    assert_eq!(watchers().await, 2.0);
+    assert_eq!(watchers(&server).await, 2);
 }
 
 /// The queue exceeds both a listing page and the client's default message size limit.
@@ -220,7 +201,7 @@ async fn a_long_queue_is_listed_whole() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (session, observer) = (open(&server.endpoint(), TTL).await, open(&server.endpoint(), TTL).await);
     let ids = AttemptIds::new().unwrap();
-    let name = path(Kind::Lock, "a");
+    let name = lock("a");
     let queue = session.queue(&name);
     let mut orders = Vec::new();
     for _ in 0..ENTRIES / 50 {

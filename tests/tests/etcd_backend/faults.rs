@@ -5,12 +5,13 @@ use std::time::Duration;
 use etcd_client::Permission;
 use leasehold_core::{
     AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Kind, Liveness, LockBackend, LossReason,
-    NewEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, WithdrawOutcome,
+    NewEntry, RegisterWrite, SessionOptions, WithdrawOutcome,
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdCluster, EtcdServer, ServerOptions};
+use leasehold_tests::until_within;
 use tokio::time::{Instant, timeout};
 
 use crate::fixture::*;
@@ -24,9 +25,9 @@ async fn refused_connection_is_reported_immediately() {
     drop(listener);
     let (backend, options) = (backend(&endpoint), options(TTL));
     let opened = timeout(options.connect_timeout / 2, backend.open_session(options));
-    let error = opened.await.expect("fails before the timeout").err().unwrap();
-    assert_eq!(error.kind(), BackendErrorKind::Unavailable);
-    assert!(error.to_string().contains(&endpoint) && error.to_string().contains("refused"), "{error}");
+    let opened = opened.await.expect("fails before the timeout");
+    let error = assert_fails(opened, BackendErrorKind::Unavailable, &endpoint);
+    assert!(error.to_string().contains("refused"), "{error}");
 }
 
 #[tokio::test]
@@ -34,12 +35,9 @@ async fn a_silent_endpoint_is_given_up_after_the_connect_time_out() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     proxy.black_hole();
-    let mut options = options(TTL);
-    options.connect_timeout = Duration::from_secs(1);
-    let backend = backend(&proxy.endpoint());
-    let error = timeout(SOON, backend.open_session(options)).await.expect("given up").err().unwrap();
-    assert_eq!(error.kind(), BackendErrorKind::Unavailable);
-    assert!(error.to_string().contains(&proxy.endpoint()), "{error}");
+    let options = SessionOptions { connect_timeout: Duration::from_secs(1), ..options(TTL) };
+    let opened = timeout(SOON, backend(&proxy.endpoint()).open_session(options)).await.expect("given up");
+    assert_fails(opened, BackendErrorKind::Unavailable, &proxy.endpoint());
 }
 
 #[tokio::test]
@@ -49,10 +47,10 @@ async fn one_endpoint_of_several_is_enough() {
     let config = EtcdConfig::new([dead.clone(), dead, server.endpoint()]);
     let session = EtcdBackend::new(config).unwrap().open_session(options(TTL)).await.unwrap();
     let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    let queue = session.queue(&lock("a"));
     for _ in 0..50 {
         let attempt = enqueue(&*queue, &ids).await;
-        queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
+        withdraw(&*queue, attempt).await;
     }
 }
 
@@ -86,25 +84,18 @@ async fn users_and_passwords() {
     assert!(!format!("{error:?}").contains("wrong"));
     let session = open(Some(("app", "right"))).await.unwrap();
     let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    let queue = session.queue(&lock("a"));
     let attempt = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [attempt]);
     // Opening a session writes a key, and so requires write permission.
-    for (user, kind) in [
-        (None, BackendErrorKind::Unauthenticated),
-        (Some(("other", "o")), BackendErrorKind::PermissionDenied),
-    ] {
-        let error = open(user).await.err().unwrap();
-        assert_eq!(error.kind(), kind, "{error:?}");
-    }
+    assert_eq!(kind(open(None).await), BackendErrorKind::Unauthenticated);
+    assert_eq!(kind(open(Some(("other", "o"))).await), BackendErrorKind::PermissionDenied);
     // A user with access to session keys only is refused later.
     let outsider = open(Some(("visitor", "v"))).await.unwrap();
-    let queue = outsider.queue(&path(Kind::Lock, "a"));
-    let error = queue.enqueue(entry(ids.next())).await.unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error:?}");
-    let error =
-        timeout(SOON, queue.changed(entry_interest(attempt))).await.expect("the wait ends").unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error:?}");
+    let queue = outsider.queue(&lock("a"));
+    assert_eq!(kind(queue.enqueue(entry(ids.next())).await), BackendErrorKind::PermissionDenied);
+    let waited = timeout(SOON, queue.changed(entry_interest(attempt))).await.expect("the wait ends");
+    assert_eq!(kind(waited), BackendErrorKind::PermissionDenied);
     outsider.close().await;
     session.close().await;
 }
@@ -114,15 +105,12 @@ async fn waiting_survives_compaction_and_restarts() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (holder, waiter) = (open(&server.endpoint(), TTL).await, open(&server.endpoint(), TTL).await);
     let ids = AttemptIds::new().unwrap();
-    let name = path(Kind::Lock, "a");
+    let name = lock("a");
     let (held, waiting) = (holder.queue(&name), waiter.queue(&name));
     let ahead = enqueue(&*held, &ids).await;
     let own = enqueue(&*waiting, &ids).await;
     assert_eq!(contenders(&*waiting).await, [ahead, own]);
-    let changed = tokio::spawn({
-        let queue = waiter.queue(&name);
-        async move { queue.changed(entry_interest(ahead)).await }
-    });
+    let changed = spawn_watch(waiter.queue(&name), ahead);
     let register = path(Kind::Register, "r");
     let register_changed = tokio::spawn({
         let (waiter, register) = (waiter.clone(), register.clone());
@@ -136,12 +124,11 @@ async fn waiting_survives_compaction_and_restarts() {
     until_live(&*holder).await;
     assert!(!changed.is_finished() && !register_changed.is_finished());
     assert_eq!(contenders(&*waiting).await, [ahead, own]);
-    held.withdraw(ahead, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*held, ahead).await;
     timeout(SOON, changed).await.expect("the removal was missed").unwrap().unwrap();
     assert_eq!(contenders(&*waiting).await, [own]);
     let write = RegisterWrite { value: "v".into(), if_version: Some(0), if_held: Some((name.clone(), own)) };
-    let written = holder.write(&register, write).await.unwrap();
-    assert!(matches!(written, RegisterWriteOutcome::Written { .. }));
+    written(holder.write(&register, write).await);
     timeout(SOON, register_changed).await.expect("the write was missed").unwrap().unwrap();
 }
 
@@ -152,19 +139,19 @@ async fn changes_during_a_broken_watch_are_not_missed() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let (holder, waiter) = (open(&server.endpoint(), TTL).await, open(&proxy.endpoint(), TTL).await);
     let ids = AttemptIds::new().unwrap();
-    let name = path(Kind::Lock, "a");
+    let name = lock("a");
     let (held, waiting) = (holder.queue(&name), waiter.queue(&name));
     for _ in 0..5 {
         let ahead = enqueue(&*held, &ids).await;
         let own = enqueue(&*waiting, &ids).await;
         assert_eq!(contenders(&*waiting).await, [ahead, own]);
         proxy.cut();
-        held.withdraw(ahead, EnqueueStatus::Confirmed).await.unwrap();
+        withdraw(&*held, ahead).await;
         compact(&server).await;
         proxy.heal();
         timeout(SOON, waiting.changed(entry_interest(ahead))).await.expect("the removal was missed").unwrap();
         until_live(&*waiter).await;
-        assert_eq!(waiting.withdraw(own, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::Removed);
+        assert_eq!(withdraw(&*waiting, own).await, WithdrawOutcome::Removed);
     }
 }
 
@@ -173,9 +160,7 @@ async fn changes_during_a_broken_watch_are_not_missed() {
 async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let session = open(&proxy.endpoint(), Duration::from_secs(3)).await;
-    let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(3)).await;
     enqueue(&*queue, &ids).await;
     let attempt = ids.next();
     proxy.hold_requests();
@@ -186,24 +171,16 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
         // The client gets no reply, and the server sees no cancellation.
         proxy.close_clients();
     });
-    let error = enqueued.unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
+    assert_eq!(kind(enqueued), BackendErrorKind::Indeterminate);
     assert!(matches!(queue.enqueue(entry(attempt)).await, Ok(EnqueueOutcome::Placed { .. })), "the retry");
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::Removed);
     let before = handled_requests(&server, "Txn").await;
     proxy.release();
-    timeout(SOON, async {
-        while handled_requests(&server, "Txn").await == before {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await
-    .expect("the late enqueue never arrived");
+    until_within(SOON, async || handled_requests(&server, "Txn").await > before).await;
     assert_eq!(queue.entries().await.unwrap().len(), 1);
-    let error = queue.enqueue(entry(attempt)).await.unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Withdrawn);
+    assert_eq!(kind(queue.enqueue(entry(attempt)).await), BackendErrorKind::Withdrawn);
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
-    assert_eq!(session.queues(Kind::Lock).await.unwrap(), [path(Kind::Lock, "a")]);
+    assert_eq!(session.queues(Kind::Lock).await.unwrap(), [lock("a")]);
     session.close().await;
     assert_eq!(keys(&server).await, 0, "entry and tombstone are deleted with the session");
 }
@@ -213,15 +190,12 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
 async fn a_repeated_enqueue_finds_its_place() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let session = open(&proxy.endpoint(), Duration::from_secs(3)).await;
-    let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(3)).await;
     let attempt = ids.next();
     proxy.drop_replies();
-    let error = queue.enqueue(entry(attempt)).await.unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
+    assert_eq!(kind(queue.enqueue(entry(attempt)).await), BackendErrorKind::Indeterminate);
     until_live(&*session).await;
-    let rival = enqueue(&*session.queue(&path(Kind::Lock, "a")), &ids).await;
+    let rival = enqueue(&*session.queue(&lock("a")), &ids).await;
     assert!(matches!(queue.enqueue(entry(attempt)).await, Ok(EnqueueOutcome::Placed { .. })));
     assert_eq!(contenders(&*queue).await, [attempt, rival]);
 }
@@ -229,9 +203,7 @@ async fn a_repeated_enqueue_finds_its_place() {
 #[tokio::test]
 async fn a_revoked_lease_ends_the_session() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let session = open(&server.endpoint(), Duration::from_secs(3)).await;
-    let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    let (session, queue, ids) = open_queue(&server.endpoint(), Duration::from_secs(3)).await;
     let attempt = enqueue(&*queue, &ids).await;
     let (removed, ()) = tokio::join!(queue.changed(entry_interest(attempt)), async {
         // The watch is open once the replica can be read.
@@ -241,8 +213,7 @@ async fn a_revoked_lease_ends_the_session() {
     // Either the entry's removal or the session's end may be reported first.
     assert!(removed.is_ok() || removed.is_err_and(|error| error.kind() == BackendErrorKind::SessionLost));
     assert_eq!(timeout(SOON, session.liveness().lost()).await, Ok(LossReason::SessionEnded));
-    let error = queue.enqueue(entry(ids.next())).await.unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::SessionLost);
+    assert_eq!(kind(queue.enqueue(entry(ids.next())).await), BackendErrorKind::SessionLost);
 }
 
 #[tokio::test]
@@ -251,9 +222,8 @@ async fn enqueue_reports_an_ended_session() {
     let session = open(&server.endpoint(), Duration::from_secs(60)).await;
     revoke(&server, &*session).await;
     let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
-    let error = queue.enqueue(entry(ids.next())).await.unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::SessionLost, "{error:?}");
+    let queue = session.queue(&lock("a"));
+    assert_eq!(kind(queue.enqueue(entry(ids.next())).await), BackendErrorKind::SessionLost);
     assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::SessionEnded));
 }
 
@@ -280,7 +250,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     let ttl = Duration::from_secs(6);
     let session = open(&proxy.endpoint(), ttl).await;
     let (rival, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
-    let name = path(Kind::Lock, "a");
+    let name = lock("a");
     let ahead = enqueue(&*rival.queue(&name), &ids).await;
     let queue = session.queue(&name);
     let own = enqueue(&*queue, &ids).await;
@@ -289,7 +259,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     let lost = timeout(ttl * 2, session.liveness().lost()).await;
     assert!(lost.is_err(), "a new connection renews: {lost:?}");
     // The watch moved too.
-    rival.queue(&name).withdraw(ahead, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*rival.queue(&name), ahead).await;
     timeout(SOON, queue.changed(entry_interest(ahead))).await.expect("the removal was missed").unwrap();
 }
 
@@ -329,41 +299,23 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let session = open(&proxy.endpoint(), Duration::from_secs(2)).await;
     let (observer, ids) = (open(&server.endpoint(), TTL).await, AttemptIds::new().unwrap());
-    let name = path(Kind::Lock, "a");
+    let name = lock("a");
     let attempt = enqueue(&*session.queue(&name), &ids).await;
     let seen = observer.queue(&name);
     assert_eq!(contenders(&*seen).await, [attempt]);
     proxy.black_hole();
-    let (lost_at, gone_at) = timeout(Duration::from_secs(10), async {
-        tokio::join!(
-            async {
-                assert_eq!(session.liveness().lost().await, LossReason::DeadlinePassed);
-                Instant::now()
-            },
-            async {
-                seen.changed(entry_interest(attempt)).await.unwrap();
-                Instant::now()
-            }
-        )
-    })
-    .await
-    .unwrap();
-    assert!(lost_at < gone_at, "{:?} too late", lost_at - gone_at);
+    let ordered = assert_lost_before(session.liveness().lost(), seen.changed(entry_interest(attempt)));
+    timeout(Duration::from_secs(10), ordered).await.expect("the entry expires").unwrap();
 }
 
 #[tokio::test]
 async fn closed_session_leaves_nothing_and_ends_pending_waits() {
     let _cited = record_behaviours("etcd", &[71]);
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let session = open(&server.endpoint(), TTL).await;
-    let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    let (session, queue, ids) = open_queue(&server.endpoint(), TTL).await;
     let attempt = enqueue(&*queue, &ids).await;
     contenders(&*queue).await;
-    let waiting = tokio::spawn({
-        let queue = session.queue(&path(Kind::Lock, "a"));
-        async move { queue.changed(entry_interest(attempt)).await }
-    });
+    let waiting = spawn_watch(session.queue(&lock("a")), attempt);
     tokio::task::yield_now().await;
     session.close().await;
     assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::ShutDown));
@@ -376,19 +328,11 @@ async fn closed_session_leaves_nothing_and_ends_pending_waits() {
 #[tokio::test]
 async fn a_dropped_session_stops_renewing() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let session = open(&server.endpoint(), Duration::from_secs(2)).await;
-    let ids = AttemptIds::new().unwrap();
-    // The handle outlives the session.
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    // The queue's handle outlives the session.
+    let (session, queue, ids) = open_queue(&server.endpoint(), Duration::from_secs(2)).await;
     enqueue(&*queue, &ids).await;
     drop(session);
-    timeout(Duration::from_secs(10), async {
-        while keys(&server).await > 0 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await
-    .expect("the session expires");
+    until_within(Duration::from_secs(10), async || keys(&server).await == 0).await;
 }
 
 #[tokio::test]
@@ -398,25 +342,13 @@ async fn sessions_outlive_the_leader() {
     let config = EtcdConfig::new(cluster.endpoints());
     let session = EtcdBackend::new(config).unwrap().open_session(options(TTL)).await.unwrap();
     let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&path(Kind::Lock, "a"));
+    let queue = session.queue(&lock("a"));
     let (ahead, own) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
     assert_eq!(contenders(&*queue).await, [ahead, own]);
-    let changed = tokio::spawn({
-        let queue = session.queue(&path(Kind::Lock, "a"));
-        async move { queue.changed(entry_interest(ahead)).await }
-    });
+    let changed = spawn_watch(session.queue(&lock("a")), ahead);
     cluster.node(cluster.leader().await).kill().await;
-    timeout(Duration::from_secs(10), async {
-        loop {
-            match queue.withdraw(ahead, EnqueueStatus::Confirmed).await {
-                Ok(_) => break,
-                Err(error) => assert!(error.is_transient(), "{error:?}"),
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await
-    .expect("two of three members still serve");
+    let withdrawn = retry_transient(async || queue.withdraw(ahead, EnqueueStatus::Confirmed).await);
+    timeout(Duration::from_secs(10), withdrawn).await.expect("two of three members still serve");
     timeout(Duration::from_secs(10), changed).await.expect("the removal was missed").unwrap().unwrap();
     timeout(Duration::from_secs(10), until_live(&*session)).await.expect("renewals resume");
     assert_eq!(contenders(&*queue).await, [own]);
@@ -459,27 +391,14 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let proxy = Proxy::start(&near).await;
     let ttl = Duration::from_secs(3);
     let (session, observer) = (open(&proxy.endpoint(), ttl).await, open(&far, TTL).await);
-    let (name, ids) = (path(Kind::Lock, "a"), AttemptIds::new().unwrap());
+    let (name, ids) = (lock("a"), AttemptIds::new().unwrap());
     let attempt = enqueue(&*session.queue(&name), &ids).await;
     let seen = observer.queue(&name);
     assert_eq!(contenders(&*seen).await, [attempt]);
     cluster.node(leader).kill().await;
     proxy.cut();
-    let (lost_at, gone_at) = timeout(Duration::from_secs(30), async {
-        tokio::join!(
-            async {
-                assert_eq!(session.liveness().lost().await, LossReason::DeadlinePassed);
-                Instant::now()
-            },
-            async {
-                seen.changed(entry_interest(attempt)).await.unwrap();
-                Instant::now()
-            }
-        )
-    })
-    .await
-    .expect("the entry stays for ever");
-    assert!(lost_at < gone_at, "{:?} too late", lost_at - gone_at);
+    let ordered = assert_lost_before(session.liveness().lost(), seen.changed(entry_interest(attempt)));
+    timeout(SOON, ordered).await.expect("the entry expires").unwrap();
 }
 
 #[tokio::test]
@@ -495,10 +414,10 @@ async fn an_application_s_client_serves_as_well() {
     let ids = AttemptIds::new().unwrap();
     let mut attempts = Vec::new();
     for session in &sessions {
-        attempts.push(enqueue(&*session.queue(&path(Kind::Lock, "a")), &ids).await);
+        attempts.push(enqueue(&*session.queue(&lock("a")), &ids).await);
     }
     for session in &sessions {
-        assert_eq!(contenders(&*session.queue(&path(Kind::Lock, "a"))).await, attempts);
+        assert_eq!(contenders(&*session.queue(&lock("a"))).await, attempts);
     }
     assert_eq!(proxy.connections(), 1);
 }
@@ -514,7 +433,7 @@ async fn an_expired_token_is_replaced() {
     let session = EtcdBackend::new(config).unwrap().open_session(options(TTL)).await.unwrap();
     let ids = AttemptIds::new().unwrap();
     for name in ["a", "b", "c"] {
-        let queue = session.queue(&path(Kind::Lock, name));
+        let queue = session.queue(&lock(name));
         // The watch stream was opened with an old auth token.
         let listed = queue.entries().await.unwrap().len();
         let attempt = enqueue(&*queue, &ids).await;
@@ -522,9 +441,6 @@ async fn an_expired_token_is_replaced() {
         tokio::time::sleep(Duration::from_secs(3)).await;
         let looked = session.queue(&path(Kind::Election, name));
         assert_eq!(contenders(&*looked).await, [], "a new watch works after the token has expired");
-        assert_eq!(
-            queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap(),
-            WithdrawOutcome::Removed
-        );
+        assert_eq!(withdraw(&*queue, attempt).await, WithdrawOutcome::Removed);
     }
 }

@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{Client, CompactionOptions, GetOptions};
-use leasehold_core::{
-    AttemptId, AttemptIds, Clock, Coordinator, KeyPath, Kind, Liveness, LockBackend, Mode, Namespace,
-    NewEntry, Queue, Session, SessionOptions, WatchTarget,
-};
+use leasehold_core::{AttemptIds, Coordinator, LockBackend, Queue, Session, SessionOptions};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_testkit::servers::EtcdServer;
+use leasehold_testkit::servers::{EtcdServer, Metrics};
+pub(crate) use leasehold_tests::contract::*;
 
 pub(crate) const TTL: Duration = Duration::from_secs(15);
 
@@ -18,13 +16,7 @@ pub(crate) fn backend(endpoint: &str) -> EtcdBackend {
 }
 
 pub(crate) fn options(ttl: Duration) -> SessionOptions {
-    SessionOptions {
-        namespace: Namespace::default(),
-        ttl,
-        connect_timeout: Duration::from_secs(30),
-        request_timeout: Duration::from_secs(10),
-        clock: Clock::system(),
-    }
+    session_options(ttl, Duration::from_secs(10))
 }
 
 pub(crate) async fn open(endpoint: &str, ttl: Duration) -> Arc<dyn Session> {
@@ -35,28 +27,29 @@ pub(crate) async fn coordinator(endpoint: &str) -> Coordinator {
     Coordinator::builder(backend(endpoint)).ttl(TTL).connect().await.unwrap()
 }
 
-pub(crate) fn path(kind: Kind, name: &str) -> KeyPath {
-    KeyPath::new(&Namespace::default(), kind, name).unwrap()
+/// Opens a session, and returns it with the queue of the mutex `a` and new attempt IDs.
+pub(crate) async fn open_queue(
+    endpoint: &str,
+    ttl: Duration,
+) -> (Arc<dyn Session>, Arc<dyn Queue>, AttemptIds) {
+    let session = open(endpoint, ttl).await;
+    let queue = session.queue(&lock("a"));
+    (session, queue, AttemptIds::new().unwrap())
 }
 
-pub(crate) fn entry(attempt: AttemptId) -> NewEntry {
-    NewEntry { attempt, mode: Mode::Exclusive, value: "value".into(), only_if_free: false }
+/// Returns the number of `method` messages that the server has received.
+pub(crate) fn received(metrics: &Metrics, method: &str) -> usize {
+    metrics.with("grpc_server_msg_received_total", &[("grpc_method", method)]) as usize
 }
 
-pub(crate) async fn enqueue(queue: &dyn Queue, ids: &AttemptIds) -> AttemptId {
-    let attempt = ids.next();
-    queue.enqueue(entry(attempt)).await.unwrap();
-    attempt
+/// Returns the number of renewals. Each renewal also reads the session's key.
+pub(crate) fn renewals(metrics: &Metrics) -> usize {
+    received(metrics, "LeaseKeepAlive")
 }
 
-pub(crate) fn entry_interest(attempt: AttemptId) -> WatchTarget {
-    WatchTarget::Entry { attempt, mode: Mode::Exclusive, version: None }
-}
-
-pub(crate) async fn contenders(queue: &dyn Queue) -> Vec<AttemptId> {
-    let mut seen = Vec::new();
-    queue.contenders(&mut |contenders| seen = contenders.iter().map(|c| c.attempt).collect()).await.unwrap();
-    seen
+/// Returns the number of open watches.
+pub(crate) async fn watchers(server: &EtcdServer) -> usize {
+    server.metrics().await.sum("etcd_debugging_mvcc_watcher_total") as usize
 }
 
 /// Returns the number of `method` requests that the server has handled.
@@ -87,14 +80,4 @@ pub(crate) async fn compact(server: &EtcdServer) {
 pub(crate) async fn revoke(server: &EtcdServer, session: &dyn Session) {
     let lease = i64::from_str_radix(&session.id(), 16).unwrap();
     admin(server).await.lease_revoke(lease).await.unwrap();
-}
-
-pub(crate) async fn until_live(session: &dyn Session) {
-    let mut states = session.liveness().subscribe();
-    states.wait_for(|state| matches!(state, Liveness::Live { .. })).await.unwrap();
-}
-
-pub(crate) async fn until_suspect(session: &dyn Session) {
-    let mut states = session.liveness().subscribe();
-    states.wait_for(|state| matches!(state, Liveness::Suspect { .. })).await.unwrap();
 }

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use etcd_client::GetOptions;
 use leasehold_core::{
-    AttemptId, AttemptIds, Coordinator, EnqueueStatus, ErrorKind, Kind, LockBackend, Mode, Queue, Session,
-    UpdateEntry, UpdateEntryOutcome, WatchTarget,
+    AttemptId, AttemptIds, Coordinator, ErrorKind, LockBackend, Mode, Queue, Session, UpdateEntry,
+    UpdateEntryOutcome, WatchTarget,
 };
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_testkit::soon;
+use leasehold_tests::{spawn_lock, until};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -32,14 +33,10 @@ async fn head_notify_coordinator(endpoint: &str) -> Coordinator {
     Coordinator::builder(head_notify_backend(endpoint)).ttl(TTL).connect().await.unwrap()
 }
 
-fn name() -> leasehold_core::KeyPath {
-    path(Kind::Lock, "a")
-}
-
 /// Returns the key of an entry.
 async fn key_of(server: &EtcdServer, attempt: AttemptId) -> String {
     let entries =
-        admin(server).await.get(format!("{}/", name()), Some(GetOptions::new().with_prefix())).await;
+        admin(server).await.get(format!("{}/", lock("a")), Some(GetOptions::new().with_prefix())).await;
     let entries = entries.unwrap();
     let own = entries.kvs().iter().find(|kv| kv.value().starts_with(attempt.to_string().as_bytes()));
     own.unwrap().key_str().unwrap().to_owned()
@@ -58,7 +55,7 @@ impl Waiter {
     }
 
     async fn of(session: Arc<dyn Session>, ids: &AttemptIds) -> Self {
-        let queue = session.queue(&name());
+        let queue = session.queue(&lock("a"));
         let attempt = enqueue(&*queue, ids).await;
         Self { session, queue, attempt }
     }
@@ -67,8 +64,7 @@ impl Waiter {
         let mut seen = Vec::new();
         let look = &mut |c: &leasehold_core::Contenders| seen = c.iter().map(|c| c.attempt).collect();
         soon(self.queue.predecessor(look)).await.unwrap();
-        assert!(seen.is_empty() || seen.last() == Some(&self.attempt), "{seen:?}");
-        assert!(!seen.is_empty(), "the waiter is not in the queue");
+        assert_eq!(seen.last(), Some(&self.attempt), "the waiter's view ends with its own entry");
         seen.len().checked_sub(2).map(|at| seen[at])
     }
 
@@ -85,16 +81,17 @@ impl Waiter {
     }
 
     async fn leave(&self) {
-        self.queue.withdraw(self.attempt, EnqueueStatus::Confirmed).await.unwrap();
+        withdraw(&*self.queue, self.attempt).await;
     }
 }
 
-fn received(metrics: &Metrics, method: &str) -> usize {
-    metrics.with("grpc_server_msg_received_total", &[("grpc_method", method)]) as usize
-}
-
-fn renewals(metrics: &Metrics) -> usize {
-    received(metrics, "LeaseKeepAlive")
+/// Enqueues waiters in order, each with its own session.
+async fn waiters<const N: usize>(server: &EtcdServer) -> [Waiter; N] {
+    let mut waiters = Vec::new();
+    for _ in 0..N {
+        waiters.push(Waiter::enter(&server.endpoint()).await);
+    }
+    waiters.try_into().ok().unwrap()
 }
 
 /// The head notifies only the next waiter.
@@ -110,13 +107,7 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     }
     assert_eq!(waiters[0].predecessor().await, None);
     // Each session watches its own key and its notification key.
-    let watchers = async || server.metrics().await.sum("etcd_debugging_mvcc_watcher_total") as usize;
-    soon(async {
-        while watchers().await != 2 * WAITERS {
-            sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
+    until(async || watchers(&server).await == 2 * WAITERS).await;
     let events = |metrics: &Metrics| metrics.sum("etcd_debugging_mvcc_events_total") as usize;
     // Events from the setup are counted only when sent, so wait until the count settles.
     let mut before = server.metrics().await;
@@ -127,41 +118,31 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
             break;
         }
     }
-    let mut leaving = waiters.iter();
-    let mut current = leaving.next().unwrap();
     // The first holder must read the queue. Each notification then passes on a limited list of
     // successors.
-    for next in leaving {
-        current.leave().await;
-        next.wait_until_first().await;
-        current = next;
+    for pair in waiters.windows(2) {
+        pair[0].leave().await;
+        pair[1].wait_until_first().await;
     }
     let after = server.metrics().await;
     let counted = |method| received(&after, method) - received(&before, method);
     let looks = 1 + WAITERS / 16;
-    assert!(
-        counted("Txn") >= WAITERS - 1 && counted("Txn") < WAITERS + looks,
-        "{} transactions",
-        counted("Txn")
-    );
+    assert!((WAITERS - 1..WAITERS + looks).contains(&counted("Txn")), "{} transactions", counted("Txn"));
     // On a busy machine, a waiter may wait long enough to also watch its predecessor.
     let watches = counted("Watch");
     let told = events(&after) - events(&before);
     assert!(told <= WAITERS - 1 + watches, "{told} events, {watches} watches");
     assert!(counted("Range") <= renewals(&after) - renewals(&before) + 2 * watches + looks + 1);
-    current.leave().await;
+    waiters[WAITERS - 1].leave().await;
     // The marker key was deleted with the last waiter. Only per-session keys remain.
-    let left = admin(&server).await.get(format!("{}!near", name()), None).await.unwrap();
+    let left = admin(&server).await.get(format!("{}!near", lock("a")), None).await.unwrap();
     assert!(left.kvs().is_empty(), "{left:?}");
 }
 
 #[tokio::test]
 async fn next_waiter_detects_a_dead_head() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let mut waiters = Vec::new();
-    for _ in 0..4 {
-        waiters.push(Waiter::enter(&server.endpoint()).await);
-    }
+    let waiters = waiters::<4>(&server).await;
     assert_eq!(waiters[0].predecessor().await, None);
     revoke(&server, &*waiters[0].session).await;
     assert!(waiters[1].wait_until_first().await < Duration::from_secs(2));
@@ -178,11 +159,7 @@ async fn next_waiter_detects_a_dead_head() {
 #[tokio::test]
 async fn entry_deleted_by_an_administrator_is_detected() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let [a, b, c] = [
-        Waiter::enter(&server.endpoint()).await,
-        Waiter::enter(&server.endpoint()).await,
-        Waiter::enter(&server.endpoint()).await,
-    ];
+    let [a, b, c] = waiters(&server).await;
     assert_eq!((a.predecessor().await, b.predecessor().await), (None, Some(a.attempt)));
     let mut admin = admin(&server).await;
     let a_key = key_of(&server, a.attempt).await;
@@ -211,34 +188,34 @@ async fn entry_deleted_by_an_administrator_is_detected() {
 async fn marker_key_is_deleted_after_its_waiters_leave() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let marked = async || {
-        let mark = admin(&server).await.get(format!("{}!near", name()), None).await.unwrap();
+        let mark = admin(&server).await.get(format!("{}!near", lock("a")), None).await.unwrap();
         !mark.kvs().is_empty()
     };
     let holder = open(&server.endpoint(), TTL).await;
-    let (held, ids) = (holder.queue(&name()), AttemptIds::new().unwrap());
+    let (held, ids) = (holder.queue(&lock("a")), AttemptIds::new().unwrap());
     let mut last = enqueue(&*held, &ids).await;
     let waiter = Waiter::enter(&server.endpoint()).await;
     assert!(marked().await && waiter.predecessor().await == Some(last));
     // Like the holder, this session uses a replica. The queue is never empty.
     let other = open(&server.endpoint(), TTL).await;
-    let (copied, other_ids) = (other.queue(&name()), AttemptIds::new().unwrap());
+    let (copied, other_ids) = (other.queue(&lock("a")), AttemptIds::new().unwrap());
     let mut next = enqueue(&*copied, &other_ids).await;
-    held.withdraw(last, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*held, last).await;
     waiter.wait_until_first().await;
     waiter.leave().await;
     waiter.session.close().await;
     soon(async {
         while marked().await {
             last = enqueue(&*held, &ids).await;
-            copied.withdraw(next, EnqueueStatus::Confirmed).await.unwrap();
+            withdraw(&*copied, next).await;
             next = enqueue(&*copied, &other_ids).await;
-            held.withdraw(last, EnqueueStatus::Confirmed).await.unwrap();
+            withdraw(&*held, last).await;
         }
     })
     .await;
     // A withdrawal takes a single transaction again.
     let before = received(&server.metrics().await, "Txn");
-    copied.withdraw(next, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*copied, next).await;
     assert_eq!(received(&server.metrics().await, "Txn"), before + 1);
 }
 
@@ -248,10 +225,11 @@ async fn foreign_keys_are_not_contenders() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut admin = admin(&server).await;
     for stranger in 0..6 {
-        admin.put(format!("{}/!{stranger}", name()), "", None).await.unwrap();
+        admin.put(format!("{}/!{stranger}", lock("a")), "", None).await.unwrap();
     }
     let beside = GetOptions::new().with_prefix().with_count_only();
-    let mut helpers = async || admin.get(format!("{}!", name()), Some(beside.clone())).await.unwrap().count();
+    let mut helpers =
+        async || admin.get(format!("{}!", lock("a")), Some(beside.clone())).await.unwrap().count();
     let copies = open(&server.endpoint(), TTL).await;
     for _ in 0..3 {
         Waiter::of(copies.clone(), &AttemptIds::new().unwrap()).await.leave().await;
@@ -270,9 +248,8 @@ async fn foreign_keys_are_not_contenders() {
 #[tokio::test]
 async fn waiter_in_a_long_queue_drops_its_replica() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let watchers = async || server.metrics().await.sum("etcd_debugging_mvcc_watcher_total") as usize;
     let (session, others) = (open(&server.endpoint(), TTL).await, open(&server.endpoint(), TTL).await);
-    let (ids, queue) = (AttemptIds::new().unwrap(), others.queue(&name()));
+    let (ids, queue) = (AttemptIds::new().unwrap(), others.queue(&lock("a")));
     for _ in 0..5 {
         enqueue(&*queue, &ids).await;
     }
@@ -282,20 +259,10 @@ async fn waiter_in_a_long_queue_drops_its_replica() {
     first.leave().await;
     drop(first);
     // Each session watches its key. `session` also watches the queue and its notification key.
-    soon(async {
-        while watchers().await != 4 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
+    until(async || watchers(&server).await == 4).await;
     let begun = Instant::now();
     let _second = Waiter::of(session, &ids).await;
-    soon(async {
-        while watchers().await != 3 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
+    until(async || watchers(&server).await == 3).await;
     // A replica that was merely idle would have stayed for 5 s.
     assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
 }
@@ -304,40 +271,21 @@ async fn waiter_in_a_long_queue_drops_its_replica() {
 #[tokio::test]
 async fn forced_removal_leaves_no_helper_keys() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (one, other) = (
-        head_notify_coordinator(&server.endpoint()).await,
-        head_notify_coordinator(&server.endpoint()).await,
-    );
+    let one = head_notify_coordinator(&server.endpoint()).await;
+    let other = head_notify_coordinator(&server.endpoint()).await;
     let held = one.mutex("a").lock().await.unwrap();
-    let waits = tokio::spawn({
-        let mutex = other.mutex("a");
-        async move { mutex.lock().await.unwrap() }
-    });
-    let queue = open(&server.endpoint(), TTL).await;
-    let entries = soon(async {
-        loop {
-            let entries = queue.queue(&name()).entries().await.unwrap();
-            if entries.len() == 2 {
-                return entries;
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
+    let waits = spawn_lock(other.mutex("a"));
+    let (_observer, queue, _) = open_queue(&server.endpoint(), TTL).await;
+    until(async || queue.entries().await.unwrap().len() == 2).await;
     // Delete the waiter's entry first, before it can be granted.
-    for entry in entries.iter().rev() {
+    for entry in queue.entries().await.unwrap().iter().rev() {
         let key = key_of(&server, entry.attempt).await;
         admin(&server).await.delete(key, None).await.unwrap();
     }
     // The waiter enqueues again.
-    let next = soon(waits).await.unwrap();
+    let next = soon(waits).await.unwrap().unwrap();
     next.release().await.unwrap();
-    soon(async {
-        while keys(&server).await != 3 {
-            sleep(Duration::from_millis(100)).await;
-        }
-    })
-    .await;
+    until(async || keys(&server).await == 3).await;
     assert!(held.release().await.unwrap_err().is_lost());
 }
 
@@ -347,12 +295,12 @@ async fn notification_of_a_replicating_session_has_no_effect() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let holder = Waiter::enter(&server.endpoint()).await;
     let (session, ids) = (head_notify_session(&server.endpoint()).await, AttemptIds::new().unwrap());
-    let queue = session.queue(&name());
+    let queue = session.queue(&lock("a"));
     // Only a handle's first entry uses head notification. The notification key outlives this entry.
     let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*queue, &ids).await);
-    queue.withdraw(first, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*queue, first).await;
     assert_eq!(holder.predecessor().await, None);
-    let key = format!("{}!turn-{:016x}", name(), second.session_nonce());
+    let key = format!("{}!turn-{:016x}", lock("a"), second.session_nonce());
     let told = async || {
         let key = admin(&server).await.get(key.as_str(), None).await.unwrap();
         key.kvs().first().unwrap().version()
@@ -375,28 +323,16 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
     }
     let [a, b, c] = <[Waiter; 3]>::try_from(waiters).ok().unwrap();
     let begun = Instant::now();
-    let told = async {
-        while let Some(ahead) = c.predecessor().await {
-            c.queue.predecessor_changed(entry_interest(ahead)).await.unwrap();
-        }
-        begun.elapsed()
-    };
     // `b` still considers itself a waiter, so its withdrawal sends no notification.
-    let turn = format!("{}!turn-{:016x}", name(), b.attempt.session_nonce());
+    let turn = format!("{}!turn-{:016x}", lock("a"), b.attempt.session_nonce());
     let key = key_of(&server, b.attempt).await;
     let (_, slot) = key.rsplit_once('/').unwrap();
     b.leave().await;
-    admin(&server)
-        .await
-        .put(
-            turn,
-            format!("{} {slot} 1\n", b.attempt),
-            Some(etcd_client::PutOptions::new().with_ignore_lease()),
-        )
-        .await
-        .unwrap();
+    let keep_lease = Some(etcd_client::PutOptions::new().with_ignore_lease());
+    admin(&server).await.put(turn, format!("{} {slot} 1\n", b.attempt), keep_lease).await.unwrap();
     a.leave().await;
-    let took = soon(told).await;
+    c.wait_until_first().await;
+    let took = begun.elapsed();
     assert!(took < Duration::from_millis(500), "{took:?}: the notification was not passed on");
 }
 
@@ -420,7 +356,7 @@ async fn missed_notification_is_read_after_reconnect() {
 #[tokio::test]
 async fn entry_change_is_reported_to_its_owner() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let (a, b) = (Waiter::enter(&server.endpoint()).await, Waiter::enter(&server.endpoint()).await);
+    let [a, b] = waiters(&server).await;
     assert_eq!(a.predecessor().await, None);
     let order = a.queue.entry(a.attempt).await.unwrap().unwrap().version;
     let seen =

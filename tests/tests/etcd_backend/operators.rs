@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, MemberAddOptions};
 use futures::future::{join_all, select_all};
-use leasehold_core::{
-    AttemptIds, BackendErrorKind, Coordinator, ErrorKind, Kind, LockBackend, LossReason, Recipe,
-};
+use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, ErrorKind, Kind, LockBackend, LossReason};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_testkit::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
+use leasehold_tests::{until, until_queued};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::fixture::*;
@@ -20,13 +19,6 @@ fn backend_for_all_members(endpoints: Vec<String>) -> EtcdBackend {
 
 fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
-/// Waits until the mutex has at least `count` contenders.
-async fn until_queued(coordinator: &Coordinator, name: &str, count: usize) {
-    while coordinator.admin().contenders(Recipe::Mutex, name).await.unwrap().len() < count {
-        sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// Freezes a member, like a suspended machine or paused container: it accepts connections but never
@@ -44,13 +36,9 @@ async fn sessions_outlive(frozen: impl AsyncFn(&EtcdCluster) -> usize) {
     let frozen = cluster.node(frozen(&cluster).await);
     frozen.pause();
     let first = select_all(sessions.iter().map(|session| Box::pin(session.liveness().lost())));
-    let lost = timeout(Duration::from_secs(30), first).await;
+    let lost = timeout(Duration::from_secs(30), first).await.map(|lost| lost.0);
     frozen.resume();
-    assert!(
-        lost.is_err(),
-        "two of three members serve, and a session is lost: {:?}",
-        lost.map(|lost| lost.0)
-    );
+    assert!(lost.is_err(), "two of three members serve, and a session is lost: {lost:?}");
 }
 
 #[tokio::test]
@@ -131,17 +119,14 @@ async fn a_lock_changes_hands_beside_a_frozen_member() {
     // Each waiter picks an endpoint at random.
     let mut waits = Vec::new();
     for number in 0..8 {
-        let waiter = Coordinator::builder(backend_for_all_members(endpoints.clone()))
-            .ttl(TTL)
-            .connect()
-            .await
-            .unwrap();
+        let builder = Coordinator::builder(backend_for_all_members(endpoints.clone()));
+        let waiter = builder.ttl(TTL).connect().await.unwrap();
         let name = format!("lock-{number}");
         let guard = holder.mutex(&name).lock().await.unwrap();
         waits.push((guard, tokio::spawn(async move { waiter.mutex(&name).lock().await.map(drop) })));
     }
     for number in 0..waits.len() {
-        until_queued(&holder, &format!("lock-{number}"), 2).await;
+        until_queued(&holder.mutex(format!("lock-{number}")), 2).await;
     }
     frozen.pause();
     for (guard, waiting) in waits {
@@ -189,13 +174,11 @@ async fn a_waiter_behind_etcds_own_proxy_gets_the_lock() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    while std::net::TcpStream::connect(&behind).is_err() {
-        sleep(Duration::from_millis(20)).await;
-    }
+    until(async || std::net::TcpStream::connect(&behind).is_ok()).await;
     let (holder, waiter) = (coordinator(&behind).await, coordinator(&behind).await);
     let guard = holder.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { waiter.mutex("a").try_lock_for(Duration::from_secs(60)).await });
-    until_queued(&holder, "a", 2).await;
+    until_queued(&holder.mutex("a"), 2).await;
     guard.release().await.unwrap();
     let got = waiting.await.unwrap();
     let _ = (proxy.kill(), proxy.wait());
@@ -259,7 +242,7 @@ async fn restored_backup_ends_holds_granted_after_it() {
     }
     let guard = holder.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { waiter.mutex("a").lock().await });
-    until_queued(&holder, "a", 2).await;
+    until_queued(&holder.mutex("a"), 2).await;
     server.kill().await;
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&backup, &data).unwrap();
@@ -283,7 +266,7 @@ async fn full_server_allows_handoffs_and_delays_new_acquisitions() {
         let waiter = coordinator(&server.endpoint()).await;
         waiting.push(tokio::spawn(async move { waiter.mutex("a").lock().await.unwrap().release().await }));
     }
-    until_queued(&holder, "a", 9).await;
+    until_queued(&holder.mutex("a"), 9).await;
     let mut admin = admin(&server).await;
     while admin.put("elsewhere", vec![b'x'; 1_000_000], None).await.is_ok() {}
     guard.release().await.unwrap();
@@ -327,5 +310,5 @@ async fn a_member_of_another_cluster_is_left_alone() {
     let lost = timeout(Duration::from_secs(8), session.liveness().lost()).await;
     ours.resume();
     assert!(lost.is_err(), "{lost:?}");
-    enqueue(&*session.queue(&path(Kind::Lock, "a")), &AttemptIds::new().unwrap()).await;
+    enqueue(&*session.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
 }

@@ -37,9 +37,8 @@ fn without(right: &str) -> Vec<&str> {
 #[tokio::test]
 async fn refused_connection_is_reported() {
     let opened = timeout(options(TTL).connect_timeout / 2, try_open(RedisConfig::new("127.0.0.1:1")));
-    let error = opened.await.expect("fails before the timeout").map(drop).unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error:?}");
-    assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
+    let opened = opened.await.expect("fails before the timeout");
+    assert_fails(opened, BackendErrorKind::Unavailable, "127.0.0.1:1");
 }
 
 #[tokio::test]
@@ -60,9 +59,7 @@ async fn passwords() {
     let config = RedisConfig::new(server.endpoint());
     assert_eq!(kind(try_open(config.clone()).await), BackendErrorKind::Unauthenticated);
     for wrong in [config.clone().password("hunter2"), config.clone().user("me", "hunter2")] {
-        let error = try_open(wrong).await.map(drop).unwrap_err();
-        assert_eq!(error.kind(), BackendErrorKind::Unauthenticated, "{error:?}");
-        assert!(error.to_string().contains("WRONGPASS"), "the server's message is kept: {error}");
+        let error = assert_fails(try_open(wrong).await, BackendErrorKind::Unauthenticated, "WRONGPASS");
         assert!(!format!("{error:?}").contains("hunter2"));
     }
     for right in [config.clone().password("pass word"), config.user("default", "pass word")] {
@@ -96,11 +93,8 @@ async fn the_documented_rights_are_enough() {
     let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
     let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
     assert_eq!(contenders(&*theirs).await, [first, second]);
-    let withdraw = async {
-        queue.withdraw(first, leasehold_core::EnqueueStatus::Unknown).await.unwrap();
-    };
-    let (changed, ()) = soon(async { tokio::join!(theirs.changed(entry_interest(first)), withdraw) }).await;
-    changed.unwrap();
+    let withdrawal = queue.withdraw(first, leasehold_core::EnqueueStatus::Unknown);
+    soon(async { tokio::try_join!(theirs.changed(entry_interest(first)), withdrawal) }).await.unwrap();
     session.write(&register("r"), write("v")).await.unwrap();
     assert_eq!(other.read(&register("r")).await.unwrap().unwrap().value, "v");
     assert_eq!(other.queues(leasehold_core::Kind::Lock).await.unwrap(), [lock("a")]);
@@ -144,8 +138,7 @@ async fn servers_that_are_refused() {
     // The default cluster bus port, the client port plus 10,000, may be out of range.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
     let node = server_with(&["--cluster-enabled", "yes", "--cluster-port", &free]).await;
-    let error = try_open(RedisConfig::new(node.endpoint())).await.map(drop).unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Unsupported, "{error:?}");
+    assert_eq!(kind(try_open(RedisConfig::new(node.endpoint())).await), BackendErrorKind::Unsupported);
 
     let primary = scriptless.endpoint();
     let (host, port) = primary.split_once(':').unwrap();
@@ -161,9 +154,7 @@ async fn a_server_that_may_evict_is_refused_unless_it_is_accepted() {
     let config = RedisConfig::new(server.endpoint());
     for policy in ["volatile-lru", "allkeys-lru", "volatile-ttl", "allkeys-random"] {
         server.command(&["CONFIG", "SET", "maxmemory-policy", policy]).await;
-        let error = try_open(config.clone()).await.map(drop).unwrap_err();
-        assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{error:?}");
-        assert!(error.to_string().contains(policy), "{error}");
+        assert_fails(try_open(config.clone()).await, BackendErrorKind::InvalidConfig, policy);
         try_open(config.clone().accept_eviction(true)).await.unwrap().close().await;
     }
     let url = format!("redis://{}?accept_eviction=true", server.endpoint());

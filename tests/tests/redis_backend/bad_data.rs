@@ -20,9 +20,7 @@ async fn a_key_of_another_type_is_named_when_the_session_is_opened() {
     for name in ["seq", "index", "entries", "sessions"] {
         let key = key(name);
         replace_with_wrong_type(&server, &key).await;
-        let error = try_open(RedisConfig::new(server.endpoint())).await.map(drop).unwrap_err();
-        assert_eq!(error.kind(), BackendErrorKind::Corrupt, "{error:?}");
-        assert!(error.to_string().contains(&key), "{error}");
+        assert_fails(try_open(RedisConfig::new(server.endpoint())).await, BackendErrorKind::Corrupt, &key);
         server.command(&["DEL", &key]).await;
         assert_eq!(server.keys("*").await, [""; 0], "the failed session left keys");
     }
@@ -33,23 +31,18 @@ async fn a_key_of_another_type_is_named_later_too_and_nothing_is_half_done() {
     let server = server().await;
     for name in ["entries", "index", "seq"] {
         server.command(&["FLUSHALL"]).await;
-        let (session, ids) = (open(&server.endpoint(), LONG_TTL).await, AttemptIds::new().unwrap());
-        let queue = session.queue(&lock("a"));
+        let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
         let there = enqueue(&*queue, &ids).await;
         let key = key(name);
         replace_with_wrong_type(&server, &key).await;
         let attempt = ids.next();
-        let error = try_enqueue(&*queue, attempt).await.unwrap_err();
-        assert_eq!(error.kind(), BackendErrorKind::Corrupt, "{error:?}");
-        assert!(error.to_string().contains(&key), "{error}");
+        assert_fails(try_enqueue(&*queue, attempt).await, BackendErrorKind::Corrupt, &key);
         let index = key.replace(name, "index");
         if name != "index" {
             let members = server.command(&["ZRANGE", &index, "0", "-1"]).await.texts();
             assert!(!members.iter().any(|member| member.contains(&attempt.to_string())), "{members:?}");
-            assert_eq!(
-                kind(queue.withdraw(there, EnqueueStatus::Confirmed).await),
-                BackendErrorKind::Corrupt
-            );
+            let withdrawn = queue.withdraw(there, EnqueueStatus::Confirmed).await;
+            assert_eq!(kind(withdrawn), BackendErrorKind::Corrupt);
             let members = server.command(&["ZRANGE", &index, "0", "-1"]).await.texts();
             assert!(members.iter().any(|member| member.contains(&there.to_string())), "{members:?}");
         }
@@ -59,14 +52,11 @@ async fn a_key_of_another_type_is_named_later_too_and_nothing_is_half_done() {
 #[tokio::test]
 async fn non_numeric_counter_is_reported_as_corrupt() {
     let server = server().await;
-    let (session, ids) = (open(&server.endpoint(), LONG_TTL).await, AttemptIds::new().unwrap());
-    let queue = session.queue(&lock("a"));
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     enqueue(&*queue, &ids).await;
     let key = key("seq");
     server.command(&["SET", &key, "many"]).await;
-    let error = try_enqueue(&*queue, ids.next()).await.unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Corrupt, "{error:?}");
-    assert!(error.to_string().contains(&key), "{error}");
+    assert_fails(try_enqueue(&*queue, ids.next()).await, BackendErrorKind::Corrupt, &key);
 }
 
 #[tokio::test]
@@ -79,21 +69,15 @@ async fn foreign_register_data_is_reported_as_corrupt() {
     server.command(&["HDEL", &key, "version"]).await;
     assert_eq!(kind(session.read(&register("r")).await), BackendErrorKind::Corrupt);
     replace_with_wrong_type(&server, &key).await;
-    for error in [
-        session.read(&register("r")).await.map(drop).unwrap_err(),
-        session.write(&register("r"), write("w")).await.map(drop).unwrap_err(),
-        soon(session.register_changed(&register("r"), 1)).await.unwrap_err(),
-    ] {
-        assert_eq!(error.kind(), BackendErrorKind::Corrupt, "{error:?}");
-        assert!(error.to_string().contains(&key), "{error}");
-    }
+    assert_fails(session.read(&register("r")).await, BackendErrorKind::Corrupt, &key);
+    assert_fails(session.write(&register("r"), write("w")).await, BackendErrorKind::Corrupt, &key);
+    assert_fails(soon(session.register_changed(&register("r"), 1)).await, BackendErrorKind::Corrupt, &key);
 }
 
 #[tokio::test]
 async fn full_server_refuses_new_data_and_allows_withdrawals() {
     let server = server().await;
-    let (session, ids) = (open(&server.endpoint(), LONG_TTL).await, AttemptIds::new().unwrap());
-    let queue = session.queue(&lock("a"));
+    let (session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     let there = enqueue(&*queue, &ids).await;
     let before = queue.entry(there).await.unwrap().unwrap();
     server.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
@@ -105,7 +89,7 @@ async fn full_server_refuses_new_data_and_allows_withdrawals() {
     assert_eq!(queue.entry(there).await.unwrap(), Some(before));
     assert_eq!(contenders(&*queue).await, [there]);
     assert_eq!(session.read(&register("r")).await.unwrap(), None);
-    assert_eq!(queue.withdraw(there, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::Removed);
+    assert_eq!(withdraw(&*queue, there).await, WithdrawOutcome::Removed);
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
     server.command(&["CONFIG", "SET", "maxmemory", "0"]).await;
     assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Withdrawn);
@@ -121,7 +105,7 @@ async fn a_server_that_forgets_everything_ends_the_sessions_and_tokens_still_ris
     let before = guard.fencing_token();
     let ids = AttemptIds::new().unwrap();
     let outsider = open(&server.endpoint(), TTL).await;
-    let version = outsider.write(&register("r"), write("v")).await.unwrap();
+    let version = written(outsider.write(&register("r"), write("v")).await);
     server.command(&["FLUSHALL"]).await;
     let error = try_enqueue(&*outsider.queue(&lock("b")), ids.next()).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::SessionLost, "{error:?}");
@@ -129,34 +113,21 @@ async fn a_server_that_forgets_everything_ends_the_sessions_and_tokens_still_ris
     let again = soon(coordinator.mutex("a").lock()).await.unwrap();
     assert!(again.fencing_token() > before);
     let later = open(&server.endpoint(), TTL).await;
-    let leasehold_core::RegisterWriteOutcome::Written { version: first } = version else {
-        panic!("{version:?}")
-    };
-    let rewritten = later.write(&register("r"), write("v")).await.unwrap();
-    assert!(
-        matches!(rewritten, leasehold_core::RegisterWriteOutcome::Written { version } if version > first)
-    );
+    assert!(written(later.write(&register("r"), write("v")).await) > version);
 }
 
 #[tokio::test]
 async fn a_register_that_was_deleted_by_hand_is_missed_and_its_versions_go_on() {
     let server = server().await;
     let session = open(&server.endpoint(), Duration::from_secs(2)).await;
-    let written = session.write(&register("r"), write("v")).await.unwrap();
-    let leasehold_core::RegisterWriteOutcome::Written { version } = written else { panic!("{written:?}") };
+    let version = written(session.write(&register("r"), write("v")).await);
     let path = register("r");
-    let (changed, ()) = soon(async {
-        tokio::join!(session.register_changed(&path, version), async {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            let key = server.keys("*:register:*").await.remove(0);
-            server.command(&["DEL", &key]).await;
-        })
-    })
-    .await;
+    let (changed, ()) = tokio::join!(soon(session.register_changed(&path, version)), async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let key = server.keys("*:register:*").await.remove(0);
+        server.command(&["DEL", &key]).await;
+    });
     changed.unwrap();
     assert_eq!(session.read(&register("r")).await.unwrap(), None);
-    let again = session.write(&register("r"), write("v")).await.unwrap();
-    assert!(
-        matches!(again, leasehold_core::RegisterWriteOutcome::Written { version: later } if later > version)
-    );
+    assert!(written(session.write(&register("r"), write("v")).await) > version);
 }

@@ -6,6 +6,7 @@ use leasehold::fencing::Fence;
 use leasehold_core::LossReason;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{ClockOffset, RedisServer, ServerOptions, WallClock};
+use leasehold_tests::{spawn_lock, until};
 use tokio::time::{Instant, timeout};
 
 use crate::fixture::*;
@@ -92,18 +93,10 @@ async fn clock_set_forward_ends_hold_and_waiter_continues() {
     let first = first_node.mutex("a").lock().await.unwrap();
     let waiting_node = coordinator(&server.endpoint(), SHORT_TTL).await;
     let session = waiting_node.status().borrow().session.clone();
-    let waiting = tokio::spawn({
-        let mutex = waiting_node.mutex("a");
-        async move { mutex.lock().await }
-    });
+    let waiting = spawn_lock(waiting_node.mutex("a"));
     let observer = open(&server.endpoint(), SLOW_TTL).await;
     let queue = observer.queue(&lock("a"));
-    soon(async {
-        while contenders(&*queue).await.len() != 2 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    until(async || contenders(&*queue).await.len() == 2).await;
     let began = Instant::now();
     clock.set(ClockOffset::Forward(JUMP));
     let lost = soon(first.lost()).await;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, LockBackend, Session};
+use leasehold_core::{AttemptIds, BackendErrorKind, Coordinator, Session};
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::servers::{RedisClient, RedisCluster, ServerOptions};
+use leasehold_tests::until;
 use tokio::time::sleep;
 
 use crate::access::RIGHTS;
@@ -26,8 +27,7 @@ async fn node(cluster: &RedisCluster) -> Coordinator {
 }
 
 async fn session(cluster: &RedisCluster) -> Arc<dyn Session> {
-    let backend = RedisBackend::new(config(cluster)).unwrap();
-    backend.open_session(options(OUTLIVES_FAILOVERS)).await.unwrap()
+    open_over(config(cluster), OUTLIVES_FAILOVERS).await
 }
 
 #[tokio::test]
@@ -52,17 +52,15 @@ async fn any_node_leads_to_the_slot_owner() {
     assert_eq!(told, all);
     assert!(reports.iter().all(|report| report.cluster && report.primary));
     // A cluster node cannot be used as a standalone server.
-    let error = try_open(RedisConfig::new(owner)).await.map(drop).unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Unsupported);
-    assert!(error.to_string().contains("redis+cluster://"), "{error}");
+    let opened = try_open(RedisConfig::new(owner)).await;
+    assert_fails(opened, BackendErrorKind::Unsupported, "redis+cluster://");
 }
 
 #[tokio::test]
 async fn a_server_that_is_in_no_cluster_is_refused() {
     let server = server().await;
-    let error = try_open(RedisConfig::cluster([server.endpoint()])).await.map(drop).unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{error:?}");
-    assert!(error.to_string().contains(&server.endpoint()), "{error}");
+    let opened = try_open(RedisConfig::cluster([server.endpoint()])).await;
+    assert_fails(opened, BackendErrorKind::InvalidConfig, &server.endpoint());
     assert_eq!(server.keys("*").await, [""; 0]);
 }
 
@@ -74,12 +72,7 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
     let guard = first.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
     let queue = observer.queue(&lock("a"));
-    soon(async {
-        while contenders(&*queue).await.len() != 2 {
-            sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    until(async || contenders(&*queue).await.len() == 2).await;
     let before = contenders(&*queue).await;
     let owner = cluster.primary_of(NAMESPACE).await.endpoint();
     let to = cluster.nodes().iter().find(|node| node.endpoint() != owner).unwrap();
@@ -114,12 +107,7 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
     let next = soon(waiting).await.unwrap().unwrap();
     assert!(next.fencing_token() > token);
     assert!(!to.keys("{leasehold}:*").await.is_empty());
-    soon(async {
-        while to.command(&["PUBSUB", "NUMSUB", &key("queue:locks/a")]).await.texts()[1] == "0" {
-            sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await;
+    until(async || to.command(&["PUBSUB", "NUMSUB", &key("queue:locks/a")]).await.texts()[1] != "0").await;
 }
 
 #[tokio::test]
@@ -134,16 +122,8 @@ async fn failover_keeps_the_queue_order() {
     client.command(&["SET", "{leasehold}", "?"]).await.unwrap();
     assert_eq!(client.command(&["WAIT", "1", "5000"]).await.unwrap().text(), "1", "the replica follows");
     primary.kill().await;
-    let next = soon(async {
-        loop {
-            let next = cluster.primary_of(NAMESPACE).await;
-            if next.endpoint() != primary.endpoint() {
-                return next;
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    until(async || cluster.primary_of(NAMESPACE).await.endpoint() != primary.endpoint()).await;
+    let next = cluster.primary_of(NAMESPACE).await;
     assert!(guard.held().is_held(), "a failover within the TTL is survived");
     let last = line.release_and_assert_order(guard).await;
     // The old primary returns as a Redis replica and redirects clients.

@@ -3,10 +3,11 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, Coordinator, EnqueueStatus};
+use leasehold_core::Coordinator;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
+use leasehold_tests::until;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -52,9 +53,7 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
     const WAITERS: usize = 1_000;
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let session = open(&proxy.endpoint(), LONG_TTL).await;
-    let ids = AttemptIds::new().unwrap();
-    let queue = session.queue(&lock("a"));
+    let (session, queue, ids) = open_queue(&proxy.endpoint(), LONG_TTL).await;
     let mut attempts = Vec::new();
     for _ in 0..WAITERS {
         attempts.push(enqueue(&*queue, &ids).await);
@@ -75,7 +74,7 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
     assert_eq!(server.command_calls("subscribe").await, 1);
     assert_eq!(proxy.connections(), 2);
     for pair in attempts.windows(2) {
-        queue.withdraw(pair[0], EnqueueStatus::Confirmed).await.unwrap();
+        withdraw(&*queue, pair[0]).await;
         assert_eq!(soon(grants.recv()).await, Some(pair[1]));
     }
     assert!(grants.try_recv().is_err(), "a waiter was woken twice");
@@ -118,8 +117,7 @@ async fn handoffs_between_sessions_list_nothing() {
 #[tokio::test]
 async fn unused_subscription_is_cancelled() {
     let server = server().await;
-    let session = open(&server.endpoint(), LONG_TTL).await;
-    let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     enqueue(&*queue, &ids).await;
     contenders(&*queue).await;
     let channels = async || server.command(&["PUBSUB", "CHANNELS"]).await.texts().len();
@@ -130,7 +128,7 @@ async fn unused_subscription_is_cancelled() {
     assert_eq!(channels().await, 0);
     // Expect the session's connection and this query's. The previous query's connection may take a
     // moment to close.
-    soon(async { while server.command(&["CLIENT", "LIST"]).await.text().lines().count() != 2 {} }).await;
+    until(async || client_count(&server).await == 2).await;
     // The next read subscribes again and misses nothing.
     enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await.len(), 2);
@@ -142,9 +140,8 @@ async fn unused_subscription_is_cancelled() {
 async fn a_long_queue_is_listed_whole() {
     const ENTRIES: usize = 3_000;
     let server = server().await;
-    let (session, observer) =
-        (open(&server.endpoint(), LONG_TTL).await, open(&server.endpoint(), LONG_TTL).await);
-    let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
+    let observer = open(&server.endpoint(), LONG_TTL).await;
     let mut attempts = Vec::new();
     for _ in 0..ENTRIES {
         attempts.push(enqueue(&*queue, &ids).await);

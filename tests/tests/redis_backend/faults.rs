@@ -2,20 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LossReason, Session};
+use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueStatus};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::process::Worker;
 use leasehold_testkit::proxy::Proxy;
-use leasehold_tests::FencedFile;
-use tokio::time::{Instant, sleep, timeout};
+use leasehold_tests::{FencedFile, spawn_lock, until};
+use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
-
-async fn until_live(session: &dyn Session) {
-    let mut states = session.liveness().subscribe();
-    let state = *soon(states.wait_for(|state| !matches!(state, Liveness::Suspect { .. }))).await.unwrap();
-    assert!(matches!(state, Liveness::Live { .. }), "{state:?}");
-}
 
 #[tokio::test]
 async fn a_server_that_is_killed_in_mid_wait_loses_no_waiter_and_no_order() {
@@ -24,10 +18,8 @@ async fn a_server_that_is_killed_in_mid_wait_loses_no_waiter_and_no_order() {
     let holder = coordinator(&server.endpoint(), TTL).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let observer = open(&server.endpoint(), TTL).await;
-    let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || {
-        coordinator(&server.endpoint(), TTL).await
-    })
-    .await;
+    let node = async || coordinator(&server.endpoint(), TTL).await;
+    let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, node).await;
     server.kill().await;
     sleep(Duration::from_millis(300)).await;
     server.restart().await;
@@ -48,10 +40,7 @@ async fn a_holder_that_is_killed_frees_its_lock() {
     worker.send("go").await;
     worker.expect("stalled").await;
     let node = coordinator(&server.endpoint(), LONG_TTL).await;
-    let waiting = tokio::spawn({
-        let mutex = node.mutex("a");
-        async move { mutex.lock().await }
-    });
+    let waiting = spawn_lock(node.mutex("a"));
     sleep(TTL).await;
     assert!(!waiting.is_finished(), "the holder renews its session");
     worker.kill().await;
@@ -62,16 +51,13 @@ async fn a_holder_that_is_killed_frees_its_lock() {
 async fn demoted_primary_is_not_used_until_promoted() {
     let _cited = record_behaviours("redis", &[69]);
     let server = server().await;
-    let (session, ids) =
-        (open(&server.endpoint(), Duration::from_secs(10)).await, AttemptIds::new().unwrap());
-    let queue = session.queue(&lock("a"));
+    let (session, queue, ids) = open_queue(&server.endpoint(), Duration::from_secs(10)).await;
     let (there, refused) = (enqueue(&*queue, &ids).await, ids.next());
     let before = server.command(&["INFO", "stats"]).await.text();
     server.command(&["REPLICAOF", "127.0.0.1", "1"]).await;
     for _ in 0..3 {
-        let error = try_enqueue(&*queue, refused).await.unwrap_err();
-        assert_eq!(error.kind(), BackendErrorKind::Unavailable, "certainly not applied: {error:?}");
-        assert!(error.to_string().contains("READONLY"), "{error}");
+        // `Unavailable` means that the request was certainly not applied.
+        assert_fails(try_enqueue(&*queue, refused).await, BackendErrorKind::Unavailable, "READONLY");
     }
     let connections = |info: &str| {
         let line = info.lines().find_map(|line| line.strip_prefix("total_connections_received:"));
@@ -92,14 +78,13 @@ async fn demoted_primary_is_not_used_until_promoted() {
 #[tokio::test]
 async fn flushed_scripts_are_loaded_again() {
     let server = server().await;
-    let (session, ids) = (open(&server.endpoint(), LONG_TTL).await, AttemptIds::new().unwrap());
-    let queue = session.queue(&lock("a"));
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     for _ in 0..3 {
         server.command(&["SCRIPT", "FLUSH"]).await;
         let attempt = enqueue(&*queue, &ids).await;
         server.command(&["SCRIPT", "FLUSH"]).await;
         assert_eq!(contenders(&*queue).await, [attempt]);
-        queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
+        withdraw(&*queue, attempt).await;
     }
 }
 
@@ -114,8 +99,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     let queue = session.queue(&lock("a"));
     let own = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [ahead, own]);
-    let seen = session.write(&register("r"), write("first")).await.unwrap();
-    let leasehold_core::RegisterWriteOutcome::Written { version } = seen else { panic!("{seen:?}") };
+    let version = written(session.write(&register("r"), write("first")).await);
     let waiting = tokio::spawn({
         let session = session.clone();
         async move { session.register_changed(&register("r"), version).await }
@@ -125,7 +109,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     until_suspect(&*session).await;
     until_live(&*session).await;
     // The subscription reconnects too, at the latest when its ping gets no reply.
-    rival.queue(&lock("a")).withdraw(ahead, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*rival.queue(&lock("a")), ahead).await;
     rival.write(&register("r"), write("second")).await.unwrap();
     soon(queue.changed(entry_interest(ahead))).await.unwrap();
     soon(waiting).await.unwrap().unwrap();
@@ -142,23 +126,15 @@ async fn a_subscription_that_breaks_misses_nothing() {
     let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
     for round in 0..40_u64 {
         let attempt = enqueue(&*theirs, &ids).await;
-        assert!(
-            soon(async {
-                // A read may return early while the connection is broken.
-                while !contenders(&*queue).await.contains(&attempt) {
-                    sleep(Duration::from_millis(2)).await;
-                }
-                true
-            })
-            .await
-        );
+        // A read may return early while the connection is broken.
+        until(async || contenders(&*queue).await.contains(&attempt)).await;
         let break_it = async {
             sleep(Duration::from_micros(round % 8 * 300)).await;
             server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]).await;
         };
         let leave = async {
             sleep(Duration::from_micros(round % 5 * 500)).await;
-            theirs.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
+            withdraw(&*theirs, attempt).await;
         };
         let (changed, (), ()) =
             soon(async { tokio::join!(queue.changed(entry_interest(attempt)), break_it, leave) }).await;
@@ -178,28 +154,14 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
     let seen = observer.queue(&lock("a"));
     assert_eq!(contenders(&*seen).await, [attempt]);
     proxy.black_hole();
-    let (lost_at, gone_at) = soon(async {
-        tokio::join!(
-            async {
-                assert_eq!(session.liveness().lost().await, LossReason::DeadlinePassed);
-                Instant::now()
-            },
-            async {
-                seen.changed(entry_interest(attempt)).await.unwrap();
-                Instant::now()
-            }
-        )
-    })
-    .await;
-    assert!(lost_at < gone_at, "{:?} too late", lost_at - gone_at);
+    soon(assert_lost_before(session.liveness().lost(), seen.changed(entry_interest(attempt)))).await.unwrap();
 }
 
 #[tokio::test]
 async fn unanswered_write_is_indeterminate_and_forces_reconnect() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let (session, ids) = (open(&proxy.endpoint(), Duration::from_secs(60)).await, AttemptIds::new().unwrap());
-    let queue = session.queue(&lock("a"));
+    let (_session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(60)).await;
     enqueue(&*queue, &ids).await;
     let unsure = ids.next();
     proxy.drop_replies();
@@ -222,8 +184,7 @@ async fn unanswered_write_is_indeterminate_and_forces_reconnect() {
 async fn an_enqueue_that_is_still_on_its_way_is_withdrawn_for_good() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let (session, ids) = (open(&proxy.endpoint(), Duration::from_secs(60)).await, AttemptIds::new().unwrap());
-    let queue = session.queue(&lock("a"));
+    let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(60)).await;
     let before = enqueue(&*queue, &ids).await;
     let attempt = ids.next();
     proxy.hold_requests();
@@ -244,16 +205,9 @@ async fn an_enqueue_that_is_still_on_its_way_is_withdrawn_for_good() {
 #[tokio::test]
 async fn a_connection_that_the_server_closed_for_being_idle_is_replaced() {
     let server = server_with(&["--timeout", "1"]).await;
-    let (session, ids) = (open(&server.endpoint(), LONG_TTL).await, AttemptIds::new().unwrap());
-    let queue = session.queue(&lock("a"));
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     for _ in 0..3 {
-        soon(async {
-            // Wait until only this query's connection remains.
-            while server.command(&["CLIENT", "LIST"]).await.text().lines().count() > 1 {
-                sleep(Duration::from_millis(50)).await;
-            }
-        })
-        .await;
+        until(async || client_count(&server).await == 1).await;
         let attempt = ids.next();
         // The client may or may not notice the closed connection before sending.
         if let Err(error) = try_enqueue(&*queue, attempt).await {
@@ -278,7 +232,7 @@ async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
         let key = key(name);
         kept.push((server.command(&["DUMP", &key]).await, server.command(&["PTTL", &key]).await.text(), key));
     }
-    queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*queue, attempt).await;
     for (dump, ttl, key) in kept {
         let leasehold_testkit::servers::RedisReply::Value(dump) = dump else { panic!("{dump:?}") };
         let restore = [b"RESTORE", key.as_bytes(), ttl.as_bytes(), &dump, b"REPLACE"];

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use leasehold_core::{
-    AttemptId, AttemptIds, BackendError, BackendErrorKind, Clock, Coordinator, EnqueueOutcome, FencingToken,
-    KeyPath, Kind, Liveness, LockBackend, Mode, MutexGuard, Namespace, NewEntry, Queue, RegisterWrite,
-    Session, SessionOptions, WatchTarget,
+    AttemptIds, BackendError, Coordinator, FencingToken, LockBackend, MutexGuard, Queue, Session,
+    SessionOptions,
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 pub(crate) use leasehold_testkit::soon;
+pub(crate) use leasehold_tests::contract::*;
+use leasehold_tests::until;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::time::sleep;
 
 pub(crate) const TTL: Duration = Duration::from_secs(5);
 
@@ -30,13 +29,7 @@ pub(crate) async fn server_with(args: &[&str]) -> RedisServer {
 }
 
 pub(crate) fn options(ttl: Duration) -> SessionOptions {
-    SessionOptions {
-        namespace: Namespace::default(),
-        ttl,
-        connect_timeout: Duration::from_secs(30),
-        request_timeout: Duration::from_secs(2),
-        clock: Clock::system(),
-    }
+    session_options(ttl, Duration::from_secs(2))
 }
 
 pub(crate) async fn try_open(config: RedisConfig) -> Result<Arc<dyn Session>, BackendError> {
@@ -44,8 +37,21 @@ pub(crate) async fn try_open(config: RedisConfig) -> Result<Arc<dyn Session>, Ba
 }
 
 pub(crate) async fn open(endpoint: &str, ttl: Duration) -> Arc<dyn Session> {
-    let backend = RedisBackend::new(RedisConfig::new(endpoint)).unwrap();
-    backend.open_session(options(ttl)).await.unwrap()
+    open_over(RedisConfig::new(endpoint), ttl).await
+}
+
+pub(crate) async fn open_over(config: RedisConfig, ttl: Duration) -> Arc<dyn Session> {
+    RedisBackend::new(config).unwrap().open_session(options(ttl)).await.unwrap()
+}
+
+/// Opens a session, and returns it with the queue of the mutex `a` and new attempt IDs.
+pub(crate) async fn open_queue(
+    endpoint: &str,
+    ttl: Duration,
+) -> (Arc<dyn Session>, Arc<dyn Queue>, AttemptIds) {
+    let session = open(endpoint, ttl).await;
+    let queue = session.queue(&lock("a"));
+    (session, queue, AttemptIds::new().unwrap())
 }
 
 pub(crate) async fn coordinator(endpoint: &str, ttl: Duration) -> Coordinator {
@@ -54,45 +60,6 @@ pub(crate) async fn coordinator(endpoint: &str, ttl: Duration) -> Coordinator {
 
 pub(crate) async fn coordinator_over(config: RedisConfig, ttl: Duration) -> Coordinator {
     Coordinator::builder(RedisBackend::new(config).unwrap()).ttl(ttl).connect().await.unwrap()
-}
-
-pub(crate) fn lock(name: &str) -> KeyPath {
-    KeyPath::new(&Namespace::default(), Kind::Lock, name).unwrap()
-}
-
-pub(crate) fn register(name: &str) -> KeyPath {
-    KeyPath::new(&Namespace::default(), Kind::Register, name).unwrap()
-}
-
-pub(crate) fn write(value: &'static str) -> RegisterWrite {
-    RegisterWrite { value: value.into(), if_version: None, if_held: None }
-}
-
-pub(crate) fn entry(attempt: AttemptId) -> NewEntry {
-    NewEntry { attempt, mode: Mode::Exclusive, value: Bytes::from_static(b"value"), only_if_free: false }
-}
-
-pub(crate) async fn try_enqueue(queue: &dyn Queue, attempt: AttemptId) -> Result<u64, BackendError> {
-    match queue.enqueue(entry(attempt)).await? {
-        EnqueueOutcome::Placed { order, .. } => Ok(order),
-        EnqueueOutcome::Busy { .. } => panic!("busy without `only_if_free`"),
-    }
-}
-
-pub(crate) async fn enqueue(queue: &dyn Queue, ids: &AttemptIds) -> AttemptId {
-    let attempt = ids.next();
-    try_enqueue(queue, attempt).await.unwrap();
-    attempt
-}
-
-pub(crate) fn entry_interest(attempt: AttemptId) -> WatchTarget {
-    WatchTarget::Entry { attempt, mode: Mode::Exclusive, version: None }
-}
-
-pub(crate) async fn contenders(queue: &dyn Queue) -> Vec<AttemptId> {
-    let mut seen = Vec::new();
-    queue.contenders(&mut |contenders| seen = contenders.iter().map(|c| c.attempt).collect()).await.unwrap();
-    seen
 }
 
 /// Coordinators queued for the mutex `a`. Each releases as soon as it is granted.
@@ -117,12 +84,7 @@ impl QueuedWaiters {
                 granted.send((number, guard.fencing_token())).unwrap();
                 guard.release().await.unwrap();
             });
-            soon(async {
-                while contenders(&*queue).await.len() != number + 2 {
-                    sleep(Duration::from_millis(5)).await;
-                }
-            })
-            .await;
+            until(async || contenders(&*queue).await.len() == number + 2).await;
         }
         Self { length, grants }
     }
@@ -142,13 +104,9 @@ impl QueuedWaiters {
     }
 }
 
-pub(crate) fn kind<T>(outcome: Result<T, BackendError>) -> BackendErrorKind {
-    outcome.map(drop).unwrap_err().kind()
-}
-
-pub(crate) async fn until_suspect(session: &dyn Session) {
-    let mut states = session.liveness().subscribe();
-    soon(states.wait_for(|state| matches!(state, Liveness::Suspect { .. }))).await.unwrap();
+/// Returns the number of connections to the server, including this query's.
+pub(crate) async fn client_count(server: &RedisServer) -> usize {
+    server.command(&["CLIENT", "LIST"]).await.text().lines().count()
 }
 
 /// Returns all keys except the permanent token counter.

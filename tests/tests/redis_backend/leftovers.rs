@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold_core::{AttemptIds, EnqueueStatus};
+use leasehold_tests::until;
 use tokio::time::sleep;
 
 use crate::fixture::*;
@@ -32,12 +33,7 @@ async fn keys_of_the_last_dead_session_expire() {
     enqueue(&*session.queue(&lock("a")), &ids).await;
     session.queue(&lock("b")).withdraw(ids.next(), EnqueueStatus::Unknown).await.unwrap();
     drop(session);
-    soon(async {
-        while !transient_keys(&server).await.is_empty() {
-            sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await;
+    until(async || transient_keys(&server).await.is_empty()).await;
 }
 
 #[tokio::test]
@@ -51,23 +47,18 @@ async fn live_session_cleans_up_after_a_dead_session() {
     let id = session.id();
     drop(session);
     // The survivor uses neither lock. Its renewals do the cleanup.
-    soon(async {
-        loop {
-            let mut traces = Vec::new();
-            for index in server.keys("*:index").await {
-                traces.extend(server.command(&["ZRANGE", &index, "0", "-1"]).await.texts());
-                traces.extend(server.command(&["HKEYS", &index.replace("index", "entries")]).await.texts());
-                let sessions = index.replace("index", "sessions");
-                traces.extend(server.command(&["ZRANGE", &sessions, "0", "-1"]).await.texts());
-            }
-            let of_it = |text: &String| {
-                text.contains(&id) || attempts.iter().any(|attempt| text.contains(&attempt.to_string()))
-            };
-            if !traces.iter().any(of_it) {
-                return;
-            }
-            sleep(Duration::from_millis(50)).await;
+    let is_trace = |text: &String| {
+        text.contains(&id) || attempts.iter().any(|attempt| text.contains(&attempt.to_string()))
+    };
+    until(async || {
+        let mut stored = Vec::new();
+        for index in server.keys("*:index").await {
+            stored.extend(server.command(&["ZRANGE", &index, "0", "-1"]).await.texts());
+            stored.extend(server.command(&["HKEYS", &index.replace("index", "entries")]).await.texts());
+            let sessions = index.replace("index", "sessions");
+            stored.extend(server.command(&["ZRANGE", &sessions, "0", "-1"]).await.texts());
         }
+        !stored.iter().any(is_trace)
     })
     .await;
     assert!(survivor.liveness().is_alive());

@@ -7,7 +7,8 @@ use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::Recipe;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
-use tokio::time::{sleep, timeout};
+use leasehold_tests::{spawn_lock, until_queued};
+use tokio::time::timeout;
 
 use crate::fixture::{LONG_TTL, soon};
 
@@ -41,16 +42,11 @@ async fn a_full_server_lets_locks_go() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let (first, second) = (connect(&server, "", "60s").await, connect(&server, "", "60s").await);
     let guard = first.mutex("x").lock().await.unwrap();
-    let waiting = tokio::spawn({
-        let mutex = second.mutex("x");
-        async move { mutex.lock().await.map(drop) }
-    });
-    while first.admin().contenders(Recipe::Mutex, "x").await.unwrap().len() < 2 {
-        sleep(Duration::from_millis(20)).await;
-    }
+    let waiting = spawn_lock(second.mutex("x"));
+    until_queued(&first.mutex("x"), 2).await;
     server.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
     guard.release().await.unwrap();
-    soon(waiting).await.unwrap().unwrap();
+    drop(soon(waiting).await.unwrap().unwrap());
     let refused = first.mutex("y").try_lock().await.map(drop).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::TooLarge, "the server is full: {refused}");
     assert_eq!(first.admin().contenders(Recipe::Mutex, "y").await.unwrap(), []);
@@ -85,7 +81,7 @@ async fn a_path_that_begins_with_a_number_names_a_database() {
     let keys = server.command(&["INFO", "keyspace"]).await.text();
     assert!(keys.contains("db0:") && keys.contains("db3:"), "{keys}");
     let mut waiting = tokio::spawn(async move { other.lock().await });
-    soon(async { while third.contenders().await.unwrap().len() < 2 {} }).await;
+    until_queued(&third, 2).await;
     assert!(!waiting.is_finished());
     guard.release().await.unwrap();
     soon(&mut waiting).await.unwrap().unwrap().release().await.unwrap();

@@ -1,13 +1,10 @@
 //! Sessions that track only the predecessors of their own entries.
 
-use std::time::Duration;
-
-use leasehold_core::{AttemptId, AttemptIds, EnqueueStatus, Mode, Queue, UpdateEntry};
+use leasehold_core::{AttemptId, AttemptIds, Mode, Queue, UpdateEntry};
+use leasehold_tests::until;
 use tokio::task::JoinSet;
 
-use crate::fixture::{
-    LONG_TTL, TTL, contenders, coordinator, enqueue, entry, entry_interest, key, lock, open, server, soon,
-};
+use crate::fixture::*;
 
 async fn predecessor_view(queue: &dyn Queue) -> Vec<AttemptId> {
     let mut seen = Vec::new();
@@ -28,15 +25,15 @@ async fn predecessor_is_correct_after_any_withdrawal() {
     assert_eq!(predecessor_view(&*ours).await, [b, c, d, e], "told");
     assert_eq!(predecessor_view(&*theirs).await, [a, b, c, d]);
     // Both sessions withdraw entries from the middle of the queue.
-    theirs.withdraw(b, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*theirs, b).await;
     soon(ours.predecessor_changed(entry_interest(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, c, d, e]);
-    ours.withdraw(c, EnqueueStatus::Confirmed).await.unwrap();
-    theirs.withdraw(d, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*ours, c).await;
+    withdraw(&*theirs, d).await;
     soon(ours.predecessor_changed(entry_interest(d))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, e]);
     // An entry without a predecessor is first.
-    theirs.withdraw(a, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*theirs, a).await;
     soon(ours.predecessor_changed(entry_interest(a))).await.unwrap();
     assert_eq!((predecessor_view(&*ours).await, contenders(&*ours).await), (vec![e], vec![e]));
     // Another session updates and then withdraws this session's entry.
@@ -46,7 +43,7 @@ async fn predecessor_is_correct_after_any_withdrawal() {
     let interest =
         leasehold_core::WatchTarget::Entry { attempt: e, mode: Mode::Exclusive, version: Some(version) };
     soon(ours.predecessor_changed(interest)).await.unwrap();
-    theirs.withdraw(e, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*theirs, e).await;
     soon(ours.predecessor_changed(entry_interest(e))).await.unwrap();
     assert!(predecessor_view(&*ours).await.is_empty());
 }
@@ -60,9 +57,9 @@ async fn stale_entry_is_never_a_predecessor() {
     let a = enqueue(&*theirs, &ids).await;
     let b = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [a, b]);
-    ours.withdraw(b, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*ours, b).await;
     // `own` has no entry behind `a`, so it is not notified.
-    theirs.withdraw(a, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*theirs, a).await;
     let c = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [c]);
 }
@@ -86,7 +83,7 @@ async fn deleted_or_dead_predecessor_is_skipped() {
     drop(mortal);
     soon(ours.predecessor_changed(entry_interest(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, d]);
-    firsts.withdraw(a, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*firsts, a).await;
     soon(ours.predecessor_changed(entry_interest(a))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [d]);
 }
@@ -104,12 +101,10 @@ async fn predecessor_matches_the_full_queue_under_churn() {
             let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
             let mut own = Vec::new();
             for step in 0..STEPS {
-                let attempt = ids.next();
-                queue.enqueue(entry(attempt)).await.unwrap();
-                own.push(attempt);
+                own.push(enqueue(&*queue, &ids).await);
                 if (step * 7 + number) % 3 > 0 {
                     let leaving = own.swap_remove((step * 5 + number) % own.len());
-                    queue.withdraw(leaving, EnqueueStatus::Confirmed).await.unwrap();
+                    withdraw(&*queue, leaving).await;
                 }
                 let near = predecessor_view(&*queue).await;
                 assert!(own.iter().all(|attempt| near.contains(attempt)));
@@ -136,10 +131,8 @@ async fn predecessor_matches_the_full_queue_under_churn() {
                     if seen == ahead {
                         return;
                     }
-                    queue
-                        .predecessor_changed(entry_interest(seen.expect("a predecessor exists")))
-                        .await
-                        .unwrap();
+                    let outdated = entry_interest(seen.expect("a predecessor exists"));
+                    queue.predecessor_changed(outdated).await.unwrap();
                 }
             })
             .await;
@@ -160,13 +153,8 @@ async fn mutex_waiter_receives_only_its_own_notifications() {
         waiters.spawn(async move { coordinator.mutex("a").lock().await.unwrap().release().await.unwrap() });
     }
     let channels = async || server.command(&["PUBSUB", "CHANNELS"]).await.texts();
-    soon(async {
-        // Wait until the holder and all waiters watch their entries.
-        while channels().await.len() < WAITERS + 1 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    // Wait until the holder and all waiters watch their entries.
+    until(async || channels().await.len() > WAITERS).await;
     for channel in channels().await {
         assert!(channel.contains(":near:") && channel.ends_with(":locks/a"), "{channel}");
         assert_eq!(server.command(&["PUBSUB", "NUMSUB", &channel]).await.texts()[1], "1");

@@ -17,6 +17,7 @@ use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{RedisServer, ServerOptions};
 use leasehold_testkit::soon;
+use leasehold_tests::until;
 use tokio::time::{Instant, sleep, timeout};
 
 const TTL: Duration = Duration::from_secs(9);
@@ -27,6 +28,10 @@ const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
 async fn servers(count: usize) -> Vec<RedisServer> {
     join_all((0..count).map(|_| RedisServer::start(ServerOptions::default()))).await
+}
+
+async fn proxies(servers: &[RedisServer]) -> Vec<Proxy> {
+    join_all(servers.iter().map(async |server| Proxy::start(&server.endpoint()).await)).await
 }
 
 async fn contender_at(endpoints: impl Iterator<Item = String>) -> QuorumLock {
@@ -46,14 +51,8 @@ fn held(held: &QuorumHeld) -> Vec<bool> {
 }
 
 async fn until_held(guard: &QuorumHeld, members: &[bool]) {
-    let all = async {
-        while held(guard) != members {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    if timeout(Duration::from_secs(30), all).await.is_err() {
-        panic!("found {:?}, expected {members:?}", guard.members());
-    }
+    let reached = timeout(Duration::from_secs(30), until(async || held(guard) == members)).await;
+    assert!(reached.is_ok(), "found {:?}, expected {members:?}", guard.members());
 }
 
 /// Returns the number of the lock's entries on a server.
@@ -68,12 +67,7 @@ async fn entries(server: &RedisServer) -> usize {
 
 async fn assert_no_leftovers(servers: impl IntoIterator<Item = &RedisServer>) {
     for server in servers {
-        soon(async {
-            while entries(server).await > 0 {
-                sleep(Duration::from_millis(20)).await;
-            }
-        })
-        .await;
+        until(async || entries(server).await == 0).await;
     }
 }
 
@@ -132,11 +126,7 @@ async fn a_hung_minority_is_given_up_on() {
 async fn slow_members_count_as_unavailable() {
     let _cited = record_behaviours("redis", &[30]);
     let servers = servers(3).await;
-    let proxies = join_all(servers.iter().map(|server| {
-        let endpoint = server.endpoint();
-        async move { Proxy::start(&endpoint).await }
-    }))
-    .await;
+    let proxies = proxies(&servers).await;
     let one = contender_at(proxies.iter().map(Proxy::endpoint)).await;
     // The round trip is above the member timeout and below the request timeout.
     let delay = Duration::from_millis(400);
@@ -197,11 +187,7 @@ async fn without_a_majority_nothing_is_left() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cut_off_holder_is_notified_before_the_next_grant() {
     let servers = servers(3).await;
-    let proxies = join_all(servers.iter().map(|server| {
-        let endpoint = server.endpoint();
-        async move { Proxy::start(&endpoint).await }
-    }))
-    .await;
+    let proxies = proxies(&servers).await;
     let (one, other) = (contender_at(proxies.iter().map(Proxy::endpoint)).await, contender(&servers).await);
     let guard = one.lock().await.unwrap();
     until_held(&guard, &[true; 3]).await;
@@ -262,23 +248,13 @@ async fn a_holder_outlives_a_rolling_restart() {
         server.restart().await;
         assert!(guard.is_held());
         // The holder must have this member back before the next restart.
-        let all = async {
-            while entries(server).await != 1 || held(&guard) != [true; 3] {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        soon(all).await;
+        until(async || entries(server).await == 1 && held(&guard) == [true; 3]).await;
         assert!(other.try_lock().await.unwrap().is_none());
     }
     // The same with complete data loss on each server.
     for server in &servers {
         server.command(&["FLUSHALL"]).await;
-        let again = async {
-            while entries(server).await != 1 || held(&guard) != [true; 3] {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        soon(again).await;
+        until(async || entries(server).await == 1 && held(&guard) == [true; 3]).await;
         assert!(guard.is_held());
         assert!(other.try_lock().await.unwrap().is_none());
     }

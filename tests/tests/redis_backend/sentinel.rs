@@ -8,6 +8,7 @@ use leasehold_core::{
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{RedisClient, RedisSentinels, RedisServer, Sentinel, Server, ServerOptions};
+use leasehold_tests::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
@@ -57,8 +58,7 @@ async fn a_failover_that_loses_nothing_keeps_the_holder_the_order_and_the_tokens
     let url =
         format!("redis+sentinel://{}/{}?ttl=15s", sentinels.endpoints().join(","), RedisSentinels::NAME);
     let guard = leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap();
-    let observer = RedisBackend::new(config(&sentinels)).unwrap();
-    let observer = observer.open_session(options(OUTLIVES_FAILOVERS)).await.unwrap();
+    let observer = open_over(config(&sentinels), OUTLIVES_FAILOVERS).await;
     let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || node(&sentinels).await).await;
     let writer = node(&sentinels).await;
     let primary = sentinels.primary().await;
@@ -84,12 +84,7 @@ async fn a_primary_that_is_demoted_is_left_for_its_successor() {
     let before = sentinels.primary().await;
     replicated(before).await;
     sentinels.sentinels()[0].command(&["SENTINEL", "FAILOVER", RedisSentinels::NAME]).await;
-    soon(async {
-        while sentinels.primary().await.endpoint() == before.endpoint() {
-            sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    until(async || sentinels.primary().await.endpoint() != before.endpoint()).await;
     let token = guard.fencing_token();
     soon(release(guard)).await;
     assert!(soon(waiting).await.unwrap().unwrap().fencing_token() > token);
@@ -159,36 +154,21 @@ async fn tokens_can_fall_back_in_a_failover_and_the_operator_s_epoch_raises_them
 #[tokio::test]
 async fn a_register_can_fall_back_in_a_failover() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let backend = RedisBackend::new(config(&sentinels)).unwrap();
-    let session = backend.open_session(options(OUTLIVES_FAILOVERS)).await.unwrap();
-    let version_of = |written| match written {
-        leasehold_core::RegisterWriteOutcome::Written { version } => version,
-        other => panic!("{other:?}"),
-    };
-    version_of(session.write(&register("r"), write("old")).await.unwrap());
+    let session = open_over(config(&sentinels), OUTLIVES_FAILOVERS).await;
+    written(session.write(&register("r"), write("old")).await);
     let primary = sentinels.primary().await;
     replicated(primary).await;
     let key = primary.keys("*:register:*").await.remove(0);
     let old = primary.command(&["HGETALL", &key]).await.texts();
-    let seen = version_of(session.write(&register("r"), write("new")).await.unwrap());
+    let seen = written(session.write(&register("r"), write("new")).await);
     replicated(primary).await;
     // As if the second write had not arrived.
     for replica in sentinels.servers().iter().filter(|server| server.endpoint() != primary.endpoint()) {
         replica.command(&["CONFIG", "SET", "replica-read-only", "no"]).await;
-        replica
-            .command(&[&["HSET", &key], &old.iter().map(String::as_str).collect::<Vec<_>>()[..]].concat())
-            .await;
+        replica.command(&[&["HSET".to_owned(), key.clone()], &old[..]].concat()).await;
     }
     fail_over(&sentinels, primary).await;
-    let read = soon(async {
-        loop {
-            match session.read(&register("r")).await {
-                Ok(read) => return read.unwrap(),
-                Err(error) => assert!(error.is_transient(), "{error:?}"),
-            }
-        }
-    })
-    .await;
+    let read = soon(retry_transient(async || session.read(&register("r")).await)).await.unwrap();
     assert_eq!(read.value, "old", "the failover undid the write");
     assert!(read.version < seen);
     let waiting = tokio::spawn({
@@ -196,24 +176,21 @@ async fn a_register_can_fall_back_in_a_failover() {
         async move { session.register_changed(&register("r"), seen).await }
     });
     sleep(Duration::from_millis(300)).await;
-    let rewritten = version_of(session.write(&register("r"), write("newest")).await.unwrap());
-    assert!(rewritten > seen);
+    assert!(written(session.write(&register("r"), write("newest")).await) > seen);
     soon(waiting).await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn a_primary_that_is_cut_off_from_its_replicas_and_refuses_writes_is_left() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let backend = RedisBackend::new(config(&sentinels)).unwrap();
-    let session = backend.open_session(options(OUTLIVES_FAILOVERS)).await.unwrap();
+    let session = open_over(config(&sentinels), OUTLIVES_FAILOVERS).await;
     let (queue, ids) = (session.queue(&lock("a")), AttemptIds::new().unwrap());
     let primary = sentinels.primary().await;
     primary.command(&["CONFIG", "SET", "min-replicas-to-write", "3"]).await;
     let connections = primary.command_calls("info").await;
     for _ in 0..3 {
-        let error = try_enqueue(&*queue, ids.next()).await.unwrap_err();
-        assert_eq!(error.kind(), BackendErrorKind::Unavailable, "certainly not applied: {error:?}");
-        assert!(error.to_string().contains("NOREPLICAS"), "{error}");
+        // `Unavailable` means that the request was certainly not applied.
+        assert_fails(try_enqueue(&*queue, ids.next()).await, BackendErrorKind::Unavailable, "NOREPLICAS");
     }
     assert!(
         primary.command_calls("info").await >= connections + 2,
@@ -221,11 +198,6 @@ async fn a_primary_that_is_cut_off_from_its_replicas_and_refuses_writes_is_left(
     );
     primary.command(&["CONFIG", "SET", "min-replicas-to-write", "0"]).await;
     soon(enqueue(&*queue, &ids)).await;
-}
-
-async fn refusal(config: RedisConfig) -> (BackendErrorKind, String) {
-    let error = try_open(config).await.map(drop).unwrap_err();
-    (error.kind(), error.to_string())
 }
 
 /// Starts a sentinel that replies to every request with the address `points_to`.
@@ -250,10 +222,10 @@ async fn a_replica_that_a_sentinel_points_to_is_refused() {
     let endpoint = primary.endpoint();
     let (host, port) = endpoint.split_once(':').unwrap();
     let replica = server_with(&["--replicaof", host, port]).await;
-    let (kind, message) =
-        refusal(RedisConfig::sentinel("m", [fake_sentinel(&replica.endpoint()).await])).await;
-    assert_eq!(kind, BackendErrorKind::Unavailable, "a Redis replica may be promoted: {message}");
-    assert!(message.contains("a replica") && message.contains(&replica.endpoint()), "{message}");
+    let opened = try_open(RedisConfig::sentinel("m", [fake_sentinel(&replica.endpoint()).await])).await;
+    // The error is transient, because a Redis replica may be promoted.
+    let error = assert_fails(opened, BackendErrorKind::Unavailable, "a replica");
+    assert!(error.to_string().contains(&replica.endpoint()), "{error}");
     let right = RedisConfig::sentinel("m", [fake_sentinel(&endpoint).await]);
     try_open(right).await.unwrap().close().await;
     let reached = Proxy::start(&endpoint).await;
@@ -269,9 +241,8 @@ async fn sentinels_that_are_silent_or_gone_are_passed_over() {
     let silent_endpoint = silent.local_addr().unwrap().to_string();
     let sentinels = [silent_endpoint.clone(), "127.0.0.1:1".into(), fake_sentinel(&primary.endpoint()).await];
     try_open(RedisConfig::sentinel("m", sentinels)).await.unwrap().close().await;
-    let (kind, message) = refusal(RedisConfig::sentinel("m", ["127.0.0.1:1", &silent_endpoint])).await;
-    assert_eq!(kind, BackendErrorKind::Unavailable);
-    assert!(message.contains("127.0.0.1:1"), "{message}");
+    let opened = try_open(RedisConfig::sentinel("m", ["127.0.0.1:1", &silent_endpoint])).await;
+    assert_fails(opened, BackendErrorKind::Unavailable, "127.0.0.1:1");
 }
 
 #[tokio::test]
@@ -285,13 +256,12 @@ async fn sentinel_refusal_is_reported() {
     let sentinel: Server<Sentinel> = Server::start(options).await;
     let config = |name: &str| RedisConfig::sentinel(name, [sentinel.endpoint()]);
     for wrong in [config("mymaster"), config("mymaster").sentinel_password("hunter2")] {
-        let (kind, message) = refusal(wrong).await;
-        assert_eq!(kind, BackendErrorKind::Unauthenticated, "{message}");
-        assert!(message.contains(&sentinel.endpoint()) && !message.contains("hunter2"), "{message}");
+        let opened = try_open(wrong).await;
+        let error = assert_fails(opened, BackendErrorKind::Unauthenticated, &sentinel.endpoint());
+        assert!(!error.to_string().contains("hunter2"), "{error}");
     }
-    let (kind, message) = refusal(config("other").sentinel_password("pass")).await;
-    assert_eq!(kind, BackendErrorKind::InvalidConfig);
-    assert!(message.contains("\"other\""), "{message}");
+    let opened = try_open(config("other").sentinel_password("pass")).await;
+    assert_fails(opened, BackendErrorKind::InvalidConfig, "\"other\"");
     try_open(config("mymaster").sentinel_password("pass")).await.unwrap().close().await;
     try_open(config("mymaster").sentinel_user("default", "pass")).await.unwrap().close().await;
     let url = format!("redis+sentinel://{}/mymaster/team/prod?sentinel_password=pass", sentinel.endpoint());
@@ -306,8 +276,7 @@ async fn sentinel_refusal_is_reported() {
 #[tokio::test]
 async fn a_session_is_suspect_while_there_is_no_primary_and_lost_if_none_comes() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let backend = RedisBackend::new(config(&sentinels)).unwrap();
-    let session = backend.open_session(options(Duration::from_secs(3))).await.unwrap();
+    let session = open_over(config(&sentinels), Duration::from_secs(3)).await;
     for server in sentinels.servers() {
         server.kill().await;
     }
@@ -322,7 +291,6 @@ async fn a_primary_that_is_not_reached_is_named_and_its_sentinel_is_not_blamed()
     let told = silent.local_addr().unwrap().to_string();
     let config = RedisConfig::sentinel("main", [fake_sentinel(&told).await]);
     let options = SessionOptions { connect_timeout: Duration::from_secs(3), ..options(TTL) };
-    let error = RedisBackend::new(config).unwrap().open_session(options).await.map(drop).unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Unavailable);
-    assert!(error.to_string().contains(&format!("Redis at {told} did not answer")), "{error}");
+    let opened = RedisBackend::new(config).unwrap().open_session(options).await;
+    assert_fails(opened, BackendErrorKind::Unavailable, &format!("Redis at {told} did not answer"));
 }

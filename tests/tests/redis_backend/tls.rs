@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueStatus, LockBackend, SessionOptions};
+use leasehold_core::{AttemptIds, BackendErrorKind, LockBackend, SessionOptions};
 use leasehold_redis::{RedisBackend, RedisConfig, Tls};
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::servers::{RedisServer, ServerOptions, ServerTls};
 use leasehold_tests::certificates::{Authority, Flaw, Identity, LOCAL_HOSTS};
-use tempfile::TempDir;
 
 use crate::fixture::*;
 
@@ -15,84 +14,54 @@ fn trusts(authority: &Authority) -> Tls {
     Tls::new().authorities(&*authority.pem)
 }
 
-/// A server with a TLS port, and a plain port for the test's own queries.
-struct TlsServer {
-    server: RedisServer,
-    port: u16,
-    dir: TempDir,
+/// Starts a server with a TLS port, and a plain port for the test's own queries.
+async fn tls_server(tls: ServerTls) -> RedisServer {
+    RedisServer::start(ServerOptions::default().tls(tls)).await
 }
 
-impl TlsServer {
-    /// Starts the server. If `clients` is `yes`, clients need a certificate from `authority`.
-    async fn start(identity: &Identity, authority: &Authority, clients: &str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let file = |name: &str, pem: &str| {
-            let path = dir.path().join(name);
-            std::fs::write(&path, pem).unwrap();
-            path.into_os_string().into_string().unwrap()
-        };
-        let (certificate, key) = (file("cert.pem", &identity.certificate), file("key.pem", &identity.key));
-        let authorities = file("ca.pem", &authority.pem);
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let server = server_with(&[
-            "--tls-port",
-            &port.to_string(),
-            "--tls-cert-file",
-            &certificate,
-            "--tls-key-file",
-            &key,
-            "--tls-ca-cert-file",
-            &authorities,
-            "--tls-auth-clients",
-            clients,
-        ])
-        .await;
-        Self { server, port, dir }
-    }
+fn presenting(identity: Identity, authority: &Authority) -> ServerTls {
+    ServerTls::new(identity.certificate, identity.key, &*authority.pem)
+}
 
-    fn config(&self, tls: Tls) -> RedisConfig {
-        RedisConfig::new(format!("127.0.0.1:{}", self.port)).tls(tls)
-    }
+fn config(server: &RedisServer, tls: Tls) -> RedisConfig {
+    RedisConfig::new(server.tls_endpoint()).tls(tls)
+}
 
-    fn file(&self, name: &str, pem: &str) -> PathBuf {
-        let path = self.dir.path().join(name);
-        std::fs::write(&path, pem).unwrap();
-        path
-    }
+fn authority_file(server: &RedisServer, authority: &Authority) -> PathBuf {
+    let path = server.dir().join("trusted.pem");
+    std::fs::write(&path, &authority.pem).unwrap();
+    path
+}
 
-    /// Returns the error of connecting with `tls`, and asserts that the password was not sent.
-    async fn refuses(&self, tls: Tls) -> (BackendErrorKind, String) {
-        let error = try_open(self.config(tls).password("hunter2")).await.map(drop).unwrap_err();
-        assert!(error.to_string().contains(&format!("127.0.0.1:{}", self.port)), "{error}");
-        assert!(!format!("{error:?}").contains("hunter2"));
-        assert_eq!(self.server.command_calls("auth").await, 0, "the password must not be sent");
-        assert_eq!(self.server.keys("*").await, [""; 0]);
-        (error.kind(), error.to_string())
-    }
+/// Asserts that connecting with `tls` fails, and that the password is not sent.
+async fn assert_refused(server: &RedisServer, tls: Tls, kind: BackendErrorKind, words: &str) {
+    let error = assert_fails(try_open(config(server, tls).password("hunter2")).await, kind, words);
+    assert!(error.to_string().contains(&server.tls_endpoint()), "{error}");
+    assert!(!format!("{error:?}").contains("hunter2"));
+    assert_eq!(server.command_calls("auth").await, 0, "the password must not be sent");
+    assert_eq!(server.keys("*").await, [""; 0]);
 }
 
 #[tokio::test]
 async fn a_server_with_the_right_certificate_is_used_for_everything() {
     let authority = Authority::new("ours");
-    let secured = TlsServer::start(&authority.sign_for(&LOCAL_HOSTS), &authority, "no").await;
-    let (session, other) = (
-        try_open(secured.config(trusts(&authority))).await.unwrap(),
-        try_open(secured.config(trusts(&authority))).await.unwrap(),
-    );
+    let server = tls_server(presenting(authority.sign_for(&LOCAL_HOSTS), &authority)).await;
+    let session = open_over(config(&server, trusts(&authority)), TTL).await;
+    let other = open_over(config(&server, trusts(&authority)), TTL).await;
     let ids = AttemptIds::new().unwrap();
     let (queue, theirs) = (session.queue(&lock("a")), other.queue(&lock("a")));
     let (first, second) = (enqueue(&*queue, &ids).await, enqueue(&*theirs, &ids).await);
     assert_eq!(contenders(&*theirs).await, [first, second], "subscriptions are secured too");
-    queue.withdraw(first, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*queue, first).await;
     soon(theirs.changed(entry_interest(first))).await.unwrap();
     // All connections except this query's use TLS.
-    let clients = secured.server.command(&["CLIENT", "LIST"]).await.text();
-    let by_tls = clients.lines().filter(|line| line.contains(&format!("laddr=127.0.0.1:{}", secured.port)));
+    let clients = server.command(&["CLIENT", "LIST"]).await.text();
+    let by_tls = clients.lines().filter(|line| line.contains(&format!("laddr={}", server.tls_endpoint())));
     assert_eq!((by_tls.count(), clients.lines().count()), (4 - 1, 4), "{clients}");
     session.close().await;
     other.close().await;
-    let file = secured.file("trusted.pem", &authority.pem);
-    let url = format!("rediss://localhost:{}/?tls_ca={}", secured.port, file.display());
+    let port = server.tls_endpoint().parse::<std::net::SocketAddr>().unwrap().port();
+    let url = format!("rediss://localhost:{port}/?tls_ca={}", authority_file(&server, &authority).display());
     let coordinator = leasehold::connect(&url).await.unwrap();
     coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
 }
@@ -107,56 +76,41 @@ async fn untrusted_server_receives_no_data() {
         (authority.sign_flawed(Flaw::Expired), trusts(&authority), "has expired"),
         (authority.sign_flawed(Flaw::NotYetValid), trusts(&authority), "is not valid yet"),
     ] {
-        let secured = TlsServer::start(&identity, &authority, "no").await;
-        let (kind, message) = secured.refuses(trusted).await;
-        assert_eq!(kind, BackendErrorKind::Untrusted, "{message}");
-        assert!(message.contains(why), "{why}: {message}");
+        let server = tls_server(presenting(identity, &authority)).await;
+        assert_refused(&server, trusted, BackendErrorKind::Untrusted, why).await;
     }
 }
 
 #[tokio::test]
 async fn server_requires_a_client_certificate() {
     let (authority, other) = (Authority::new("ours"), Authority::new("another"));
-    let secured = TlsServer::start(&authority.sign_for(&LOCAL_HOSTS), &authority, "yes").await;
-    let (kind, message) = secured.refuses(trusts(&authority)).await;
-    assert_eq!(kind, BackendErrorKind::Unauthenticated, "{message}");
-    assert!(message.contains("asks for a client certificate"), "{message}");
+    let tls = presenting(authority.sign_for(&LOCAL_HOSTS), &authority);
+    let server = tls_server(tls.require_client_certificate()).await;
+    let refused = |tls, words| assert_refused(&server, tls, BackendErrorKind::Unauthenticated, words);
+    refused(trusts(&authority), "asks for a client certificate").await;
     let stranger = other.sign_client("app");
     let shown = trusts(&authority).identity(stranger.certificate, stranger.key);
-    let (kind, message) = secured.refuses(shown).await;
-    assert_eq!(kind, BackendErrorKind::Unauthenticated, "{message}");
-    assert!(message.contains("does not accept the client certificate"), "{message}");
+    refused(shown, "does not accept the client certificate").await;
 
-    let ours = authority.sign_client("app");
-    let [ca, certificate, key] = [
-        secured.file("trusted.pem", &authority.pem),
-        secured.file("ours.pem", &ours.certificate),
-        secured.file("ours-key.pem", &ours.key),
-    ];
+    let ca = authority_file(&server, &authority);
+    let (certificate, key) = authority.sign_client("app").write(server.dir(), "ours");
     let tls = Tls::new().authorities_file(&ca).unwrap().identity_files(&certificate, &key).unwrap();
-    try_open(secured.config(tls)).await.unwrap().close().await;
-    let url = format!(
-        "rediss://127.0.0.1:{}?tls_ca={}&tls_cert={}&tls_key={}",
-        secured.port,
-        ca.display(),
-        certificate.display(),
-        key.display()
-    );
+    try_open(config(&server, tls)).await.unwrap().close().await;
+    let (ca, certificate, key) = (ca.display(), certificate.display(), key.display());
+    let url = format!("rediss://{}?tls_ca={ca}&tls_cert={certificate}&tls_key={key}", server.tls_endpoint());
     leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]
 async fn one_side_only_speaks_tls() {
     let authority = Authority::new("ours");
-    let secured = TlsServer::start(&authority.sign_for(&LOCAL_HOSTS), &authority, "no").await;
+    let server = tls_server(presenting(authority.sign_for(&LOCAL_HOSTS), &authority)).await;
     // The plain port treats the handshake as an incomplete command and waits for the rest.
-    let plain = RedisConfig::new(secured.server.endpoint()).tls(trusts(&authority));
+    let plain = RedisConfig::new(server.endpoint()).tls(trusts(&authority));
     let options = SessionOptions { connect_timeout: Duration::from_secs(1), ..options(TTL) };
     let opened = soon(RedisBackend::new(plain).unwrap().open_session(options)).await;
     assert_eq!(kind(opened), BackendErrorKind::Unavailable);
-    let unsecured = RedisConfig::new(format!("127.0.0.1:{}", secured.port));
-    let error = try_open(unsecured).await.map(drop).unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error:?}");
+    assert_eq!(kind(try_open(RedisConfig::new(server.tls_endpoint())).await), BackendErrorKind::Unavailable);
 }
 
 #[tokio::test]

@@ -25,19 +25,14 @@ async fn a_server_that_never_answers() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     let options = SessionOptions { connect_timeout: Duration::from_millis(500), ..options(&namespace()) };
-    assert_eq!(
-        kind(soon(backend(&endpoint).open_session(options)).await.map(drop)),
-        BackendErrorKind::Unavailable
-    );
+    assert_eq!(kind(soon(backend(&endpoint).open_session(options)).await), BackendErrorKind::Unavailable);
 }
 
 #[tokio::test]
 async fn missing_chroot_and_unusable_ttl_are_invalid_config() {
     let (endpoint, ns) = (server().await.endpoint(), namespace());
-    let open = async |config, options| {
-        let backend = ZooKeeperBackend::new(config).unwrap();
-        backend.open_session(options).await.map(|_| ()).unwrap_err().kind()
-    };
+    let open =
+        async |config, options| kind(ZooKeeperBackend::new(config).unwrap().open_session(options).await);
     let missing = ZooKeeperConfig::new([&endpoint]).chroot("/no/such/node");
     assert_eq!(open(missing, options(&ns)).await, BackendErrorKind::InvalidConfig);
     let here = ZooKeeperConfig::new([&endpoint]);
@@ -53,9 +48,8 @@ async fn servers_that_give_local_sessions_are_refused_with_the_remedy() {
     let options = options.into_iter().fold(ServerOptions::default(), ServerOptions::config_line);
     let cluster = ZooKeeperCluster::start(options).await;
     for endpoint in cluster.endpoints() {
-        let error = backend(&endpoint).open_session(self::options(&namespace())).await.map(drop).unwrap_err();
-        assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{error:?}");
-        assert!(error.to_string().contains("localSessionsUpgradingEnabled=true"), "{error}");
+        let opened = backend(&endpoint).open_session(self::options(&namespace())).await;
+        assert_fails(opened, BackendErrorKind::InvalidConfig, "localSessionsUpgradingEnabled=true");
     }
 }
 
@@ -85,8 +79,7 @@ async fn nodes_of_a_digest_user_are_closed_to_others() {
     let (queue, x) = (owner.queue(&path), ids.next());
     enqueue_exclusive(&*queue, x).await;
     // Opening a session already creates nodes in the namespace.
-    let stranger = ZooKeeperBackend::new(ZooKeeperConfig::new([&endpoint]).tick(TICK)).unwrap();
-    assert_eq!(kind(stranger.open_session(options(&ns)).await.map(drop)), BackendErrorKind::PermissionDenied);
+    assert_eq!(kind(backend(&endpoint).open_session(options(&ns)).await), BackendErrorKind::PermissionDenied);
     let owning =
         zookeeper_client::Client::connector().with_auth("digest", b"locks:secret").connect(&endpoint).await;
     let (acls, _) = owning.unwrap().get_acl(&format!("/{}", ns.as_str())).await.unwrap();

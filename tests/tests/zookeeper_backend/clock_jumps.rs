@@ -3,11 +3,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use leasehold_core::{Coordinator, LossReason};
+use leasehold_core::Coordinator;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{ClockOffset, ServerOptions, WallClock, ZooKeeperServer};
-use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
-use tokio::time::Instant;
 use zookeeper_client::{Acls, CreateMode};
 
 use crate::fixture::*;
@@ -15,8 +13,7 @@ use crate::fixture::*;
 const JUMP: Duration = Duration::from_secs(3_600);
 
 async fn coordinator(endpoint: &str) -> Coordinator {
-    let backend = ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap();
-    Coordinator::builder(backend).ttl(SHORT_TTL).connect().await.unwrap()
+    Coordinator::builder(backend(endpoint)).ttl(SHORT_TTL).connect().await.unwrap()
 }
 
 /// Returns the server's time, taken from a new node's `ctime`.
@@ -48,20 +45,9 @@ async fn clock_jumps_do_not_affect_expiry() {
         let waited = tokio::time::timeout(SHORT_TTL * 2, &mut next).await;
         assert!(waited.is_err() && first.held().is_held(), "the clock jump ended the hold");
         proxy.black_hole();
-        let (lost, granted) = tokio::join!(
-            async {
-                assert_eq!(soon(first.lost()).await, LossReason::DeadlinePassed);
-                Instant::now()
-            },
-            async {
-                // The jump must not delay the expiry by an hour.
-                let next = soon(next).await.unwrap();
-                assert!(next.fencing_token() > first.fencing_token());
-                (next, Instant::now())
-            }
-        );
-        let (next, granted) = granted;
-        assert!(lost < granted, "{:?} too late", lost - granted);
+        // The jump must not delay the expiry by an hour.
+        let next = soon(assert_lost_before(first.lost(), next)).await.unwrap();
+        assert!(next.fencing_token() > first.fencing_token());
         next.release().await.unwrap();
     }
 }

@@ -1,6 +1,6 @@
 //! The load that the backend puts on ZooKeeper, measured by the server's packet counter.
 
-use leasehold_core::{AttemptIds, EnqueueOutcome, Mode};
+use leasehold_core::AttemptIds;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 use zookeeper_client::{Acl, Acls, AuthId, CreateMode, Permission};
 
@@ -25,18 +25,11 @@ async fn an_entry_that_is_alone_takes_two_requests() {
     let (ns, ids) = (namespace(), AttemptIds::new().unwrap());
     let session = open(&server.endpoint(), &ns).await;
     let queue = session.queue(&lock(&ns, "a"));
-    // Creates the directory.
-    let first = ids.next();
-    enqueue_exclusive(&*queue, first).await;
-    withdraw(&*queue, first).await;
+    create_directory(&*queue, &ids).await;
     let before = received(&server).await;
     for _ in 0..ROUNDS {
         let attempt = ids.next();
-        let placed = queue.enqueue(entry(attempt, Mode::Exclusive)).await.unwrap();
-        let EnqueueOutcome::Placed { contenders: Some(contenders), .. } = placed else {
-            panic!("{placed:?}")
-        };
-        assert_eq!(contenders.iter().map(|contender| contender.attempt).collect::<Vec<_>>(), [attempt]);
+        assert_eq!(enqueue_and_list(&*queue, attempt).await.1, [attempt]);
         withdraw(&*queue, attempt).await;
     }
     let requests = received(&server).await - before;
@@ -66,8 +59,7 @@ async fn directory_without_write_permission_is_listed() {
     withdraw(&*queue, y).await;
     let before = received(&server).await;
     for _ in 0..ROUNDS {
-        let attempt = ids.next();
-        enqueue_exclusive(&*queue, attempt).await;
+        let attempt = enqueue(&*queue, &ids).await;
         withdraw(&*queue, attempt).await;
     }
     let requests = received(&server).await - before;

@@ -5,13 +5,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, KeyPath, Kind, Mode, UpdateEntry,
-    UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
+    AttemptIds, BackendErrorKind, EnqueueOutcome, KeyPath, Kind, Mode, UpdateEntry, UpdateEntryOutcome,
+    WatchTarget, WithdrawOutcome,
 };
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_tests::until;
 use zookeeper_client::{Acls, CreateMode};
 
 use crate::fixture::*;
+
+/// Returns the version of an update that must have succeeded.
+#[track_caller]
+fn updated(outcome: UpdateEntryOutcome) -> u64 {
+    let UpdateEntryOutcome::Done { version } = outcome else { panic!("{outcome:?}") };
+    version
+}
 
 #[tokio::test]
 async fn places_orders_and_withdrawals() {
@@ -21,12 +29,8 @@ async fn places_orders_and_withdrawals() {
     let (qa, qb) = (a.queue(&path), b.queue(&path));
     let [x, y, z] = [ids.next(), ids.next(), ids.next()];
     let first = enqueue_exclusive(&*qa, x).await;
-    let EnqueueOutcome::Placed { order: second, contenders: Some(seen) } =
-        qb.enqueue(entry(y, Mode::Exclusive)).await.unwrap()
-    else {
-        panic!("the reply includes the contenders");
-    };
-    assert_eq!(seen.iter().map(|c| c.attempt).collect::<Vec<_>>(), [x, y]);
+    let (second, seen) = enqueue_and_list(&*qb, y).await;
+    assert_eq!(seen, [x, y]);
     let third = enqueue_exclusive(&*qa, z).await;
     assert!(first < second && second < third);
     assert_eq!(enqueue_exclusive(&*qa, x).await, first, "idempotent");
@@ -38,14 +42,10 @@ async fn places_orders_and_withdrawals() {
     );
     assert!(entries.iter().all(|e| e.value == "value" && e.version == e.order));
     assert_eq!(a.queues(Kind::Lock).await.unwrap(), std::slice::from_ref(&path));
-    assert_eq!(qb.withdraw(y, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::Removed);
-    assert_eq!(
-        qb.withdraw(x, EnqueueStatus::Confirmed).await.unwrap(),
-        WithdrawOutcome::Removed,
-        "another session's entry"
-    );
-    assert_eq!(qa.withdraw(x, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::NotFound);
-    assert_eq!(kind(qa.enqueue(entry(x, Mode::Exclusive)).await), BackendErrorKind::Withdrawn);
+    assert_eq!(withdraw(&*qb, y).await, WithdrawOutcome::Removed);
+    assert_eq!(withdraw(&*qb, x).await, WithdrawOutcome::Removed, "another session's entry");
+    assert_eq!(withdraw(&*qa, x).await, WithdrawOutcome::NotFound);
+    assert_eq!(kind(qa.enqueue(entry(x)).await), BackendErrorKind::Withdrawn);
     assert_eq!(attempts(&*qa).await, [z]);
     withdraw(&*qa, z).await;
     assert_eq!(a.queues(Kind::Lock).await.unwrap(), Vec::<KeyPath>::new());
@@ -75,14 +75,8 @@ async fn only_if_free() {
         EnqueueOutcome::Placed { .. } => false,
     };
     let x = ids.next();
-    assert!(matches!(
-        queue.enqueue(try_entry(x, Mode::Shared)).await.unwrap(),
-        EnqueueOutcome::Placed { .. }
-    ));
-    assert!(matches!(
-        queue.enqueue(try_entry(x, Mode::Shared)).await.unwrap(),
-        EnqueueOutcome::Placed { .. }
-    ));
+    let order = placed(queue.enqueue(try_entry(x, Mode::Shared)).await.unwrap());
+    assert_eq!(placed(queue.enqueue(try_entry(x, Mode::Shared)).await.unwrap()), order);
     assert!(!busy(Mode::Shared).await, "beside another reader");
     let before = read_queue(&*queue).await.1;
     assert!(busy(Mode::Exclusive).await);
@@ -132,15 +126,8 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
         stays_pending(&mut gone).await && stays_pending(&mut again).await && stays_pending(&mut value).await
     );
     assert_eq!(watches(&server).await, 1, "waiters share a watch");
-    let change = UpdateEntry {
-        attempt: x,
-        mode: Mode::Exclusive,
-        value: Bytes::from_static(b"new"),
-        if_version: None,
-    };
-    let UpdateEntryOutcome::Done { version: newer } = qa.update_entry(change).await.unwrap() else {
-        panic!("an unconditional update failed")
-    };
+    let change = UpdateEntry { attempt: x, mode: Mode::Exclusive, value: "new".into(), if_version: None };
+    let newer = updated(qa.update_entry(change).await.unwrap());
     soon(value).await.unwrap();
     soon(qb.changed(interest(Some(version)))).await.unwrap();
     assert!(newer > version);
@@ -154,20 +141,13 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     soon(gone).await.unwrap();
     soon(qb.changed(interest(None))).await.unwrap();
     // Dropping a wait removes its watch.
-    let y = ids.next();
-    enqueue_exclusive(&*qa, y).await;
+    let y = enqueue(&*qa, &ids).await;
     attempts(&*qb).await;
-    let mut dropped =
-        Box::pin(qb.changed(WatchTarget::Entry { attempt: y, mode: Mode::Exclusive, version: None }));
+    let mut dropped = Box::pin(qb.changed(entry_interest(y)));
     assert!(stays_pending(&mut dropped).await);
     assert_eq!(watches(&server).await, 1);
     drop(dropped);
-    soon(async {
-        while watches(&server).await != 0 {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
+    until(async || watches(&server).await == 0).await;
 }
 
 #[tokio::test]
@@ -179,8 +159,7 @@ async fn queue_changes_are_reported() {
     assert!(none.is_empty());
     let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision: absent }));
     assert!(stays_pending(&mut changed).await);
-    let x = ids.next();
-    enqueue_exclusive(&*qa, x).await;
+    let x = enqueue(&*qa, &ids).await;
     soon(changed).await.unwrap();
     let (_, one) = read_queue(&*qb).await;
     let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision: one }));
@@ -206,41 +185,23 @@ async fn a_change_of_mode_keeps_place_and_order() {
     let [x, y] = [ids.next(), ids.next()];
     let (first, second) = (enqueue_exclusive(&*qa, x).await, enqueue_exclusive(&*qa, y).await);
     attempts(&*qb).await;
-    let change = |mode, value: &'static str, if_version| UpdateEntry {
-        attempt: x,
-        mode,
-        value: value.into(),
-        if_version,
-    };
-    let mut waiting =
-        Box::pin(qb.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
+    let change =
+        |mode, value, if_version| UpdateEntry { attempt: x, mode, value: Bytes::from(value), if_version };
+    let mut waiting = Box::pin(qb.changed(entry_interest(x)));
     assert!(stays_pending(&mut waiting).await);
-    let UpdateEntryOutcome::Done { version } =
-        qa.update_entry(change(Mode::Shared, "s", Some(first))).await.unwrap()
-    else {
-        panic!("the version was right");
-    };
+    let version = updated(qa.update_entry(change(Mode::Shared, "s", Some(first))).await.unwrap());
     soon(waiting).await.unwrap();
     let mut seen = None;
     qb.contenders(&mut |contenders| seen = contenders.get(x)).await.unwrap();
     assert_eq!(seen.map(|contender| contender.mode), Some(Mode::Shared), "replaced, not departed");
-    assert_eq!(
-        qb.update_entry(change(Mode::Shared, "t", Some(first))).await.unwrap(),
-        UpdateEntryOutcome::VersionDiffers
-    );
-    assert_eq!(
-        qa.update_entry(change(Mode::Exclusive, "t", Some(first))).await.unwrap(),
-        UpdateEntryOutcome::VersionDiffers
-    );
-    assert_eq!(
-        kind(qb.update_entry(change(Mode::Exclusive, "t", None)).await),
-        BackendErrorKind::Unsupported
-    );
-    let UpdateEntryOutcome::Done { version: newer } =
-        qb.update_entry(change(Mode::Shared, "u", Some(version))).await.unwrap()
-    else {
-        panic!("another session may change the value");
-    };
+    for (queue, mode) in [(&qb, Mode::Shared), (&qa, Mode::Exclusive)] {
+        let stale = queue.update_entry(change(mode, "t", Some(first))).await;
+        assert_eq!(stale.unwrap(), UpdateEntryOutcome::VersionDiffers);
+    }
+    // Another session may change the value, but not the mode.
+    let refused = qb.update_entry(change(Mode::Exclusive, "t", None)).await;
+    assert_eq!(kind(refused), BackendErrorKind::Unsupported);
+    let newer = updated(qb.update_entry(change(Mode::Shared, "u", Some(version))).await.unwrap());
     let permits = Mode::Permits { count: 2, limit: 3, granted: false };
     qa.update_entry(change(permits, "v", Some(newer))).await.unwrap();
     let entries = qb.entries().await.unwrap();
@@ -250,7 +211,7 @@ async fn a_change_of_mode_keeps_place_and_order() {
     );
     assert!(first < version && version < newer && newer < entries[0].version);
     assert_eq!(enqueue_exclusive(&*qa, x).await, first, "an enqueue finds the renamed entry");
-    assert_eq!(qb.withdraw(x, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::Removed);
+    assert_eq!(withdraw(&*qb, x).await, WithdrawOutcome::Removed);
     assert_eq!(kind(qa.update_entry(change(Mode::Shared, "w", None)).await), BackendErrorKind::NoEntry);
     assert_eq!(kind(qa.update_entry(change(permits, "w", Some(newer))).await), BackendErrorKind::NoEntry);
 }
@@ -270,10 +231,7 @@ async fn foreign_nodes_are_left_alone() {
     }
     assert_eq!(session.queues(Kind::Lock).await.unwrap(), Vec::<KeyPath>::new());
     let x = ids.next();
-    assert!(matches!(
-        queue.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(),
-        EnqueueOutcome::Placed { .. }
-    ));
+    placed(queue.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap());
     assert_eq!(attempts(&*queue).await, [x]);
     withdraw(&*queue, x).await;
     assert_eq!(outside.list_children(&directory).await.unwrap().len(), 3);
@@ -314,8 +272,7 @@ async fn a_value_that_is_too_large_is_refused_and_the_largest_is_not() {
     let path = KeyPath::new(&ns, Kind::Lock, &"/".repeat(255)).unwrap();
     let queue = session.queue(&path);
     let x = ids.next();
-    let large =
-        |bytes| leasehold_core::NewEntry { value: vec![7; bytes].into(), ..entry(x, Mode::Exclusive) };
+    let large = |bytes| leasehold_core::NewEntry { value: vec![7; bytes].into(), ..entry(x) };
     assert_eq!(kind(queue.enqueue(large(most + 1)).await), BackendErrorKind::TooLarge);
     assert!(matches!(queue.enqueue(large(most)).await.unwrap(), EnqueueOutcome::Placed { .. }));
     let change =

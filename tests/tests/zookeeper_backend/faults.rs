@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, LockBackend, Mode, RegisterWrite,
-    SessionOptions, VersionedValue, WatchTarget, WithdrawOutcome,
+    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, LockBackend, Mode, SessionOptions,
+    VersionedValue, WatchTarget, WithdrawOutcome,
 };
 use leasehold_testkit::conformance::record_behaviours;
+use leasehold_testkit::polls::{poll_counts, poll_times};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 use tokio::time::timeout;
@@ -15,13 +16,8 @@ use tokio::time::timeout;
 use crate::fixture::*;
 
 /// Waits until a write's reply is dropped. It contains a stat, so it is far longer than a renewal's
-/// reply.
-async fn wait_for_lost_reply(proxy: &Proxy) {
-    wait_for_lost_reply_since(0, proxy).await;
-}
-
-/// Like `wait_for_lost_reply`, when `before` bytes were already dropped.
-async fn wait_for_lost_reply_since(before: usize, proxy: &Proxy) {
+/// reply. `before` is the number of bytes that were dropped earlier.
+async fn wait_for_lost_reply(proxy: &Proxy, before: usize) {
     soon(proxy.wait_until(|counts| counts.swallowed_bytes > before + 80)).await;
 }
 
@@ -34,10 +30,7 @@ async fn node_is_adopted_after_a_lost_creation_reply() {
         let proxy = Proxy::start(&server.endpoint()).await;
         let a = open(&proxy.endpoint(), &ns).await;
         let (qa, qb) = (a.queue(&path), b.queue(&path));
-        // Create the directory.
-        let warm = ids.next();
-        enqueue_exclusive(&*qa, warm).await;
-        withdraw(&*qa, warm).await;
+        create_directory(&*qa, &ids).await;
         let mut tries = 0;
         let x = loop {
             let x = ids.next();
@@ -46,14 +39,14 @@ async fn node_is_adopted_after_a_lost_creation_reply() {
             read_queue(&*qa).await;
             let before = proxy.counts().swallowed_bytes;
             proxy.drop_replies();
-            let (outcome, ()) = futures::join!(qa.enqueue(entry(x, Mode::Exclusive)), async {
-                wait_for_lost_reply_since(before, &proxy).await;
+            let (outcome, ()) = futures::join!(qa.enqueue(entry(x)), async {
+                wait_for_lost_reply(&proxy, before).await;
                 proxy.heal();
             });
             match outcome {
                 Err(error) if error.kind() == BackendErrorKind::Indeterminate => break x,
                 Err(error) => assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error}"),
-                Ok(_) => withdraw(&*qa, x).await,
+                Ok(_) => drop(withdraw(&*qa, x).await),
             }
             tries += 1;
             assert!(tries < 20, "the test never dropped the creation's reply");
@@ -64,7 +57,7 @@ async fn node_is_adopted_after_a_lost_creation_reply() {
         assert!(order < behind, "the place was kept");
         assert_eq!(attempts(&*qb).await, [x, y]);
         assert_eq!(qb.entries().await.unwrap()[0].order, order);
-        assert_eq!(qa.withdraw(x, EnqueueStatus::Confirmed).await.unwrap(), WithdrawOutcome::Removed);
+        assert_eq!(withdraw(&*qa, x).await, WithdrawOutcome::Removed);
         withdraw(&*qb, y).await;
     }
 }
@@ -77,16 +70,13 @@ async fn a_withdrawn_creation_cannot_land_late() {
     let a = open(&proxy.endpoint(), &ns).await;
     let b = open(&server.endpoint(), &ns).await;
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
-    let warm = ids.next();
-    enqueue_exclusive(&*qa, warm).await;
-    withdraw(&*qa, warm).await;
+    create_directory(&*qa, &ids).await;
     for give_up in [false, true] {
         let x = ids.next();
         proxy.hold_requests();
-        let mut enqueue = Box::pin(qa.enqueue(entry(x, Mode::Exclusive)));
+        let mut enqueue = Box::pin(qa.enqueue(entry(x)));
         assert!(stays_pending(&mut enqueue).await);
-        let counts = proxy.wait_until(|counts| counts.held_bytes > 0).await;
-        assert!(counts.held_bytes > 0);
+        proxy.wait_until(|counts| counts.held_bytes > 0).await;
         if give_up {
             drop(enqueue);
         } else {
@@ -107,7 +97,7 @@ async fn a_withdrawn_creation_cannot_land_late() {
         proxy.release();
         tokio::time::sleep(Duration::from_millis(300)).await;
         assert_eq!(attempts(&*qb).await, []);
-        assert_eq!(kind(qa.enqueue(entry(x, Mode::Exclusive)).await), BackendErrorKind::Withdrawn);
+        assert_eq!(kind(qa.enqueue(entry(x)).await), BackendErrorKind::Withdrawn);
         proxy.heal();
     }
 }
@@ -120,17 +110,14 @@ async fn without_a_connection_nothing_is_in_doubt() {
     let options = SessionOptions { request_timeout: Duration::from_secs(2), ..options(&ns) };
     let a = backend(&proxy.endpoint()).open_session(options).await.unwrap();
     let queue = a.queue(&lock(&ns, "a"));
-    let warm = ids.next();
-    enqueue_exclusive(&*queue, warm).await;
+    let warm = enqueue(&*queue, &ids).await;
     proxy.cut();
-    let mut states = a.liveness().subscribe();
-    soon(states.wait_for(|state| matches!(state, leasehold_core::Liveness::Suspect { .. }))).await.unwrap();
+    until_suspect(&*a).await;
     let x = ids.next();
-    assert_eq!(kind(soon(queue.enqueue(entry(x, Mode::Exclusive))).await), BackendErrorKind::Unavailable);
-    let write = RegisterWrite { value: "x".into(), if_version: None, if_held: None };
-    assert_eq!(kind(a.write(&lock(&ns, "r"), write).await), BackendErrorKind::Unavailable);
+    assert_eq!(kind(soon(queue.enqueue(entry(x))).await), BackendErrorKind::Unavailable);
+    assert_eq!(kind(a.write(&lock(&ns, "r"), write("x")).await), BackendErrorKind::Unavailable);
     proxy.heal();
-    soon(states.wait_for(|state| matches!(state, leasehold_core::Liveness::Live { .. }))).await.unwrap();
+    until_live(&*a).await;
     assert_eq!(attempts(&*queue).await, [warm]);
     assert_eq!(a.read(&lock(&ns, "r")).await.unwrap(), None);
 }
@@ -142,13 +129,12 @@ async fn register_write_with_lost_reply_is_not_repeated() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let a = open(&proxy.endpoint(), &ns).await;
     let register = lock(&ns, "r");
-    let write = |value: &'static str| RegisterWrite { value: value.into(), if_version: None, if_held: None };
     a.write(&register, write("1")).await.unwrap();
     let b = open(&server.endpoint(), &ns).await;
     proxy.drop_replies();
     let (outcome, _) = futures::join!(a.write(&register, write("2")), async {
         soon(b.register_changed(&register, 1)).await.unwrap();
-        wait_for_lost_reply(&proxy).await;
+        wait_for_lost_reply(&proxy, 0).await;
         proxy.heal();
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
@@ -162,13 +148,11 @@ async fn dropped_at_every_poll() {
     let session = open(&server.endpoint(), &ns).await;
     for (only_if_free, layout) in [false, true].into_iter().flat_map(|free| [(free, 0), (free, 1), (free, 2)])
     {
-        for polls in leasehold_testkit::polls::poll_counts() {
+        for polls in poll_counts() {
             let path = &lock_in_each_layout(&ns, &format!("{only_if_free} {polls}"))[layout];
             let (queue, x) = (session.queue(path), ids.next());
-            let new = leasehold_core::NewEntry { only_if_free, ..entry(x, Mode::Exclusive) };
-            let outcome =
-                leasehold_testkit::polls::poll_times(queue.enqueue(new), polls, Duration::from_millis(20))
-                    .await;
+            let new = leasehold_core::NewEntry { only_if_free, ..entry(x) };
+            let outcome = poll_times(queue.enqueue(new), polls, Duration::from_millis(20)).await;
             queue.withdraw(x, EnqueueStatus::Unknown).await.unwrap();
             assert_eq!(attempts(&*queue).await, []);
             if outcome.is_some() {
@@ -230,17 +214,15 @@ async fn try_with_lost_reply_is_decided_by_the_retry() {
     let a = open(&proxy.endpoint(), &ns).await;
     let b = open(&server.endpoint(), &ns).await;
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
-    let warm = ids.next();
-    enqueue_exclusive(&*qa, warm).await;
-    withdraw(&*qa, warm).await;
+    create_directory(&*qa, &ids).await;
     let x = ids.next();
     // Lose the reply to an ordinary enqueue, so that the try finds its node behind a holder.
     enqueue_exclusive(&*qb, ids.next()).await;
     let revision = read_queue(&*qb).await.1;
     proxy.drop_replies();
-    let (outcome, _) = futures::join!(qa.enqueue(entry(x, Mode::Exclusive)), async {
+    let (outcome, _) = futures::join!(qa.enqueue(entry(x)), async {
         soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();
-        wait_for_lost_reply(&proxy).await;
+        wait_for_lost_reply(&proxy, 0).await;
         proxy.heal();
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use leasehold_core::{
-    AttemptId, AttemptIds, BackendError, BackendErrorKind, ClientLayout, Clock, Contender, EnqueueOutcome,
-    EnqueueStatus, ForeignQueueLayout, KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry, Queue, Session,
-    SessionOptions,
+    AttemptId, AttemptIds, BackendErrorKind, ClientLayout, Contender, EnqueueOutcome, ForeignQueueLayout,
+    KeyPath, Kind, LockBackend, Mode, Namespace, NewEntry, Queue, Session, SessionOptions,
 };
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_testkit::soon;
+pub(crate) use leasehold_tests::contract::{
+    assert_fails, assert_lost_before, enqueue, entry, entry_interest, kind, placed, retry_transient,
+    session_options, try_enqueue, until_live, until_suspect, withdraw, write, written,
+};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 use tokio::sync::OnceCell;
 use zookeeper_client::Client;
@@ -32,13 +34,7 @@ pub(crate) fn backend(endpoint: &str) -> ZooKeeperBackend {
 }
 
 pub(crate) fn options(namespace: &Namespace) -> SessionOptions {
-    SessionOptions {
-        namespace: namespace.clone(),
-        ttl: TTL,
-        connect_timeout: Duration::from_secs(30),
-        request_timeout: Duration::from_secs(30),
-        clock: Clock::system(),
-    }
+    SessionOptions { namespace: namespace.clone(), ..session_options(TTL, Duration::from_secs(30)) }
 }
 
 /// Opens a session, with retries: a server may briefly refuse clients after joining its cluster.
@@ -81,48 +77,39 @@ pub(crate) async fn observer(endpoint: &str) -> Client {
     Client::connect(endpoint).await.unwrap()
 }
 
-pub(crate) fn entry(attempt: AttemptId, mode: Mode) -> NewEntry {
-    NewEntry { attempt, mode, value: Bytes::from_static(b"value"), only_if_free: false }
-}
-
 pub(crate) fn try_entry(attempt: AttemptId, mode: Mode) -> NewEntry {
-    NewEntry { only_if_free: true, ..entry(attempt, mode) }
+    NewEntry { mode, only_if_free: true, ..entry(attempt) }
 }
 
 /// Enqueues an exclusive entry and returns its order.
 pub(crate) async fn enqueue_exclusive(queue: &dyn Queue, attempt: AttemptId) -> u64 {
-    match queue.enqueue(entry(attempt, Mode::Exclusive)).await.unwrap() {
-        EnqueueOutcome::Placed { order, .. } => order,
-        EnqueueOutcome::Busy { .. } => panic!("busy without `only_if_free`"),
-    }
+    try_enqueue(queue, attempt).await.unwrap()
 }
 
-pub(crate) async fn withdraw(queue: &dyn Queue, attempt: AttemptId) {
-    queue.withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
+/// Enqueues an exclusive entry, and returns its order and the contenders in the reply.
+pub(crate) async fn enqueue_and_list(queue: &dyn Queue, attempt: AttemptId) -> (u64, Vec<AttemptId>) {
+    let reply = queue.enqueue(entry(attempt)).await.unwrap();
+    let EnqueueOutcome::Placed { order, contenders: Some(seen) } = reply else { panic!("{reply:?}") };
+    (order, seen.iter().map(|contender| contender.attempt).collect())
+}
+
+/// Creates the queue's directory, and leaves the queue empty.
+pub(crate) async fn create_directory(queue: &dyn Queue, ids: &AttemptIds) {
+    withdraw(queue, enqueue(queue, ids).await).await;
 }
 
 /// Returns the server's current contenders, in order, and the queue's revision.
 pub(crate) async fn read_queue(queue: &dyn Queue) -> (Vec<Contender>, u64) {
-    try_read_queue(queue).await.unwrap()
-}
-
-pub(crate) async fn try_read_queue(queue: &dyn Queue) -> Result<(Vec<Contender>, u64), BackendError> {
     // Force a fresh read: no queue has this revision, so a change is reported, and later reads
     // cannot be older.
-    queue.changed(leasehold_core::WatchTarget::Queue { revision: u64::MAX }).await?;
+    queue.changed(leasehold_core::WatchTarget::Queue { revision: u64::MAX }).await.unwrap();
     let mut seen = None;
-    queue
-        .contenders(&mut |contenders| seen = Some((contenders.iter().collect(), contenders.revision())))
-        .await?;
-    Ok(seen.unwrap())
+    queue.contenders(&mut |all| seen = Some((all.iter().collect(), all.revision()))).await.unwrap();
+    seen.unwrap()
 }
 
 pub(crate) async fn attempts(queue: &dyn Queue) -> Vec<AttemptId> {
     read_queue(queue).await.0.into_iter().map(|contender| contender.attempt).collect()
-}
-
-pub(crate) fn kind<T: std::fmt::Debug>(outcome: Result<T, BackendError>) -> BackendErrorKind {
-    outcome.unwrap_err().kind()
 }
 
 /// Returns `true` if the future stays pending long enough for a notification to have arrived.

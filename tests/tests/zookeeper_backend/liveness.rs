@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LockBackend, LossReason, Mode, Namespace, Session,
+    AttemptIds, BackendErrorKind, EnqueueStatus, Liveness, LockBackend, LossReason, Namespace, Session,
     SessionOptions, WatchTarget,
 };
 use leasehold_testkit::conformance::record_behaviours;
@@ -47,22 +47,19 @@ async fn closing_a_session_deletes_its_entries() {
     let (server, ns, ids) = (server().await, namespace(), AttemptIds::new().unwrap());
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
-    let x = ids.next();
-    enqueue_exclusive(&*qa, x).await;
-    let mut waiting =
-        Box::pin(qa.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
+    let x = enqueue(&*qa, &ids).await;
+    let mut waiting = Box::pin(qa.changed(entry_interest(x)));
     assert!(stays_pending(&mut waiting).await);
     a.close().await;
     assert_eq!(attempts(&*qb).await, []);
     assert_eq!(kind(soon(waiting).await), BackendErrorKind::SessionLost);
     assert_eq!(a.liveness().current(), Liveness::Lost(LossReason::ShutDown));
-    assert_eq!(kind(qa.enqueue(entry(ids.next(), Mode::Exclusive)).await), BackendErrorKind::SessionLost);
+    assert_eq!(kind(qa.enqueue(entry(ids.next())).await), BackendErrorKind::SessionLost);
     // Dropping a session does the same in the background.
     let c = open(&server.endpoint(), &ns).await;
-    let y = ids.next();
-    enqueue_exclusive(&*c.queue(&lock(&ns, "a")), y).await;
+    let y = enqueue(&*c.queue(&lock(&ns, "a")), &ids).await;
     attempts(&*qb).await;
-    let gone = qb.changed(WatchTarget::Entry { attempt: y, mode: Mode::Exclusive, version: None });
+    let gone = qb.changed(entry_interest(y));
     let began = Instant::now();
     drop(c);
     soon(gone).await.unwrap();
@@ -77,11 +74,11 @@ async fn session_ended_by_the_service_is_lost() {
     let session = backend.open_session(options(&ns)).await.unwrap();
     let (queue, x) = (session.queue(&lock(&ns, "a")), ids.next());
     enqueue_exclusive(&*queue, x).await;
-    let waiting = queue.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None });
+    let waiting = queue.changed(entry_interest(x));
     end_zookeeper_session(&endpoint, &session.id()).await.unwrap();
     assert_eq!(soon(session.liveness().lost()).await, LossReason::SessionEnded);
     assert_eq!(kind(soon(waiting).await), BackendErrorKind::SessionLost);
-    assert_eq!(kind(backend.open_session(options(&ns)).await.map(|_| ())), BackendErrorKind::SessionLost);
+    assert_eq!(kind(backend.open_session(options(&ns)).await), BackendErrorKind::SessionLost);
 }
 
 #[tokio::test]
@@ -93,15 +90,12 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
         let a = open_with(&proxy.endpoint(), SessionOptions { ttl: SHORT_TTL, ..options(&ns) }).await;
         let b = open(&server.endpoint(), &ns).await;
         let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
-        let x = ids.next();
-        enqueue_exclusive(&*qa, x).await;
+        let x = enqueue(&*qa, &ids).await;
         attempts(&*qb).await;
         let given_away = tokio::spawn({
             let (qb, clock) = (qb.clone(), b.liveness().clock().clone());
             async move {
-                qb.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None })
-                    .await
-                    .unwrap();
+                qb.changed(entry_interest(x)).await.unwrap();
                 clock.now()
             }
         });
@@ -120,8 +114,7 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
         assert!(a.liveness().clock().now() >= until, "the session was lost before its deadline");
         assert!(until < soon(given_away).await.unwrap());
         proxy.heal();
-        let outcome =
-            soon(qa.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None })).await;
+        let outcome = soon(qa.changed(entry_interest(x))).await;
         assert_eq!(kind(outcome), BackendErrorKind::SessionLost, "the loss is permanent");
     }
 }
@@ -173,8 +166,7 @@ async fn a_restart_while_waiting() {
     enqueue_exclusive(&*qa, x).await;
     enqueue_exclusive(&*qb, y).await;
     let revision = read_queue(&*qb).await.1;
-    let mut entry_changed =
-        Box::pin(qb.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
+    let mut entry_changed = Box::pin(qb.changed(entry_interest(x)));
     let mut queue_changed = Box::pin(qb.changed(WatchTarget::Queue { revision }));
     let register = lock(&ns, "register");
     let mut register_changed = Box::pin(b.register_changed(&register, 0));
@@ -183,17 +175,8 @@ async fn a_restart_while_waiting() {
     server.kill().await;
     assert!(stays_pending(&mut entry_changed).await);
     server.restart().await;
-    let written = soon(async {
-        loop {
-            let write = leasehold_core::RegisterWrite { value: "x".into(), if_version: None, if_held: None };
-            match a.write(&register, write).await {
-                Ok(written) => return written,
-                Err(error) => assert!(error.is_transient(), "{error:?}"),
-            }
-        }
-    })
-    .await;
-    assert_eq!(written, leasehold_core::RegisterWriteOutcome::Written { version: 1 });
+    let outcome = soon(retry_transient(async || a.write(&register, write("x")).await)).await;
+    assert_eq!(outcome, leasehold_core::RegisterWriteOutcome::Written { version: 1 });
     soon(register_changed).await.unwrap();
     assert!(stays_pending(&mut entry_changed).await);
     withdraw(&*qa, x).await;
@@ -221,19 +204,10 @@ async fn a_leader_is_killed() {
     let [x, y] = [ids.next(), ids.next()];
     let first = enqueue_exclusive(&*qa, x).await;
     let second = enqueue_exclusive(&*qb, y).await;
-    let mut gone =
-        Box::pin(qb.changed(WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None }));
+    let mut gone = Box::pin(qb.changed(entry_interest(x)));
     assert!(stays_pending(&mut gone).await);
     cluster.node(cluster.leader().await).kill().await;
-    let withdrawn = soon(async {
-        loop {
-            match qa.withdraw(x, EnqueueStatus::Confirmed).await {
-                Ok(withdrawn) => return withdrawn,
-                Err(error) => assert!(error.is_transient(), "{error:?}"),
-            }
-        }
-    });
-    withdrawn.await;
+    soon(retry_transient(async || qa.withdraw(x, EnqueueStatus::Confirmed).await)).await;
     soon(gone).await.unwrap();
     let z = ids.next();
     let third = soon(enqueue_exclusive(&*qa, z)).await;
@@ -253,29 +227,16 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let a = open_at(vec![proxy.endpoint()], &ns, SHORT_TTL).await;
     let b = open_at(vec![far], &ns, TTL).await;
     let (qa, qb) = (a.queue(&lock(&ns, "a")), b.queue(&lock(&ns, "a")));
-    let x = ids.next();
-    enqueue_exclusive(&*qa, x).await;
-    let gone = WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version: None };
+    let x = enqueue(&*qa, &ids).await;
     let mut given_away = Box::pin(async {
         while attempts(&*qb).await.contains(&x) {
-            qb.changed(gone).await.unwrap();
+            qb.changed(entry_interest(x)).await.unwrap();
         }
-        Instant::now()
     });
     assert!(stays_pending(&mut given_away).await);
     cluster.node(leader).kill().await;
     proxy.cut();
-    let (lost_at, gone_at) = soon(async {
-        tokio::join!(
-            async {
-                assert_eq!(a.liveness().lost().await, LossReason::DeadlinePassed);
-                Instant::now()
-            },
-            given_away
-        )
-    })
-    .await;
-    assert!(lost_at < gone_at, "{:?} too late", lost_at - gone_at);
+    soon(assert_lost_before(a.liveness().lost(), given_away)).await;
 }
 
 /// A follower without a leader keeps serving for a while, but cannot renew a session.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptIds, BackendErrorKind, EnqueueStatus, KeyPath, Kind, Mode, RegisterWrite, RegisterWriteOutcome,
-    UpdateEntry, VersionedValue,
+    AttemptIds, BackendErrorKind, KeyPath, Kind, Mode, RegisterWrite, RegisterWriteOutcome, UpdateEntry,
+    VersionedValue,
 };
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 
@@ -21,34 +21,19 @@ async fn compare_and_set() {
     let (a, b) = (open(&server.endpoint(), &ns).await, open(&server.endpoint(), &ns).await);
     let register = KeyPath::new(&ns, Kind::Register, "r").unwrap();
     assert_eq!(a.read(&register).await.unwrap(), None);
-    assert_eq!(a.write(&register, write("x", Some(7))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
-    assert_eq!(
-        a.write(&register, write("x", Some(u64::MAX))).await.unwrap(),
-        RegisterWriteOutcome::VersionDiffers
-    );
-    let RegisterWriteOutcome::Written { version } = a.write(&register, write("x", Some(0))).await.unwrap()
-    else {
-        panic!("the register was absent");
-    };
+    for wrong in [7, u64::MAX] {
+        let refused = a.write(&register, write("x", Some(wrong))).await;
+        assert_eq!(refused.unwrap(), RegisterWriteOutcome::VersionDiffers);
+    }
+    let version = written(a.write(&register, write("x", Some(0))).await);
     assert!(version > 0);
     assert_eq!(b.write(&register, write("y", Some(0))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
-    let RegisterWriteOutcome::Written { version: second } =
-        b.write(&register, write("y", Some(version))).await.unwrap()
-    else {
-        panic!("the version was right");
-    };
-    let RegisterWriteOutcome::Written { version: third } =
-        a.write(&register, write("z", None)).await.unwrap()
-    else {
-        panic!("an unconditional write failed");
-    };
+    let second = written(b.write(&register, write("y", Some(version))).await);
+    let third = written(a.write(&register, write("z", None)).await);
     assert!(version < second && second < third);
     assert_eq!(a.read(&register).await.unwrap(), Some(VersionedValue { value: "z".into(), version: third }));
     let another = KeyPath::new(&ns, Kind::Barrier, "unconditional").unwrap();
-    assert!(matches!(
-        a.write(&another, write("z", None)).await.unwrap(),
-        RegisterWriteOutcome::Written { .. }
-    ));
+    written(a.write(&another, write("z", None)).await);
     let most = vec![0; 1 << 20];
     let large = RegisterWrite { value: most.into(), if_version: None, if_held: None };
     assert_eq!(kind(a.write(&register, large).await), BackendErrorKind::TooLarge);
@@ -66,28 +51,16 @@ async fn only_while_held() {
         |value, if_version| RegisterWrite { if_held: Some((path.clone(), x)), ..write(value, if_version) };
     assert_eq!(a.write(&register, held("1", None)).await.unwrap(), RegisterWriteOutcome::NotHeld);
     enqueue_exclusive(&*qa, x).await;
-    assert_eq!(
-        a.write(&register, held("1", None)).await.unwrap(),
-        RegisterWriteOutcome::Written { version: 1 }
-    );
+    assert_eq!(written(a.write(&register, held("1", None)).await), 1);
     assert_eq!(a.write(&register, held("2", Some(0))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
-    assert_eq!(
-        b.write(&register, held("2", Some(1))).await.unwrap(),
-        RegisterWriteOutcome::Written { version: 2 }
-    );
+    assert_eq!(written(b.write(&register, held("2", Some(1))).await), 2);
     // A mode change replaces the holder's node.
     let change = UpdateEntry { attempt: x, mode: Mode::Shared, value: Bytes::new(), if_version: None };
     qa.update_entry(change).await.unwrap();
-    assert_eq!(
-        a.write(&register, held("3", None)).await.unwrap(),
-        RegisterWriteOutcome::Written { version: 3 }
-    );
-    assert_eq!(
-        b.write(&register, held("4", None)).await.unwrap(),
-        RegisterWriteOutcome::Written { version: 4 }
-    );
+    assert_eq!(written(a.write(&register, held("3", None)).await), 3);
+    assert_eq!(written(b.write(&register, held("4", None)).await), 4);
     // `b` withdraws the entry, so only the server can reject `a`'s write.
-    qb.withdraw(x, EnqueueStatus::Confirmed).await.unwrap();
+    withdraw(&*qb, x).await;
     assert_eq!(a.write(&register, held("5", Some(4))).await.unwrap(), RegisterWriteOutcome::NotHeld);
     assert_eq!(a.write(&register, held("5", Some(u64::MAX))).await.unwrap(), RegisterWriteOutcome::NotHeld);
     assert_eq!(a.read(&register).await.unwrap().unwrap().value, "4");

@@ -1,7 +1,7 @@
 //! A directory with a saturated sequence counter, on a real server.
 
 use futures::future::join_all;
-use leasehold_core::{AttemptIds, EnqueueOutcome, Mode, UpdateEntry, WatchTarget};
+use leasehold_core::{AttemptIds, Mode, UpdateEntry, WatchTarget};
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_tests::{PLAIN_SNAPSHOTS, set_counter};
 use zookeeper_client::{Acls, CreateMode};
@@ -55,13 +55,8 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     let mut changed = Box::pin(qb.changed(WatchTarget::Queue { revision }));
     assert!(stays_pending(&mut changed).await);
     let late = ids.next();
-    let EnqueueOutcome::Placed { contenders: Some(seen), .. } =
-        qa.enqueue(entry(late, Mode::Exclusive)).await.unwrap()
-    else {
-        panic!("the reply includes the contenders");
-    };
     expected.push(late);
-    assert_eq!(seen.iter().map(|c| c.attempt).collect::<Vec<_>>(), expected);
+    assert_eq!(enqueue_and_list(&*qa, late).await.1, expected);
     soon(changed).await.unwrap();
     assert!(read_queue(&*qb).await.1 > revision);
     soon(qb.changed(WatchTarget::Queue { revision })).await.unwrap();

@@ -1,6 +1,6 @@
 //! Sessions over a ZooKeeper client supplied by the application.
 
-use leasehold_core::{AttemptIds, BackendErrorKind, Liveness, LockBackend, LossReason, Mode};
+use leasehold_core::{AttemptIds, BackendErrorKind, Liveness, LockBackend, LossReason};
 use leasehold_zookeeper::ZooKeeperBackend;
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};
 
@@ -32,8 +32,7 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
 
     // Dropping a session does the same in the background.
     let session = backend.open_session(options(&ns)).await.unwrap();
-    let z = ids.next();
-    enqueue_exclusive(&*session.queue(&path), z).await;
+    enqueue(&*session.queue(&path), &ids).await;
     drop(session);
     soon(async { while !client.list_children(&format!("/{path}")).await.unwrap().is_empty() {} }).await;
     assert!(client.check_stat(&own_node).await.unwrap().is_some());
@@ -51,11 +50,8 @@ async fn a_tick_of_zero_is_refused() {
 async fn access_is_that_of_the_clients_user() {
     let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
     let client = Client::connector().with_auth("digest", b"app:secret").connect(&endpoint).await.unwrap();
-    let session = ZooKeeperBackend::from_client(client.clone())
-        .with_tick(TICK)
-        .open_session(options(&ns))
-        .await
-        .unwrap();
+    let backend = ZooKeeperBackend::from_client(client.clone()).with_tick(TICK);
+    let session = backend.open_session(options(&ns)).await.unwrap();
     let path = lock(&ns, "a");
     enqueue_exclusive(&*session.queue(&path), ids.next()).await;
     // A session over a supplied client creates only queue nodes, so opening may succeed.
@@ -69,7 +65,7 @@ async fn access_is_that_of_the_clients_user() {
     let (elsewhere, theirs) = (stranger.queue(&lock(&ns, "b")), stranger.queue(&path));
     assert_eq!(kind(theirs.contenders(&mut |_| {}).await), BackendErrorKind::PermissionDenied);
     for queue in [theirs, elsewhere] {
-        let entered = queue.enqueue(entry(ids.next(), Mode::Exclusive)).await;
+        let entered = queue.enqueue(entry(ids.next())).await;
         assert_eq!(kind(entered), BackendErrorKind::PermissionDenied);
     }
 }
