@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
-use std::time::Duration;
 
 use leasehold::Coordinator;
 use leasehold::memory::MemoryService;
 use leasehold_core::PollHook;
+use leasehold_tests::spawn_lock;
 use tokio::time::sleep;
 
 use crate::fixture::*;
@@ -32,14 +32,9 @@ async fn idle_waiters_and_holders_are_not_polled() {
     let service = MemoryService::with_tokio_time();
     let (node, polls) = counted(&service).await;
     let held = node.mutex("one").lock().await.unwrap();
-    let waiters: Vec<_> = (0..WAITERS)
-        .map(|_| {
-            let mutex = node.mutex("one");
-            tokio::spawn(async move { mutex.lock().await })
-        })
-        .collect();
+    let waiters: Vec<_> = (0..WAITERS).map(|_| spawn_lock(node.mutex("one"))).collect();
     // Let the waiters start watching their own entries.
-    sleep(Duration::from_secs(1)).await;
+    sleep(secs(1)).await;
     let before = polls.load(Ordering::Relaxed);
     sleep(TTL * 60).await;
     let polled = polls.load(Ordering::Relaxed) - before;

@@ -11,6 +11,7 @@ use leasehold::memory::{Call, Fault, MemoryService, Operation};
 use leasehold::{Coordinator, DoubleBarrier, DoubleBarrierGuard, ErrorKind};
 use leasehold_core::sync::Mutex;
 use leasehold_core::{KeyPath, Kind, Namespace};
+use leasehold_tests::until;
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
@@ -18,7 +19,11 @@ use crate::fixture::*;
 /// The timeout of a run, in simulated time.
 const LIMIT: Duration = Duration::from_secs(36_000);
 
-/// Picks a fault, less often for a higher `rarity`. Session operations never fail.
+/// Injects random faults, less often for a higher `rarity`. Session operations never fail.
+fn inject_randomly(service: &MemoryService, random: SeededRng, rarity: u64) {
+    service.on_call(move |call| random_fault(&random, call, rarity));
+}
+
 fn random_fault(random: &SeededRng, call: &Call, rarity: u64) -> Fault {
     let is_wait = match call.operation {
         Operation::OpenSession | Operation::Renew | Operation::CloseSession => return Fault::None,
@@ -74,15 +79,13 @@ impl History {
     }
 }
 
+async fn finish(parties: Vec<tokio::task::JoinHandle<()>>) {
+    timeout(LIMIT, futures::future::try_join_all(parties)).await.expect("no party hangs").unwrap();
+}
+
 async fn assert_no_leftovers(service: &MemoryService) {
     let path = KeyPath::new(&Namespace::default(), Kind::DoubleBarrier, "one").unwrap();
-    timeout(LIMIT, async {
-        while !service.entries(&path).is_empty() {
-            sleep(Duration::from_millis(100)).await;
-        }
-    })
-    .await
-    .expect("nothing is left");
+    until(async || service.entries(&path).is_empty()).await;
 }
 
 /// Enters and leaves the barrier `rounds` times. Panics on any error.
@@ -112,11 +115,8 @@ async fn faults_alone_break_no_round() {
             let barrier = node(&service).await.double_barrier("one", parties);
             passing.push(tokio::spawn(pass(barrier, random.clone(), history.clone(), 5)));
         }
-        let faults = random.clone();
-        service.on_call(move |call| random_fault(&faults, call, 60));
-        for party in passing {
-            timeout(LIMIT, party).await.expect("no party hangs").unwrap();
-        }
+        inject_randomly(&service, random.clone(), 60);
+        finish(passing).await;
         assert_no_leftovers(&service).await;
     }
 }
@@ -127,20 +127,14 @@ async fn a_crowd_passes_in_rounds_of_n() {
     for seed in 1_000..1_080 {
         println!("seed {seed}");
         let (random, history) = (SeededRng::new(seed), History::default());
-        let service = MemoryService::with_tokio_time();
+        let (service, nodes) = service_with_nodes::<2>().await;
         let (parties, rounds) = (2 + random.below(2) as u32, 4);
-        let nodes = [node(&service).await, node(&service).await];
-        let faults = random.clone();
-        service.on_call(move |call| random_fault(&faults, call, 80));
-        let crowd: Vec<_> = (0..parties * rounds)
-            .map(|party| {
-                let barrier = nodes[party as usize % 2].double_barrier("one", parties);
-                tokio::spawn(pass(barrier, random.clone(), history.clone(), 1))
-            })
-            .collect();
-        for party in crowd {
-            timeout(LIMIT, party).await.expect("no party hangs").unwrap();
-        }
+        inject_randomly(&service, random.clone(), 80);
+        let crowd = (0..parties * rounds).map(|party| {
+            let barrier = nodes[party as usize % 2].double_barrier("one", parties);
+            tokio::spawn(pass(barrier, random.clone(), history.clone(), 1))
+        });
+        finish(crowd.collect()).await;
         let passed = history.0.lock().values().filter(|round| round.let_in == parties).count();
         assert_eq!(passed, rounds as usize);
     }
@@ -230,11 +224,8 @@ async fn crash_at_any_step_breaks_only_its_own_round() {
             let party = run_party(service.clone(), node, random.clone(), history.clone(), parties);
             muddling.push(tokio::spawn(party));
         }
-        let faults = random.clone();
-        service.on_call(move |call| random_fault(&faults, call, 120));
-        for party in muddling {
-            timeout(LIMIT, party).await.expect("no party hangs").unwrap();
-        }
+        inject_randomly(&service, random.clone(), 120);
+        finish(muddling).await;
         service.clear_on_call();
         assert_no_leftovers(&service).await;
         let mut passing = Vec::new();
@@ -242,8 +233,6 @@ async fn crash_at_any_step_breaks_only_its_own_round() {
             let barrier = node(&service).await.double_barrier("one", parties);
             passing.push(tokio::spawn(pass(barrier, random.clone(), history.clone(), 3)));
         }
-        for party in passing {
-            timeout(LIMIT, party).await.expect("no party hangs").unwrap();
-        }
+        finish(passing).await;
     }
 }

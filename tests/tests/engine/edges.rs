@@ -38,8 +38,7 @@ fn remove_entry(service: &MemoryService, place: usize) {
 /// entry at the end of the queue. The grant does not apply to the new entry.
 #[tokio::test(start_paused = true)]
 async fn recreated_entry_does_not_continue_the_hold() {
-    let service = MemoryService::with_tokio_time();
-    let (holder, next) = (node(&service).await, node(&service).await);
+    let (service, [holder, next]) = service_with_nodes().await;
     send_the_first_enqueue_late(&service, &holder);
     let guard = holder.mutex("one").lock().await.unwrap();
     let waiting = tokio::spawn(async move { next.mutex("one").lock().await.unwrap() });
@@ -57,8 +56,7 @@ async fn recreated_entry_does_not_continue_the_hold() {
 /// A waiter's entry is removed and recreated. The fencing token must reflect the new position.
 #[tokio::test(start_paused = true)]
 async fn token_belongs_to_the_granted_entry() {
-    let service = MemoryService::with_tokio_time();
-    let (holder, waiter, other) = (node(&service).await, node(&service).await, node(&service).await);
+    let (service, [holder, waiter, other]) = service_with_nodes().await;
     let held = holder.mutex("one").lock().await.unwrap();
     send_the_first_enqueue_late(&service, &waiter);
     let waiting = tokio::spawn(async move { waiter.mutex("one").lock().await.unwrap() });
@@ -79,14 +77,10 @@ async fn token_belongs_to_the_granted_entry() {
 /// A slow withdrawal of an unusable entry does not extend the caller's timeout.
 #[tokio::test(start_paused = true)]
 async fn timeout_covers_an_unanswered_removal() {
-    let service = MemoryService::with_tokio_time();
-    let (holder, waiter) = (node(&service).await, node(&service).await);
+    let (service, [holder, waiter]) = service_with_nodes().await;
     let held = holder.mutex("one").lock().await.unwrap();
     for max_wait in [Some(secs(3)), None] {
-        service.on_call(|call| match call.operation {
-            Operation::Withdraw => Fault::LoseRequest,
-            _ => Fault::None,
-        });
+        inject(&service, Operation::Withdraw, Fault::LoseRequest);
         let start = Instant::now();
         let waiting = tokio::spawn({
             let mutex = waiter.mutex("one");
@@ -117,8 +111,7 @@ async fn timeout_covers_an_unanswered_removal() {
 /// A contended try looks up the holders, but only within its own timeout.
 #[tokio::test(start_paused = true)]
 async fn try_timeout_covers_the_holder_lookup() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let _held = node.semaphore("one", 1).acquire().await.unwrap();
     service.on_call(|call| match call.operation {
         Operation::Enqueue => Fault::DelayReply(millis(1500)),
@@ -133,8 +126,7 @@ async fn try_timeout_covers_the_holder_lookup() {
 /// A caller that arrives during shutdown is rejected and does not count as unfinished.
 #[tokio::test(start_paused = true)]
 async fn shutdown_does_not_count_rejected_callers() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let guard = node.mutex("one").lock().await.unwrap();
     let releasing = tokio::spawn({
         let mutex = node.mutex("one");
@@ -155,20 +147,14 @@ async fn shutdown_does_not_count_rejected_callers() {
 async fn work_is_not_begun_under_a_lock_that_is_lost() {
     let service = MemoryService::with_tokio_time();
     // Prevent a grant during the caller's first poll.
-    service.on_call(|call| match call.operation {
-        Operation::Enqueue => Fault::Delay(millis(1)),
-        _ => Fault::None,
-    });
+    inject(&service, Operation::Enqueue, Fault::Delay(millis(1)));
     for recipe in 0..6 {
         let backend = service.backend();
         let node = builder_for(backend.clone()).connect().await.unwrap();
-        let begun = Arc::new(AtomicU64::new(0));
-        let count = {
-            let begun = begun.clone();
-            move || {
-                begun.fetch_add(1, Ordering::SeqCst);
-                std::future::ready(())
-            }
+        let begun = AtomicU64::new(0);
+        let count = || {
+            begun.fetch_add(1, Ordering::SeqCst);
+            std::future::ready(())
         };
         let (mutex, rw, semaphore) = (node.mutex("a"), node.rw_lock("b"), node.semaphore("c", 1));
         let (election, multi) = (node.election("d"), MultiLock::new().member("e", node.mutex("e")));
@@ -255,14 +241,10 @@ async fn huge_durations_mean_no_limit() {
 /// The minimum hold applies only if the caller received the guard.
 #[tokio::test(start_paused = true)]
 async fn minimum_hold_skips_an_undelivered_grant() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let mutex = node.mutex("one").min_hold(secs(3600));
     // Prevent a grant during the caller's first poll.
-    service.on_call(|call| match call.operation {
-        Operation::Enqueue => Fault::Delay(millis(1)),
-        _ => Fault::None,
-    });
+    inject(&service, Operation::Enqueue, Fault::Delay(millis(1)));
     {
         let locking = mutex.lock();
         tokio::pin!(locking);
@@ -281,8 +263,7 @@ async fn minimum_hold_skips_an_undelivered_grant() {
 /// The caller never held the members that a failed multi-lock rolls back.
 #[tokio::test(start_paused = true)]
 async fn minimum_hold_skips_members_of_a_failed_multi_lock() {
-    let service = MemoryService::with_tokio_time();
-    let (node, other) = (node(&service).await, node(&service).await);
+    let (service, [node, other]) = service_with_nodes().await;
     let busy = other.mutex("two").lock().await.unwrap();
     let both = MultiLock::new()
         .member("a", node.mutex("one").min_hold(secs(3600)))

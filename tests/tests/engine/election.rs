@@ -1,9 +1,8 @@
 //! The election on paused time, over the memory service with injected faults.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use leasehold::memory::{Fault, MemoryService, Operation};
+use leasehold::memory::{Fault, Operation};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
@@ -13,22 +12,21 @@ use crate::fixture::*;
 #[tokio::test(start_paused = true)]
 async fn leader_leaving_between_two_reads_is_no_error() {
     for followed in [true, false] {
-        let service = MemoryService::with_tokio_time();
-        let (leader, next, reader) = (node(&service).await, node(&service).await, node(&service).await);
+        let (service, [leader, next, reader]) = service_with_nodes().await;
         let leads = leader.election("one").campaign("first").await.unwrap();
         let standing = followed
             .then(|| tokio::spawn(async move { next.election("one").campaign("second").await.unwrap() }));
-        sleep(Duration::from_secs(1)).await;
+        sleep(secs(1)).await;
         let (session, reads) = (session_of(&reader), AtomicU64::new(0));
         service.on_call(move |call| match call.operation {
             Operation::Entries if call.session == session && reads.fetch_add(1, Ordering::SeqCst) == 0 => {
-                Fault::Delay(Duration::from_secs(1))
+                Fault::Delay(secs(1))
             }
             _ => Fault::None,
         });
         let election = reader.election("one");
         let reading = tokio::spawn(async move { election.leader().await });
-        sleep(Duration::from_millis(500)).await;
+        sleep(millis(500)).await;
         leads.resign().await.unwrap();
         let seen = reading.await.unwrap().unwrap();
         assert_eq!(seen.map(|leader| leader.value().to_vec()), followed.then(|| b"second".to_vec()));
@@ -41,20 +39,16 @@ async fn leader_leaving_between_two_reads_is_no_error() {
 /// A proclamation in flight neither delays the resignation nor takes effect afterwards.
 #[tokio::test(start_paused = true)]
 async fn a_resignation_does_not_wait_for_a_proclamation() {
-    let service = MemoryService::with_tokio_time();
-    let (node, other) = (node(&service).await, node(&service).await);
+    let (service, [node, other]) = service_with_nodes().await;
     let leads = node.election("one").campaign("first").await.unwrap();
-    service.on_call(|call| match call.operation {
-        Operation::UpdateEntry => Fault::DeliverLate(Duration::from_secs(1)),
-        _ => Fault::None,
-    });
-    let hung = timeout(Duration::from_millis(100), leads.proclaim("late")).await;
+    inject(&service, Operation::UpdateEntry, Fault::DeliverLate(secs(1)));
+    let hung = timeout(millis(100), leads.proclaim("late")).await;
     assert!(hung.is_err(), "{hung:?}");
     let start = Instant::now();
     leads.resign().await.unwrap();
-    assert!(start.elapsed() <= Duration::from_millis(1), "{:?}", start.elapsed());
+    assert!(start.elapsed() <= millis(1), "{:?}", start.elapsed());
     let next = other.election("one").campaign("next").await.unwrap();
-    sleep(Duration::from_secs(2)).await;
+    sleep(secs(2)).await;
     let leader = other.election("one").leader().await.unwrap().unwrap();
     assert_eq!((leader.value(), leader.fencing_token()), (&b"next"[..], next.fencing_token()));
 }

@@ -1,10 +1,12 @@
 //! Helpers for coordinators over a memory service.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use leasehold::memory::MemoryService;
+use leasehold::memory::{Fault, MemoryBackend, MemoryService, Operation};
 use leasehold::{Coordinator, CoordinatorBuilder};
-use leasehold_core::{KeyPath, Kind, LockBackend, Namespace};
+use leasehold_core::{KeyPath, Kind, LockBackend, Namespace, Session, SessionOptions};
 pub(crate) use leasehold_testkit::SeededRng;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -21,6 +23,69 @@ pub(crate) fn builder_for(backend: impl LockBackend) -> CoordinatorBuilder {
 
 pub(crate) async fn node(service: &MemoryService) -> Coordinator {
     builder_for(service.backend()).connect().await.unwrap()
+}
+
+/// Creates a service on the runtime's clock, and connects `N` coordinators.
+pub(crate) async fn service_with_nodes<const N: usize>() -> (MemoryService, [Coordinator; N]) {
+    service_with_ttl(TTL).await
+}
+
+pub(crate) async fn service_with_ttl<const N: usize>(ttl: Duration) -> (MemoryService, [Coordinator; N]) {
+    let (service, mut nodes) = (MemoryService::with_tokio_time(), Vec::new());
+    for _ in 0..N {
+        nodes.push(builder_for(service.backend()).ttl(ttl).connect().await.unwrap());
+    }
+    (service, nodes.try_into().unwrap())
+}
+
+/// Opens a session without a coordinator.
+pub(crate) async fn raw_session(backend: &MemoryBackend, ttl: Duration) -> Arc<dyn Session> {
+    let options = leasehold_tests::contract::session_options(ttl, REQUEST_TIMEOUT);
+    backend.open_session(SessionOptions { clock: backend.clock(), ..options }).await.unwrap()
+}
+
+/// Injects `fault` into every call of `operation`, and returns a counter of these calls.
+pub(crate) fn inject(service: &MemoryService, operation: Operation, fault: Fault) -> Arc<AtomicU64> {
+    inject_at(service, move |call| call.operation == operation, move |_| fault)
+}
+
+/// Like `inject`, but only the first call meets the fault.
+pub(crate) fn inject_once(service: &MemoryService, operation: Operation, fault: Fault) -> Arc<AtomicU64> {
+    inject_at(service, move |call| call.operation == operation, only_at(1, fault, || {}))
+}
+
+/// Injects `fault(n)` into the n-th call of `node`, and returns a counter. Skips renewals.
+pub(crate) fn disturb(
+    service: &MemoryService,
+    node: &Coordinator,
+    fault: impl Fn(u64) -> Fault + Send + Sync + 'static,
+) -> Arc<AtomicU64> {
+    let session = session_of(node);
+    inject_at(service, move |call| call.session == session && call.operation != Operation::Renew, fault)
+}
+
+/// Selects `fault` for the call `nth` only, counted from 1, and runs `meanwhile` at this call.
+pub(crate) fn only_at(nth: u64, fault: Fault, meanwhile: impl Fn()) -> impl Fn(u64) -> Fault {
+    move |call| {
+        if call != nth {
+            return Fault::None;
+        }
+        meanwhile();
+        fault
+    }
+}
+
+fn inject_at(
+    service: &MemoryService,
+    is_selected: impl Fn(&leasehold::memory::Call) -> bool + Send + Sync + 'static,
+    fault: impl Fn(u64) -> Fault + Send + Sync + 'static,
+) -> Arc<AtomicU64> {
+    let calls = Arc::new(AtomicU64::new(0));
+    let counted = calls.clone();
+    service.on_call(move |call| {
+        if is_selected(call) { fault(counted.fetch_add(1, Ordering::SeqCst) + 1) } else { Fault::None }
+    });
+    calls
 }
 
 pub(crate) fn session_of(node: &Coordinator) -> Option<String> {

@@ -14,20 +14,22 @@ use std::time::Duration;
 use leasehold::FencingToken;
 use leasehold::fencing::Fence;
 use leasehold::memory::{MemoryBackend, MemoryService};
-use leasehold_core::{
-    AttemptId, AttemptIds, EnqueueStatus, KeyPath, Kind as PathKind, LockBackend, Mode, Namespace, NewEntry,
-    Session, SessionOptions, WatchTarget,
-};
+use leasehold_core::{AttemptId, AttemptIds, EnqueueStatus, KeyPath, LockBackend, Mode, Session};
 use leasehold_history::{
     Call, Checker, EventKind, History, OpId, Outcome, Recorder, RemovalCause, Report, STALE, ViolationKind,
 };
+use leasehold_tests::contract::{contenders, entry_interest, lock, try_enqueue, withdraw};
 use tokio::time::sleep;
 
-use crate::fixture::SeededRng;
+use crate::fixture::{SeededRng, raw_session};
 
 const TTL: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(50);
 const RUNS: u64 = 20;
+
+/// The violations that follow when a resource accepts a stale write.
+const STALE_WRITE: [ViolationKind; 3] =
+    [ViolationKind::TokenRegressed, ViolationKind::LostUpdate, ViolationKind::SectionsOverlap];
 
 /// A service, a lock, a resource and their history.
 struct Fixture {
@@ -42,20 +44,13 @@ impl Fixture {
     fn new(seed: u64, checks: FenceChecks) -> Self {
         let service = MemoryService::with_tokio_time();
         let recorder = Recorder::in_memory("harness", service.backend().clock());
-        let path = KeyPath::new(&Namespace::default(), PathKind::Lock, "one").unwrap();
+        let path = lock("one");
         Self { service, path, recorder, resource: Resource::new(checks), rng: SeededRng::new(seed) }
     }
 
     async fn client(&self, name: &str) -> RawClient {
         let backend = self.service.backend();
-        let options = SessionOptions {
-            namespace: Namespace::default(),
-            ttl: TTL,
-            connect_timeout: TTL,
-            request_timeout: TTL,
-            clock: backend.clock(),
-        };
-        let session = backend.open_session(options).await.unwrap();
+        let session = raw_session(&backend, TTL).await;
         let (recorder, path) = (self.recorder.process(name), self.path.clone());
         RawClient { backend, session, recorder, path, ids: AttemptIds::new().unwrap() }
     }
@@ -161,28 +156,19 @@ impl RawClient {
     /// Creates an entry; its order becomes the token.
     async fn enqueue(&self, op: OpId) -> Hold {
         let attempt = self.ids.next();
-        let entry = NewEntry { attempt, mode: Mode::Exclusive, value: "".into(), only_if_free: false };
-        let placed = self.session.queue(&self.path).enqueue(entry).await.unwrap();
-        let leasehold_core::EnqueueOutcome::Placed { order, .. } = placed else { panic!("{placed:?}") };
+        let order = try_enqueue(&*self.session.queue(&self.path), attempt).await.unwrap();
         Hold { op, attempt, token: FencingToken::new(0, order, 0) }
     }
 
     /// Returns the predecessor, and `true` if the entry `own` exists.
     async fn read_queue(&self, own: AttemptId) -> (Option<AttemptId>, bool) {
-        let (mut ahead, mut present) = (None, false);
-        let mut look = |contenders: &leasehold_core::Contenders| {
-            let before = contenders.iter().take_while(|contender| contender.attempt != own);
-            ahead = before.last().map(|contender| contender.attempt);
-            present = contenders.iter().any(|contender| contender.attempt == own);
-        };
-        self.session.queue(&self.path).contenders(&mut look).await.unwrap();
-        (ahead, present)
+        let queue = contenders(&*self.session.queue(&self.path)).await;
+        (queue.iter().copied().take_while(|attempt| *attempt != own).last(), queue.contains(&own))
     }
 
     async fn wait(&self, hold: &Hold, rule: GrantCondition) {
         while let (Some(attempt), _) = self.read_queue(hold.attempt).await {
-            let interest = WatchTarget::Entry { attempt, mode: Mode::Exclusive, version: None };
-            self.session.queue(&self.path).changed(interest).await.unwrap();
+            self.session.queue(&self.path).changed(entry_interest(attempt)).await.unwrap();
             if rule == GrantCondition::PredecessorGone {
                 break;
             }
@@ -198,7 +184,7 @@ impl RawClient {
 
     async fn release(&self, hold: &Hold) {
         let op = self.recorder.invoke(Call::Release { hold: hold.op });
-        self.session.queue(&self.path).withdraw(hold.attempt, EnqueueStatus::Confirmed).await.unwrap();
+        withdraw(&*self.session.queue(&self.path), hold.attempt).await;
         self.recorder.ok(op, Outcome::Done);
     }
 
@@ -257,10 +243,7 @@ async fn without_a_fence() {
     for seed in 0..RUNS {
         for b_writes_first in [false, true] {
             let fixture = a_pause_between_read_and_write(seed, FenceChecks::Nothing, b_writes_first).await;
-            fixture.assert_exactly(
-                seed,
-                &[ViolationKind::TokenRegressed, ViolationKind::LostUpdate, ViolationKind::SectionsOverlap],
-            );
+            fixture.assert_exactly(seed, &STALE_WRITE);
         }
     }
 }
@@ -269,10 +252,7 @@ async fn without_a_fence() {
 async fn with_a_fence_on_writes_only() {
     for seed in 0..RUNS {
         let fixture = a_pause_between_read_and_write(seed, FenceChecks::WritesOnly, false).await;
-        fixture.assert_exactly(
-            seed,
-            &[ViolationKind::TokenRegressed, ViolationKind::LostUpdate, ViolationKind::SectionsOverlap],
-        );
+        fixture.assert_exactly(seed, &STALE_WRITE);
         // This fence does reject a stale write after the new holder's write.
         let fixture = a_pause_between_read_and_write(seed, FenceChecks::WritesOnly, true).await;
         fixture.check_history(Checker::new().expect_stale_rejections(1)).assert_sound();

@@ -1,7 +1,6 @@
 //! Deterministic reproductions of rare races, over the memory service. Time is paused, except in
 //! tests of a blocked thread.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,17 +16,11 @@ use crate::fixture::*;
 /// The reply to a withdrawal is lost. The retry arrives after the next waiter was granted.
 #[tokio::test(start_paused = true)]
 async fn repeated_removal_keeps_the_next_holders_entry() {
-    let service = MemoryService::with_tokio_time();
-    let (holder, next) = (node(&service).await, node(&service).await);
+    let (service, [holder, next]) = service_with_nodes().await;
     let held = holder.mutex("one").lock().await.unwrap();
     let waiting = tokio::spawn(async move { next.mutex("one").lock().await.unwrap() });
     sleep(millis(100)).await;
-    let removals = Arc::new(AtomicU64::new(0));
-    let counted = removals.clone();
-    service.on_call(move |call| match call.operation {
-        Operation::Withdraw if counted.fetch_add(1, Ordering::SeqCst) == 0 => Fault::LoseReply,
-        _ => Fault::None,
-    });
+    let removals = inject_once(&service, Operation::Withdraw, Fault::LoseReply);
     held.release().await.unwrap();
     let fresh = waiting.await.unwrap();
     sleep(TTL).await;
@@ -39,8 +32,7 @@ async fn repeated_removal_keeps_the_next_holders_entry() {
 #[tokio::test(start_paused = true)]
 async fn release_wakes_only_one_waiter() {
     const WAITERS: u64 = 20;
-    let service = MemoryService::with_tokio_time();
-    let (holder, node) = (node(&service).await, node(&service).await);
+    let (service, [holder, node]) = service_with_nodes().await;
     let mut held = holder.mutex("one").lock().await.unwrap();
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for _ in 0..WAITERS {
@@ -48,14 +40,7 @@ async fn release_wakes_only_one_waiter() {
         tokio::spawn(async move { granted.send(mutex.lock().await.unwrap()).ok() });
     }
     sleep(millis(100)).await;
-    let looks = Arc::new(AtomicU64::new(0));
-    let counted = looks.clone();
-    service.on_call(move |call| {
-        if call.operation == Operation::Contenders {
-            counted.fetch_add(1, Ordering::SeqCst);
-        }
-        Fault::None
-    });
+    let looks = inject(&service, Operation::Contenders, Fault::None);
     for handover in 1..=WAITERS {
         held.release().await.unwrap();
         held = grants.recv().await.unwrap();
@@ -66,8 +51,7 @@ async fn release_wakes_only_one_waiter() {
 
 #[tokio::test(start_paused = true)]
 async fn contended_try_returns_immediately() {
-    let service = MemoryService::with_tokio_time();
-    let (holder, node) = (node(&service).await, node(&service).await);
+    let (_service, [holder, node]) = service_with_nodes().await;
     let _held = holder.mutex("one").lock().await.unwrap();
     let _written = holder.rw_lock("one").write().await.unwrap();
     let _taken = holder.semaphore("one", 2).acquire_many(2).await.unwrap();
@@ -85,20 +69,11 @@ async fn contended_try_returns_immediately() {
 /// The withdrawal continues in the background after the timeout.
 #[tokio::test(start_paused = true)]
 async fn unconfirmed_release_returns_at_the_request_timeout() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let guard = node.mutex("one").lock().await.unwrap();
-    service.on_call(|call| match call.operation {
-        Operation::Withdraw => Fault::LoseRequest,
-        _ => Fault::None,
-    });
-    let start = Instant::now();
+    inject(&service, Operation::Withdraw, Fault::LoseRequest);
     let released = timeout(REQUEST_TIMEOUT + millis(2), guard.release()).await;
-    assert!(
-        matches!(released, Ok(Err(ReleaseError::Unknown(_)))),
-        "{released:?} after {:?}",
-        start.elapsed()
-    );
+    assert!(matches!(released, Ok(Err(ReleaseError::Unknown(_)))), "{released:?}");
     assert_eq!(entries(&service), 1);
     service.clear_on_call();
     sleep(REQUEST_TIMEOUT).await;
@@ -107,8 +82,7 @@ async fn unconfirmed_release_returns_at_the_request_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn read_retries_share_one_timeout() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     service.on_call(|call| match call.operation {
         Operation::Read if call.nth == 1 => Fault::LoseRequest,
         Operation::Read => Fault::Delay(REQUEST_TIMEOUT - millis(1)),
@@ -125,8 +99,7 @@ async fn read_retries_share_one_timeout() {
 #[tokio::test(start_paused = true)]
 async fn caller_cancelled_at_the_grant_holds_nothing() {
     for (contended, moment) in [(false, Operation::Enqueue), (true, Operation::Contenders)] {
-        let service = MemoryService::with_tokio_time();
-        let (holder, node) = (node(&service).await, node(&service).await);
+        let (service, [holder, node]) = service_with_nodes().await;
         let held = if contended { Some(holder.mutex("one").lock().await.unwrap()) } else { None };
         let mutex = node.mutex("one");
         let mut locking: Pin<Box<dyn Future<Output = _> + Send>> =
@@ -168,12 +141,8 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
 async fn a_cancelled_try_keeps_nothing() {
     for fault in [Fault::Delay(millis(700)), Fault::DelayReply(millis(700)), Fault::DeliverLate(millis(700))]
     {
-        let service = MemoryService::with_tokio_time();
-        let (node, other) = (node(&service).await, node(&service).await);
-        service.on_call(move |call| match call.operation {
-            Operation::Enqueue => fault,
-            _ => Fault::None,
-        });
+        let (service, [node, other]) = service_with_nodes().await;
+        inject(&service, Operation::Enqueue, fault);
         let mutex = node.mutex("one");
         let trying = tokio::spawn(async move { mutex.try_lock().await.map(drop) });
         sleep(millis(100)).await;
@@ -190,8 +159,7 @@ async fn a_cancelled_try_keeps_nothing() {
 /// The next session must wait for the old entry to expire. Adopting the entry would lose the lock.
 #[tokio::test(start_paused = true)]
 async fn an_entry_of_a_dying_session_is_not_adopted() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let first = session_of(&node);
     let dying = first.clone();
     service.on_call(move |call| match call.operation {
@@ -211,8 +179,7 @@ async fn an_entry_of_a_dying_session_is_not_adopted() {
 #[tokio::test(start_paused = true)]
 async fn a_wait_that_is_refused_leaves_nothing() {
     for refused in [Operation::Contenders, Operation::Changed] {
-        let service = MemoryService::with_tokio_time();
-        let (holder, node) = (node(&service).await, node(&service).await);
+        let (service, [holder, node]) = service_with_nodes().await;
         let held = holder.mutex("one").lock().await.unwrap();
         let session = session_of(&node);
         service.on_call(move |call| match call.operation {
@@ -231,8 +198,7 @@ async fn a_wait_that_is_refused_leaves_nothing() {
 /// deadline further.
 #[tokio::test(start_paused = true)]
 async fn a_renewal_counts_from_its_sending() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let guard = node.mutex("one").lock().await.unwrap();
     let (session, renewals) = (session_of(&node), AtomicU64::new(0));
     service.on_call(move |call| match call.operation {

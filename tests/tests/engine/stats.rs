@@ -50,8 +50,7 @@ async fn a_semaphore_counts_acquisitions_not_permits() {
 
 #[tokio::test(start_paused = true)]
 async fn an_election_counts_candidacies() {
-    let service = MemoryService::with_tokio_time();
-    let (node, other) = (node(&service).await, node(&service).await);
+    let (service, [node, other]) = service_with_nodes().await;
     let (election, rival) = (node.election("one"), other.election("one"));
     let leadership = election.campaign("a").await.unwrap();
     assert!(rival.try_campaign("b").await.unwrap().is_none());
@@ -75,8 +74,7 @@ async fn an_election_counts_candidacies() {
 
 #[tokio::test(start_paused = true)]
 async fn a_group_counts_memberships() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let group = node.group("one");
     let membership = group.join("a").await.unwrap();
     let staying = group.clone().join_persistent("b").await.unwrap();

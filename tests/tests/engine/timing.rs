@@ -7,39 +7,35 @@ use std::time::Duration;
 
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{ErrorKind, LossReason, MultiLock};
-use leasehold_core::{LockBackend, Mode, Namespace, SessionOptions, UpdateEntry};
+use leasehold_core::{Mode, UpdateEntry};
+use leasehold_tests::spawn_lock;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
 
 #[tokio::test(start_paused = true)]
 async fn one_timeout_covers_the_whole_acquisition() {
-    let service = MemoryService::with_tokio_time();
-    let (holder, waiter) = (node(&service).await, node(&service).await);
+    let (service, [holder, waiter]) = service_with_nodes().await;
     let held = holder.mutex("one").lock().await.unwrap();
-    let max_wait = Duration::from_millis(1234);
+    let max_wait = millis(1234);
     let start = Instant::now();
     assert!(waiter.mutex("one").try_lock_for(max_wait).await.unwrap().is_none());
     let took = start.elapsed();
-    assert!(took >= max_wait && took <= max_wait + Duration::from_millis(1), "{took:?}");
+    assert!(took >= max_wait && took <= max_wait + millis(1), "{took:?}");
     wait_until_idle().await;
-    assert_eq!(service.entries(&path("one")).len(), 1);
+    assert_eq!(entries(&service), 1);
     assert!(held.is_held());
 }
 
 /// Neither a new predecessor nor the grant of a multi-lock member restarts the timeout.
 #[tokio::test(start_paused = true)]
 async fn timeout_does_not_restart() {
-    let max_wait = Duration::from_secs(4);
-    let service = MemoryService::with_tokio_time();
-    let (holder, waiter) = (node(&service).await, node(&service).await);
+    let max_wait = secs(4);
+    let (_service, [holder, waiter]) = service_with_nodes().await;
     for multi in [false, true] {
         let first = holder.mutex("one").lock().await.unwrap();
         let second = holder.mutex("two").lock().await.unwrap();
-        let ahead = tokio::spawn({
-            let mutex = holder.mutex("two");
-            async move { mutex.lock().await }
-        });
+        let ahead = spawn_lock(holder.mutex("two"));
         wait_until_idle().await;
         let disturb = async {
             sleep(max_wait / 2).await;
@@ -49,52 +45,39 @@ async fn timeout_does_not_restart() {
         let wait = async {
             let start = Instant::now();
             let (one, two) = (waiter.mutex("one"), waiter.mutex("two"));
-            let granted = if multi {
-                MultiLock::new()
-                    .member("service", one)
-                    .member("service", two)
-                    .try_lock_for(max_wait)
-                    .await
-                    .unwrap()
-                    .is_some()
+            if multi {
+                let both = MultiLock::new().member("service", one).member("service", two);
+                assert!(both.try_lock_for(max_wait).await.unwrap().is_none());
             } else {
-                two.try_lock_for(max_wait).await.unwrap().is_some()
-            };
-            assert!(!granted);
+                assert!(two.try_lock_for(max_wait).await.unwrap().is_none());
+            }
             start.elapsed()
         };
         let ((), took) = tokio::join!(disturb, wait);
-        assert!(took >= max_wait && took <= max_wait + Duration::from_millis(1), "{took:?}");
+        assert!(took >= max_wait && took <= max_wait + millis(1), "{took:?}");
         second.release().await.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_service_that_does_not_answer_is_no_contention() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
-    service.on_call(|call| match call.operation {
-        Operation::Enqueue => Fault::LoseRequest,
-        _ => Fault::None,
-    });
+    let (service, [node]) = service_with_nodes().await;
+    inject(&service, Operation::Enqueue, Fault::LoseRequest);
     let start = Instant::now();
-    let error = node.mutex("one").try_lock_for(Duration::from_secs(3)).await.unwrap_err();
+    let error = node.mutex("one").try_lock_for(secs(3)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
-    assert!(start.elapsed() <= Duration::from_secs(3) + Duration::from_millis(1), "{:?}", start.elapsed());
+    assert!(start.elapsed() <= secs(3) + millis(1), "{:?}", start.elapsed());
     let start = Instant::now();
     assert_eq!(node.mutex("one").try_lock().await.unwrap_err().kind(), ErrorKind::Unavailable);
-    assert!(start.elapsed() <= REQUEST_TIMEOUT + Duration::from_millis(1), "{:?}", start.elapsed());
+    assert!(start.elapsed() <= REQUEST_TIMEOUT + millis(1), "{:?}", start.elapsed());
 }
 
 /// Injects each fault into each call of an acquisition and its release.
 #[tokio::test(start_paused = true)]
 async fn every_lost_reply_is_recovered() {
-    for disturb in
-        [Fault::LoseReply, Fault::LoseRequest, Fault::Refuse, Fault::DeliverLate(Duration::from_secs(1))]
-    {
+    for disturb in [Fault::LoseReply, Fault::LoseRequest, Fault::Refuse, Fault::DeliverLate(secs(1))] {
         for nth in 1.. {
-            let service = MemoryService::with_tokio_time();
-            let node = node(&service).await;
+            let (service, [node]) = service_with_nodes().await;
             let calls = Arc::new(AtomicU64::new(0));
             let counted = calls.clone();
             service.on_call(move |call| {
@@ -102,14 +85,14 @@ async fn every_lost_reply_is_recovered() {
                 if call.nth == nth { disturb } else { Fault::None }
             });
             let guard = node.mutex("one").lock().await.unwrap();
-            assert_eq!(service.entries(&path("one")).len(), 1, "{disturb:?} of call {nth}");
+            assert_eq!(entries(&service), 1, "{disturb:?} of call {nth}");
             guard.release().await.unwrap();
             // Wait past the late delivery, which must have no effect.
-            sleep(Duration::from_secs(3)).await;
+            sleep(secs(3)).await;
             assert!(service.entries(&path("one")).is_empty(), "{disturb:?} of call {nth}");
             let again = node.mutex("one").lock().await.unwrap();
             drop(again);
-            node.shutdown(Duration::from_secs(1)).await.unwrap();
+            node.shutdown(secs(1)).await.unwrap();
             assert!(service.is_empty(), "{disturb:?} of call {nth}");
             // Later calls are renewals, not part of the acquisition or release.
             if nth > 3 {
@@ -131,44 +114,34 @@ async fn cancelled_at_every_call() {
         Fault::LoseReply,
         Fault::LoseRequest,
         Fault::Refuse,
-        Fault::Delay(Duration::from_millis(700)),
-        Fault::DeliverLate(Duration::from_secs(1)),
-        Fault::DeliverLate(Duration::from_secs(5)),
+        Fault::Delay(millis(700)),
+        Fault::DeliverLate(secs(1)),
+        Fault::DeliverLate(secs(5)),
     ];
     for contended in [false, true] {
         for fault in faults {
             for nth in 1..=6 {
-                let service = MemoryService::with_tokio_time();
-                let (holder, node) = (node(&service).await, node(&service).await);
+                let (service, [holder, node]) = service_with_nodes().await;
                 let held = if contended { Some(holder.mutex("one").lock().await.unwrap()) } else { None };
-                let session = session_of(&node);
                 let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
-                let count = AtomicU64::new(0);
-                service.on_call(move |call| {
-                    let renews = matches!(call.operation, Operation::Renew);
-                    if call.session != session || renews || count.fetch_add(1, Ordering::SeqCst) + 1 != nth {
-                        return Fault::None;
-                    }
-                    let _ = reached.send(());
-                    fault
-                });
+                disturb(&service, &node, only_at(nth, fault, move || reached.send(()).unwrap()));
                 let mutex = node.mutex("one");
                 let mut locking = tokio::spawn(async move { mutex.lock().await.map(drop) });
                 tokio::select! {
                     _ = reaching.recv() => locking.abort(),
                     _ = &mut locking => {}
                     // The acquisition makes fewer calls and is waiting in the queue.
-                    () = sleep(Duration::from_millis(500)) => locking.abort(),
+                    () = sleep(millis(500)) => locking.abort(),
                 }
                 service.clear_on_call();
-                sleep(Duration::from_secs(8)).await;
-                let left = service.entries(&path("one")).len();
+                sleep(secs(8)).await;
+                let left = entries(&service);
                 assert_eq!(left, usize::from(contended), "{fault:?} of call {nth}, contended: {contended}");
                 drop(held);
                 let next = holder.mutex("one").lock().await.unwrap();
                 next.release().await.unwrap();
-                node.shutdown(Duration::from_secs(1)).await.unwrap();
-                holder.shutdown(Duration::from_secs(1)).await.unwrap();
+                node.shutdown(secs(1)).await.unwrap();
+                holder.shutdown(secs(1)).await.unwrap();
                 assert!(service.is_empty(), "{fault:?} of call {nth}, contended: {contended}");
             }
         }
@@ -190,13 +163,12 @@ async fn a_grant_is_never_born_stale() {
     let guard = slow.mutex("one").lock().await.unwrap();
     assert!(guard.is_held());
     assert_ne!(slow.status().borrow().session, first, "the grant belongs to a new session");
-    assert_eq!(service.entries(&path("one")).len(), 1);
+    assert_eq!(entries(&service), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn loss_is_signalled_before_the_service_expires_the_session() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let guard = node.mutex("one").lock().await.unwrap();
     let session = session_of(&node);
     service.on_call(move |call| match call.operation {
@@ -209,49 +181,38 @@ async fn loss_is_signalled_before_the_service_expires_the_session() {
     let told = start.elapsed();
     assert!(!service.entries(&path("one")).is_empty(), "the service still has the entry");
     while !service.entries(&path("one")).is_empty() {
-        sleep(Duration::from_millis(5)).await;
+        sleep(millis(5)).await;
     }
     let margin = start.elapsed() - told;
-    assert!(
-        margin >= Duration::from_millis(50) && margin <= Duration::from_millis(150),
-        "{margin:?} of {TTL:?}"
-    );
+    assert!((millis(50)..=millis(150)).contains(&margin), "{margin:?} of {TTL:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_keeps_to_its_grace() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let stubborn = node.mutex("one").lock().await.unwrap();
-    let grace = Duration::from_secs(3);
+    let grace = secs(3);
     let start = Instant::now();
     let error = node.shutdown(grace).await.unwrap_err();
     assert_eq!(error.unfinished, 1);
-    assert!(
-        start.elapsed() >= grace && start.elapsed() <= grace + Duration::from_millis(2),
-        "{:?}",
-        start.elapsed()
-    );
+    assert_about(start.elapsed(), grace);
     assert_eq!(stubborn.lost().await, LossReason::ShutDown);
-    assert_eq!(service.entries(&path("one")).len(), 1, "the entry stays, since the work may still run");
-    sleep(TTL + Duration::from_millis(1)).await;
+    assert_eq!(entries(&service), 1, "the entry stays, since the work may still run");
+    sleep(TTL + millis(1)).await;
     assert!(service.is_empty(), "the session is closed a TTL later");
 }
 
 #[tokio::test(start_paused = true)]
 async fn permanent_error_ends_the_wait_for_a_session() {
     let service = MemoryService::with_tokio_time();
-    service.on_call(|call| match call.operation {
-        Operation::OpenSession => Fault::Deny,
-        _ => Fault::None,
-    });
+    inject(&service, Operation::OpenSession, Fault::Deny);
     let refused = builder_for(service.backend()).connect_lazy().unwrap();
     let error = refused.mutex("one").lock().await.unwrap_err();
     assert_eq!((error.kind(), error.backend()), (ErrorKind::PermissionDenied, Some("memory")));
     service.clear_on_call();
     refused.shutdown(Duration::ZERO).await.unwrap();
 
-    let lazy = builder_for(service.backend()).ttl(Duration::from_secs(1)).connect_lazy().unwrap();
+    let lazy = builder_for(service.backend()).ttl(secs(1)).connect_lazy().unwrap();
     lazy.mutex("one").lock().await.unwrap().release().await.unwrap();
     lazy.shutdown(Duration::ZERO).await.unwrap();
     let error = lazy.mutex("one").lock().await.unwrap_err();
@@ -260,22 +221,15 @@ async fn permanent_error_ends_the_wait_for_a_session() {
 
 #[tokio::test(start_paused = true)]
 async fn an_entry_removed_while_its_enqueue_was_ambiguous_stays_away() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
-    let count = AtomicU64::new(0);
-    service.on_call(move |call| match call.operation {
-        Operation::Enqueue if count.fetch_add(1, Ordering::SeqCst) == 0 => {
-            Fault::DeliverLate(Duration::from_secs(4))
-        }
-        _ => Fault::None,
-    });
+    let (service, [node]) = service_with_nodes().await;
+    inject_once(&service, Operation::Enqueue, Fault::DeliverLate(secs(4)));
     let guard = node.mutex("one").lock().await.unwrap();
-    sleep(Duration::from_millis(100)).await;
+    sleep(millis(100)).await;
     for entry in service.entries(&path("one")) {
         assert!(service.remove_entry(&path("one"), entry.attempt));
     }
     assert_eq!(guard.lost().await, LossReason::EntryRemoved);
-    sleep(Duration::from_secs(8)).await;
+    sleep(secs(8)).await;
     assert!(service.entries(&path("one")).is_empty(), "the delayed enqueue had no effect");
     assert!(node.mutex("one").try_lock().await.unwrap().is_some());
 }
@@ -283,28 +237,16 @@ async fn an_entry_removed_while_its_enqueue_was_ambiguous_stays_away() {
 /// If another client changes the mode of a waiter's entry, the entry can never be granted.
 #[tokio::test(start_paused = true)]
 async fn entry_with_externally_changed_mode_is_requeued() {
-    let service = MemoryService::with_tokio_time();
-    let (holder, waiter) = (node(&service).await, node(&service).await);
+    let (service, [holder, waiter]) = service_with_nodes().await;
     let held = holder.mutex("one").lock().await.unwrap();
-    let waiting = tokio::spawn({
-        let mutex = waiter.mutex("one");
-        async move { mutex.lock().await }
-    });
-    sleep(Duration::from_secs(1)).await;
+    let waiting = spawn_lock(waiter.mutex("one"));
+    sleep(secs(1)).await;
     let entry = service.entries(&path("one"))[1].clone();
-    let stranger = service.backend();
-    let options = SessionOptions {
-        namespace: Namespace::default(),
-        ttl: TTL,
-        connect_timeout: REQUEST_TIMEOUT,
-        request_timeout: REQUEST_TIMEOUT,
-        clock: stranger.clock(),
-    };
-    let session = stranger.open_session(options).await.unwrap();
+    let session = raw_session(&service.backend(), TTL).await;
     let change =
         UpdateEntry { attempt: entry.attempt, mode: Mode::Shared, value: entry.value, if_version: None };
     session.queue(&path("one")).update_entry(change).await.unwrap();
-    sleep(Duration::from_secs(1)).await;
+    sleep(secs(1)).await;
     let now = service.entries(&path("one"));
     assert_eq!(now.len(), 2);
     assert!(now[1].attempt != entry.attempt && now[1].mode == Mode::Exclusive, "{now:?}");
@@ -317,17 +259,9 @@ async fn entry_with_externally_changed_mode_is_requeued() {
 /// A semaphore waiter with a silent predecessor polls the queue: once soon, then slowly.
 #[tokio::test(start_paused = true)]
 async fn waiter_without_announcement_rereads_with_backoff() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let held = node.semaphore("one", 1).acquire().await.unwrap();
-    let looks = Arc::new(AtomicU64::new(0));
-    let counted = looks.clone();
-    service.on_call(move |call| {
-        if call.operation == Operation::Contenders {
-            counted.fetch_add(1, Ordering::SeqCst);
-        }
-        Fault::None
-    });
+    let looks = inject(&service, Operation::Contenders, Fault::None);
     let mut waiting = Vec::new();
     for _ in 0..2 {
         let semaphore = node.semaphore("one", 1);
@@ -336,7 +270,7 @@ async fn waiter_without_announcement_rereads_with_backoff() {
     }
     // The first waiter reads at both enqueues, the second only at its own.
     assert_eq!(looks.load(Ordering::SeqCst), 3);
-    sleep(Duration::from_millis(250)).await;
+    sleep(millis(250)).await;
     assert_eq!(looks.load(Ordering::SeqCst), 4, "the second waiter reads again soon");
     sleep(TTL * 10).await;
     let slowly = looks.load(Ordering::SeqCst) - 4;
@@ -369,11 +303,11 @@ async fn waiters_are_granted_by_announcements_without_polling() {
     for waiter in waiting {
         permits.push(waiter.await.unwrap().unwrap());
     }
-    assert!(start.elapsed() <= Duration::from_millis(1), "{:?}", start.elapsed());
+    assert!(start.elapsed() <= millis(1), "{:?}", start.elapsed());
     wait_until_idle().await;
     assert!(!last.is_finished(), "no permit is left for the last waiter");
     let start = Instant::now();
     permits.pop().unwrap().release().await.unwrap();
     assert_eq!(last.await.unwrap().unwrap().count(), 1);
-    assert!(start.elapsed() <= Duration::from_millis(1), "{:?}", start.elapsed());
+    assert!(start.elapsed() <= millis(1), "{:?}", start.elapsed());
 }

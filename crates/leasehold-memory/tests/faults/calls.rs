@@ -60,9 +60,7 @@ async fn a_stale_read_hides_only_changes_of_other_sessions() {
 
 #[tokio::test(start_paused = true)]
 async fn a_late_enqueue_has_no_effect_after_an_ambiguous_withdrawal() {
-    let service = MemoryService::with_tokio_time();
-    let session = open(&service).await;
-    let queue = session.queue(&path("q"));
+    let (service, session, queue) = service_with_queue().await;
     let [attempt] = attempts();
     service.on_call(fault_on_each(Operation::Enqueue, Fault::DeliverLate(SECOND)));
     enqueue(&queue, attempt).await.unwrap_err();
@@ -104,9 +102,7 @@ async fn a_tombstone_stays_with_the_session_that_enqueued() {
 
 #[tokio::test(start_paused = true)]
 async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
-    let service = MemoryService::with_tokio_time();
-    let session = open(&service).await;
-    let queue = session.queue(&path("q"));
+    let (service, session, queue) = service_with_queue().await;
     let [attempt] = attempts();
     let calls = Arc::new(Mutex::new(Vec::new()));
     let log = Arc::clone(&calls);
@@ -135,9 +131,7 @@ async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
 
 #[tokio::test(start_paused = true)]
 async fn a_paused_service_is_silent_and_applies_requests_on_resume() {
-    let service = MemoryService::with_tokio_time();
-    let session = open(&service).await;
-    let queue = session.queue(&path("q"));
+    let (service, session, queue) = service_with_queue().await;
     let [first, second] = attempts();
     service.pause();
     let start = Instant::now();
@@ -226,9 +220,7 @@ async fn a_lost_reply_is_not_delivered_after_heal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_call_is_still_delivered() {
-    let service = MemoryService::with_tokio_time();
-    let session = open(&service).await;
-    let queue = session.queue(&path("q"));
+    let (service, _session, queue) = service_with_queue().await;
     let [attempt] = attempts();
     service.on_call(fault_on_each(Operation::Enqueue, Fault::Delay(SECOND)));
     tokio::time::timeout(SECOND / 2, enqueue(&queue, attempt)).await.unwrap_err();
@@ -239,9 +231,7 @@ async fn a_dropped_call_is_still_delivered() {
 
 #[tokio::test(start_paused = true)]
 async fn faults_of_waits_are_early_and_late_reports_and_refusals() {
-    let service = MemoryService::with_tokio_time();
-    let session = open(&service).await;
-    let queue = session.queue(&path("q"));
+    let (service, _session, queue) = service_with_queue().await;
     let [attempt] = attempts();
     enqueue(&queue, attempt).await.unwrap();
     service.on_call(fault_on_each(Operation::Changed, Fault::Refuse));
@@ -258,9 +248,7 @@ async fn faults_of_waits_are_early_and_late_reports_and_refusals() {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_wakes_one_of_ten_thousand_waiters() {
-    let service = MemoryService::with_tokio_time();
-    let session = open(&service).await;
-    let queue = session.queue(&path("q"));
+    let (service, session, queue) = service_with_queue().await;
     let ids = AttemptIds::new().unwrap();
     let all: Vec<_> = (0..10_001).map(|_| ids.next()).collect();
     for attempt in &all {
@@ -288,9 +276,7 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
 
 #[tokio::test(start_paused = true)]
 async fn orders_and_revisions_grow_over_emptied_and_removed_queues() {
-    let service = MemoryService::with_tokio_time();
-    let session = open(&service).await;
-    let queue = session.queue(&path("q"));
+    let (service, session, queue) = service_with_queue().await;
     let (mut order, mut revision) = (0, snapshot(&queue).await.revision());
     for (round, attempt) in attempts::<6>().into_iter().enumerate() {
         let next = enqueue(&queue, attempt).await.unwrap();

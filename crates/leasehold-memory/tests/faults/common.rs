@@ -31,6 +31,14 @@ pub(crate) async fn open(service: &MemoryService) -> Arc<dyn Session> {
     backend.open_session(options(&backend)).await.unwrap()
 }
 
+/// Creates a service on the runtime's clock, a session, and the session's queue `q`.
+pub(crate) async fn service_with_queue() -> (MemoryService, Arc<dyn Session>, Arc<dyn Queue>) {
+    let service = MemoryService::with_tokio_time();
+    let session = open(&service).await;
+    let queue = session.queue(&path("q"));
+    (service, session, queue)
+}
+
 pub(crate) fn exclusive(attempt: AttemptId) -> NewEntry {
     NewEntry { attempt, mode: Mode::Exclusive, value: "me".into(), only_if_free: false }
 }

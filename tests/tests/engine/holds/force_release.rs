@@ -1,15 +1,14 @@
 //! Forced release.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::FutureExt;
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{Coordinator, Error, ErrorKind, LossReason, Recipe, Released};
-use tokio::runtime::Handle;
+use leasehold::{Error, ErrorKind, LossReason, Recipe, Released};
 use tokio::time::sleep;
 
-use super::timed;
+use super::{node_over, timed};
 use crate::fixture::*;
 
 /// Injects each kind of fault into each request of a forced release.
@@ -17,38 +16,20 @@ use crate::fixture::*;
 async fn force_release_tolerates_every_lost_reply() {
     let faults = [Fault::LoseReply, Fault::LoseRequest, Fault::Refuse, Fault::DeliverLate(secs(1))];
     for hanging in [false, true] {
-        for disturb in faults {
+        for fault in faults {
             for nth in 1.. {
                 let service = MemoryService::with_tokio_time();
                 let backend = service.backend();
-                let holder = builder_for(service.backend()).connect().await.unwrap();
-                let holder = if hanging {
-                    Coordinator::builder(backend.clone())
-                        .ttl(TTL)
-                        .runtime(Handle::current())
-                        .connect()
-                        .await
-                        .unwrap()
-                } else {
-                    holder
-                };
+                let holder = if hanging { node_over(&backend).await } else { node(&service).await };
                 let (admin, next) = (node(&service).await, node(&service).await);
                 let guard = holder.mutex("one").lock().await.unwrap();
                 let waiting = tokio::spawn(async move { next.mutex("one").lock().await.unwrap() });
-                sleep(Duration::from_millis(100)).await;
+                sleep(millis(100)).await;
                 if hanging {
                     backend.cut();
                 }
-                let session = session_of(&admin);
-                let calls = Arc::new(AtomicU64::new(0));
-                let counted = calls.clone();
-                service.on_call(move |call| {
-                    if call.session != session || call.operation == Operation::Renew {
-                        return Fault::None;
-                    }
-                    if counted.fetch_add(1, Ordering::SeqCst) + 1 == nth { disturb } else { Fault::None }
-                });
-                let label = format!("{disturb:?} of call {nth}, hanging: {hanging}");
+                let calls = disturb(&service, &admin, only_at(nth, fault, || {}));
+                let label = format!("{fault:?} of call {nth}, hanging: {hanging}");
                 let admin = admin.admin().grace(secs(1));
                 let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect(&label);
                 assert_eq!(released, Released::ByForce, "{label}");
@@ -57,11 +38,8 @@ async fn force_release_tolerates_every_lost_reply() {
                 // Wait past the delayed requests and the holder's TTL.
                 sleep(TTL * 2).await;
                 assert!(fresh.is_held() && entries(&service) == 1, "{label}: the next holder is unaffected");
-                let reason = guard.lost().await;
-                match hanging {
-                    true => assert_eq!(reason, LossReason::DeadlinePassed, "{label}"),
-                    false => assert_eq!(reason, LossReason::ForceReleased, "{label}"),
-                }
+                let reason = if hanging { LossReason::DeadlinePassed } else { LossReason::ForceReleased };
+                assert_eq!(guard.lost().await, reason, "{label}");
                 if calls.load(Ordering::SeqCst) < nth {
                     assert!(nth > 3, "{label}: all calls were disturbed");
                     break;
@@ -75,18 +53,13 @@ async fn force_release_tolerates_every_lost_reply() {
 async fn a_release_by_force_goes_on_without_its_caller() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
-    let holder =
-        Coordinator::builder(backend.clone()).ttl(TTL).runtime(Handle::current()).connect().await.unwrap();
+    let holder = node_over(&backend).await;
     let admin = node(&service).await;
     let guard = holder.mutex("one").lock().await.unwrap();
     sleep(secs(1)).await;
     backend.cut();
     let admin = admin.admin().grace(secs(1));
-    {
-        let breaking = admin.force_release(Recipe::Mutex, "one", "a test");
-        tokio::pin!(breaking);
-        assert!(futures::poll!(breaking.as_mut()).is_pending());
-    }
+    assert!(admin.force_release(Recipe::Mutex, "one", "a test").now_or_never().is_none());
     assert_eq!(entries(&service), 1);
     sleep(secs(4) + TICK).await;
     assert_eq!(entries(&service), 0, "after the grace and the notice");
@@ -100,12 +73,7 @@ async fn holder_is_asked_then_notified_then_removed() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     for grace in [Duration::ZERO, secs(3)] {
-        let holder = Coordinator::builder(backend.clone())
-            .ttl(TTL)
-            .runtime(Handle::current())
-            .connect()
-            .await
-            .unwrap();
+        let holder = node_over(&backend).await;
         let guard = holder.mutex("one").lock().await.unwrap();
         sleep(secs(1)).await;
         backend.cut();
@@ -137,8 +105,7 @@ async fn a_holder_that_is_asked_ends_its_work() {
 
 #[tokio::test(start_paused = true)]
 async fn administration_of_a_service_that_does_not_answer() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let guard = node.mutex("one").lock().await.unwrap();
     service.on_call(|call| match call.operation {
         Operation::Entries | Operation::Queues => Fault::LoseRequest,
@@ -154,10 +121,7 @@ async fn administration_of_a_service_that_does_not_answer() {
     ];
     assert_eq!(outcomes, [ErrorKind::Unavailable; 4]);
     assert!(guard.is_held() && !guard.is_asked_to_release());
-    service.on_call(|call| match call.operation {
-        Operation::UpdateEntry => Fault::LoseRequest,
-        _ => Fault::None,
-    });
+    inject(&service, Operation::UpdateEntry, Fault::LoseRequest);
     let asked = kind(admin.ask_to_release(Recipe::Mutex, "one", "a test").await.map(drop));
     assert_eq!(asked, ErrorKind::Indeterminate, "the request was sent but got no reply");
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.unwrap();

@@ -3,17 +3,16 @@
 use std::time::Duration;
 
 use leasehold::memory::MemoryService;
-use leasehold::{Coordinator, Error, ErrorKind, LossReason, Recipe, ReleaseError, Released};
-use tokio::runtime::Handle;
+use leasehold::{Error, ErrorKind, LossReason, Recipe, ReleaseError, Released};
+use leasehold_tests::spawn_lock;
 use tokio::time::{Instant, sleep};
 
-use super::{lost, timed};
+use super::{lost, node_over, timed};
 use crate::fixture::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_maximum_hold_is_lost_on_time_and_handed_over() {
-    let service = MemoryService::with_tokio_time();
-    let (holder, other) = (node(&service).await, node(&service).await);
+    let (service, [holder, other]) = service_with_nodes().await;
     let mutex = holder.mutex("one").max_hold(secs(60));
     let guard = mutex.lock().await.unwrap();
     let next = tokio::spawn(async move { other.mutex("one").lock().await.unwrap() });
@@ -36,8 +35,7 @@ async fn a_maximum_hold_is_lost_on_time_and_handed_over() {
 async fn maximum_hold_is_signalled_during_an_outage() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
-    let holder =
-        Coordinator::builder(backend.clone()).ttl(TTL).runtime(Handle::current()).connect().await.unwrap();
+    let holder = node_over(&backend).await;
     let guard = holder.mutex("one").max_hold(secs(3)).lock().await.unwrap();
     sleep(secs(1)).await;
     backend.cut();
@@ -56,12 +54,11 @@ async fn a_release_that_races_the_maximum() {
     let at = secs(5);
     let (mut released, mut passed) = (0, 0);
     for offset in 0..=40_u64 {
-        let service = MemoryService::with_tokio_time();
-        let node = node(&service).await;
+        let (service, [node]) = service_with_nodes().await;
         let mutex = node.mutex("one").max_hold(at);
         let guard = mutex.lock().await.unwrap();
         let held = guard.held();
-        sleep(at - Duration::from_millis(2) + Duration::from_micros(offset * 100)).await;
+        sleep(at - millis(2) + Duration::from_micros(offset * 100)).await;
         let outcome = guard.release().await;
         let reason = held.lost().await;
         match outcome {
@@ -84,16 +81,12 @@ async fn a_release_that_races_the_maximum() {
 
 #[tokio::test(start_paused = true)]
 async fn a_minimum_hold_keeps_the_entry() {
-    let service = MemoryService::with_tokio_time();
-    let (holder, other) = (node(&service).await, node(&service).await);
+    let (service, [holder, other]) = service_with_nodes().await;
     for dropped in [false, true] {
         let mutex = holder.mutex("one").min_hold(secs(30));
         let guard = mutex.lock().await.unwrap();
         let held = guard.held();
-        let next = tokio::spawn({
-            let mutex = other.mutex("one");
-            async move { mutex.lock().await.unwrap() }
-        });
+        let next = spawn_lock(other.mutex("one"));
         sleep(secs(10)).await;
         let start = Instant::now();
         if dropped {
@@ -105,7 +98,7 @@ async fn a_minimum_hold_keeps_the_entry() {
         }
         assert!(!held.is_held(), "the hold has ended; only the entry remains");
         assert_eq!(held.lost().await, LossReason::Released);
-        let next = next.await.unwrap();
+        let next = next.await.unwrap().unwrap();
         assert_about(start.elapsed(), secs(20));
         assert_about(mutex.stats().holds.max(), secs(10));
         drop(next);
@@ -122,8 +115,7 @@ async fn a_minimum_hold_keeps_the_entry() {
 
 #[tokio::test(start_paused = true)]
 async fn expiry_removal_and_force_end_a_minimum_hold() {
-    let service = MemoryService::with_tokio_time();
-    let other = node(&service).await;
+    let (service, [other]) = service_with_nodes().await;
     for ending in ["expiry", "removal", "force"] {
         let holder = node(&service).await;
         let guard = holder.mutex("one").min_hold(secs(3600)).lock().await.unwrap();
@@ -163,8 +155,7 @@ async fn expiry_removal_and_force_end_a_minimum_hold() {
 
 #[tokio::test(start_paused = true)]
 async fn release_request_does_not_shorten_a_minimum_hold() {
-    let service = MemoryService::with_tokio_time();
-    let holder = node(&service).await;
+    let (_service, [holder]) = service_with_nodes().await;
     let mutex = holder.mutex("one");
     let guard = mutex.clone().min_hold(secs(30)).lock().await.unwrap();
     sleep(secs(1)).await;
@@ -178,8 +169,7 @@ async fn release_request_does_not_shorten_a_minimum_hold() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_waits_for_a_minimum_hold_within_its_grace() {
-    let service = MemoryService::with_tokio_time();
-    let holder = node(&service).await;
+    let (service, [holder]) = service_with_nodes().await;
     drop(holder.mutex("one").min_hold(secs(30)).lock().await.unwrap());
     let (outcome, took) = timed(holder.shutdown(secs(60))).await;
     outcome.unwrap();
@@ -203,8 +193,7 @@ async fn a_shutdown_waits_for_a_minimum_hold_within_its_grace() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_handle_does_not_cut_a_minimum_hold() {
-    let service = MemoryService::with_tokio_time();
-    let holder = node(&service).await;
+    let (service, [holder]) = service_with_nodes().await;
     let guard = holder.mutex("one").min_hold(secs(60)).lock().await.unwrap();
     drop(holder);
     drop(guard);
@@ -216,8 +205,7 @@ async fn the_last_handle_does_not_cut_a_minimum_hold() {
 
 #[tokio::test(start_paused = true)]
 async fn limits_that_cannot_work_are_refused() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let mutex = node.mutex("one");
     let refused = |outcome: Result<_, Error>| outcome.map(drop).unwrap_err();
     for (limited, says) in [
@@ -243,8 +231,7 @@ async fn limits_that_cannot_work_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn limits_beyond_every_clock_are_no_limits() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_nodes().await;
     let guard = node.mutex("one").max_hold(Duration::MAX).lock().await.unwrap();
     sleep(secs(10_000)).await;
     guard.release().await.unwrap();

@@ -5,14 +5,20 @@ mod force_release;
 mod limits;
 mod pauses;
 
-use std::future::Future;
 use std::time::Duration;
 
-use leasehold::memory::MemoryService;
-use leasehold::{ErrorKind, LossReason, ReleaseError};
+use leasehold::memory::MemoryBackend;
+use leasehold::{Coordinator, ErrorKind, LossReason, ReleaseError};
+use leasehold_tests::spawn_lock;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
+
+/// Connects a coordinator with the default request timeout. The test can cut `backend`.
+async fn node_over(backend: &MemoryBackend) -> Coordinator {
+    Coordinator::builder(backend.clone()).ttl(TTL).runtime(Handle::current()).connect().await.unwrap()
+}
 
 async fn timed<T>(future: impl Future<Output = T>) -> (T, Duration) {
     let start = Instant::now();
@@ -30,13 +36,8 @@ fn lost(released: Result<(), ReleaseError>) -> Option<LossReason> {
 
 #[tokio::test(start_paused = true)]
 async fn waits_holds_and_their_ends_are_counted() {
-    let service = MemoryService::with_tokio_time();
-    let (node, other) = (node(&service).await, node(&service).await);
-    let (mutex, same, anew) = (node.mutex("one"), node.mutex("one"), node.mutex("one").max_hold(secs(7)));
-    let mutex = {
-        drop(same);
-        mutex
-    };
+    let (service, [node, other]) = service_with_nodes().await;
+    let (mutex, anew) = (node.mutex("one"), node.mutex("one").max_hold(secs(7)));
     let clone = mutex.clone();
 
     let guard = clone.lock().await.unwrap();
@@ -46,13 +47,10 @@ async fn waits_holds_and_their_ends_are_counted() {
     assert!(mutex.try_lock_for(Duration::ZERO).await.unwrap().is_none());
     assert!(tokio::time::timeout(secs(2), mutex.lock()).await.is_err());
     sleep(TICK).await;
-    let waiting = tokio::spawn({
-        let mutex = mutex.clone();
-        async move { mutex.lock().await.unwrap() }
-    });
+    let waiting = spawn_lock(mutex.clone());
     sleep(secs(15)).await;
     guard.release().await.unwrap();
-    let second = waiting.await.unwrap();
+    let second = waiting.await.unwrap().unwrap();
     let session = session_of(&node).unwrap();
     sleep(secs(1)).await;
     service.expire_session(&session);

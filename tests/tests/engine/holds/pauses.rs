@@ -36,8 +36,7 @@ async fn ends_with_its_poll<T>(
 #[tokio::test(start_paused = true)]
 async fn work_is_not_polled_again_after_a_long_pause() {
     let polls = &AtomicUsize::new(0);
-    let service = MemoryService::with_tokio_time();
-    let coordinator = node(&service).await;
+    let (_service, [coordinator]) = service_with_nodes().await;
 
     let mutex = coordinator.mutex("one");
     ends_with_its_poll("Mutex::with", polls, mutex.with(|_| work(polls))).await;

@@ -8,9 +8,7 @@ use leasehold_core::LockBackend;
 use leasehold_testkit::hooks::HookedBackend;
 use tokio::time::Instant;
 
-use super::fixture::{
-    Contender, MEMBER_TIMEOUT, Members, REQUEST_TIMEOUT, SLACK, TTL, builder_for, held, soon, wait_until_idle,
-};
+use super::fixture::*;
 
 #[tokio::test(start_paused = true)]
 async fn bad_sets_are_refused() {
@@ -50,14 +48,14 @@ async fn deadline_is_safe_if_majorities_share_a_safe_member() {
             let service = MemoryService::with_tokio_time();
             let mut promised = service.backend().capabilities();
             if at < unsafe_members {
-                (promised.safe_deadline, promised.min_ttl) = (false, Duration::from_secs(1));
+                (promised.safe_deadline, promised.min_ttl) = (false, secs(1));
             }
             nodes.push(builder_for(HookedBackend::new(service.backend(), promised)).connect().await.unwrap());
         }
         let promised = Contender::over(nodes).lock.capabilities();
         assert_eq!(promised.safe_deadline, is_safe, "{unsafe_members} of {members}");
         assert!(!promised.durable_tokens && !promised.fifo && !promised.conditional_writes);
-        assert_eq!(promised.min_ttl >= Duration::from_secs(1), unsafe_members > 0);
+        assert_eq!(promised.min_ttl >= secs(1), unsafe_members > 0);
     }
 }
 
@@ -66,12 +64,11 @@ async fn holder_acquires_and_releases_all_members() {
     for count in [3, 4, 5] {
         let members = Members::paused(count);
         let [one, other] = [members.contender().await, members.contender().await];
-        let guard = one.lock.lock().await.unwrap();
-        wait_until_idle().await;
+        let guard = one.lock_all().await;
         assert_eq!(held(&guard), vec![true; count], "members beyond the majority are acquired too");
         assert!(guard.is_held() && guard.loss().is_none());
         assert!(other.lock.try_lock().await.unwrap().is_none());
-        let (max_wait, start) = (Duration::from_millis(1234), Instant::now());
+        let (max_wait, start) = (millis(1234), Instant::now());
         assert!(other.lock.try_lock_for(max_wait).await.unwrap().is_none());
         assert!(start.elapsed() >= max_wait && start.elapsed() <= max_wait + SLACK);
         guard.release().await.unwrap();
@@ -132,20 +129,18 @@ async fn a_hung_majority_is_no_contention() {
         assert!(start.elapsed() <= MEMBER_TIMEOUT * 2 + SLACK, "{:?}", start.elapsed());
         assert_eq!(members.entries(), vec![0; count], "released before the call returned");
 
-        let (max_wait, start) = (Duration::from_millis(3210), Instant::now());
+        let (max_wait, start) = (millis(3210), Instant::now());
         let error = one.lock.try_lock_for(max_wait).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         assert!(start.elapsed() <= max_wait + SLACK, "the timeout covers all members: {:?}", start.elapsed());
         members.assert_no_leftovers().await;
 
         // Without a timeout, the caller waits for the members to resume.
-        let lock = one.lock.clone();
-        let waiting = tokio::spawn(async move { lock.lock().await });
+        let waiting = one.spawn_lock();
         tokio::time::sleep(TTL * 2).await;
         assert!(!waiting.is_finished());
         members.0.iter().for_each(MemoryService::resume);
-        let guard = soon(waiting).await.unwrap().unwrap();
-        guard.release().await.unwrap();
+        soon(waiting).await.unwrap().release().await.unwrap();
         members.assert_no_leftovers().await;
     }
 }
@@ -155,11 +150,8 @@ async fn a_hung_majority_is_no_contention() {
 async fn a_slow_member_joins_later() {
     let members = Members::paused(3);
     let one = members.contender().await;
-    let slow = Duration::from_millis(1500);
-    members.0[1].on_call(move |call| match call.operation {
-        Operation::Enqueue => Fault::Delay(slow),
-        _ => Fault::None,
-    });
+    let slow = millis(1500);
+    inject(&members.0[1], Operation::Enqueue, Fault::Delay(slow));
     let start = Instant::now();
     let guard = one.lock.lock().await.unwrap();
     assert!(start.elapsed() <= SLACK, "{:?}", start.elapsed());
@@ -176,8 +168,7 @@ async fn members_that_are_closed_do_not_count() {
     let members = Members::paused(3);
     let one = members.contender().await;
     one.nodes[0].shutdown(Duration::ZERO).await.unwrap();
-    let guard = one.lock.lock().await.unwrap();
-    wait_until_idle().await;
+    let guard = one.lock_all().await;
     assert_eq!(held(&guard), [false, true, true]);
     guard.release().await.unwrap();
     one.nodes[2].shutdown(Duration::ZERO).await.unwrap();
@@ -200,7 +191,7 @@ async fn a_grant_counts_only_while_it_is_held() {
         if call.operation == Operation::Enqueue {
             // Revoke the first member's grant before the second member grants.
             first.expire_session(&session);
-            return Fault::DelayReply(Duration::from_millis(100));
+            return Fault::DelayReply(millis(100));
         }
         Fault::None
     });
@@ -220,8 +211,7 @@ async fn a_grant_counts_only_while_it_is_held() {
 async fn a_release_is_reported_by_member() {
     let members = Members::paused(3);
     let one = members.contender().await;
-    let guard = one.lock.lock().await.unwrap();
-    wait_until_idle().await;
+    let guard = one.lock_all().await;
     members.0[1].pause();
     let start = Instant::now();
     guard.release().await.unwrap();
@@ -230,8 +220,7 @@ async fn a_release_is_reported_by_member() {
     members.0[1].resume();
     members.assert_no_leftovers().await;
 
-    let guard = one.lock.lock().await.unwrap();
-    wait_until_idle().await;
+    let guard = one.lock_all().await;
     let held = guard.held();
     members.0[0].pause();
     members.0[2].pause();

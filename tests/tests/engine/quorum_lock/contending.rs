@@ -1,22 +1,20 @@
 //! Mutual exclusion, progress and fairness under contention.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::future::try_join_all;
 use leasehold::LossReason;
 use leasehold::memory::{Fault, Operation};
 use tokio::time::{Instant, sleep};
 
-use super::fixture::{
-    Contender, ExclusionChecker, MEMBER_TIMEOUT, Members, SLACK, SeededRng, TTL, held, soon, wait_until_idle,
-};
+use super::fixture::*;
 
 /// Each contender is first on a different member, so none has a majority. All still acquire the
 /// lock in turn, delayed only by request latency.
 #[tokio::test(start_paused = true)]
 async fn a_split_is_resolved_without_a_delay() {
-    let far = Duration::from_millis(20);
+    let far = millis(20);
     for count in [3, 4, 5] {
         let members = Members::paused(count);
         let contenders = members.contenders(count).await;
@@ -30,18 +28,8 @@ async fn a_split_is_resolved_without_a_delay() {
             });
         }
         let (checker, start) = (ExclusionChecker::default(), Instant::now());
-        let mut tasks = Vec::new();
-        for Contender { lock, nodes } in contenders {
-            let checker = checker.clone();
-            tasks.push(tokio::spawn(async move {
-                let guard = checker.lock_and_hold(&lock, Duration::from_millis(1)).await;
-                guard.release().await.unwrap();
-                nodes
-            }));
-        }
-        for task in tasks {
-            soon(task).await.unwrap();
-        }
+        let tasks = contenders.iter().map(|contender| checker.spawn_rounds(contender.lock.clone(), 1));
+        soon(try_join_all(tasks)).await.unwrap();
         assert_eq!(checker.hold_count(), count);
         // Each contender tries all members, enqueues at most once per member, and releases. No
         // timeout elapses.
@@ -68,20 +56,8 @@ async fn contenders_that_see_different_members() {
             });
         }
         let checker = ExclusionChecker::default();
-        let mut tasks = Vec::new();
-        for Contender { lock, nodes } in contenders {
-            let checker = checker.clone();
-            tasks.push(tokio::spawn(async move {
-                for _ in 0..ROUNDS {
-                    let guard = checker.lock_and_hold(&lock, Duration::from_millis(1)).await;
-                    guard.release().await.unwrap();
-                }
-                nodes
-            }));
-        }
-        for task in tasks {
-            tokio::time::timeout(Duration::from_secs(600), task).await.expect("no contender hangs").unwrap();
-        }
+        let tasks = contenders.iter().map(|contender| checker.spawn_rounds(contender.lock.clone(), ROUNDS));
+        tokio::time::timeout(secs(600), try_join_all(tasks)).await.expect("no contender hangs").unwrap();
         assert_eq!(checker.hold_count(), count * ROUNDS);
         members.assert_no_leftovers().await;
     }
@@ -94,8 +70,7 @@ async fn first_come_first_served() {
     let mut guard = contenders[0].lock.lock().await.unwrap();
     let mut waiting = Vec::new();
     for (at, contender) in contenders.iter().enumerate().skip(1) {
-        let lock = contender.lock.clone();
-        waiting.push(tokio::spawn(async move { lock.lock().await.unwrap() }));
+        waiting.push(contender.spawn_lock());
         members.until_entries(&[at + 1, 1, 1, 1, 1]).await;
     }
     for (at, waiter) in waiting.into_iter().enumerate() {
@@ -121,26 +96,22 @@ async fn waiter_is_overtaken_a_bounded_number_of_times() {
             // Delay the waiter on one member, so that `greedy` arrives there first.
             let session = patient.session(slow);
             members.0[slow].on_call(move |call| match call.operation {
-                Operation::Enqueue if call.session.as_ref() == Some(&session) => {
-                    Fault::Delay(Duration::from_millis(5))
-                }
+                Operation::Enqueue if call.session.as_ref() == Some(&session) => Fault::Delay(millis(5)),
                 _ => Fault::None,
             });
-            let guard = greedy.lock.lock().await.unwrap();
-            wait_until_idle().await;
-            let lock = patient.lock.clone();
-            let waiting = tokio::spawn(async move { lock.lock().await.unwrap() });
+            let guard = greedy.lock_all().await;
+            let waiting = patient.spawn_lock();
             sleep(MEMBER_TIMEOUT).await;
             guard.release().await.unwrap();
             let mut passed = 0;
             while !waiting.is_finished() {
                 let Some(guard) = greedy.lock.try_lock().await.unwrap() else {
-                    sleep(Duration::from_millis(1)).await;
+                    sleep(millis(1)).await;
                     continue;
                 };
                 passed += 1;
                 assert!(passed <= most, "{count} members, slow at {slow}: passed {passed} times");
-                sleep(Duration::from_millis(10)).await;
+                sleep(millis(10)).await;
                 guard.release().await.unwrap();
             }
             passed_most = passed_most.max(passed);
@@ -159,14 +130,8 @@ async fn waiters_move_on_when_the_first_member_hangs() {
     let guard = contenders[0].lock.lock().await.unwrap();
     wait_until_idle().await;
     let checker = ExclusionChecker::default();
-    let mut waiting = Vec::new();
-    for contender in &contenders[1..] {
-        let (lock, checker) = (contender.lock.clone(), checker.clone());
-        waiting.push(tokio::spawn(async move {
-            let guard = checker.lock_and_hold(&lock, Duration::from_millis(1)).await;
-            guard.release().await.unwrap();
-        }));
-    }
+    let waiting: Vec<_> =
+        contenders[1..].iter().map(|contender| checker.spawn_rounds(contender.lock.clone(), 1)).collect();
     members.until_entries(&[4, 1, 1]).await;
     members.0[0].pause();
     // Wait until a renewal has timed out.
@@ -174,9 +139,7 @@ async fn waiters_move_on_when_the_first_member_hangs() {
     assert!(guard.is_held());
     let start = Instant::now();
     guard.release().await.unwrap();
-    for waiter in waiting {
-        soon(waiter).await.unwrap();
-    }
+    soon(try_join_all(waiting)).await.unwrap();
     assert_eq!(checker.hold_count(), 3);
     assert!(start.elapsed() <= MEMBER_TIMEOUT * 5, "{:?}", start.elapsed());
     members.0[0].resume();
@@ -193,8 +156,7 @@ async fn waiter_starts_again_when_too_few_members_remain() {
     for at in [2, 3, 4] {
         guards.push(other.nodes[at].mutex("x").lock().await.unwrap());
     }
-    let lock = one.lock.clone();
-    let waiting = tokio::spawn(async move { lock.lock().await });
+    let waiting = one.spawn_lock();
     members.until_entries(&[1, 1, 2, 1, 1]).await;
     for at in [1, 2, 3] {
         members.0[at].pause();
@@ -207,7 +169,7 @@ async fn waiter_starts_again_when_too_few_members_remain() {
         members.0[at].resume();
     }
     drop(guards);
-    let guard = soon(waiting).await.unwrap().unwrap();
+    let guard = soon(waiting).await.unwrap();
     assert!(guard.is_held());
     guard.release().await.unwrap();
     members.assert_no_leftovers().await;
@@ -218,11 +180,9 @@ async fn dead_holder_and_waiter_block_at_most_one_ttl() {
     let members = Members::paused(3);
     let contenders = members.contenders(3).await;
     let guard = contenders[0].lock.lock().await.unwrap();
-    let lock = contenders[1].lock.clone();
-    let waiting = tokio::spawn(async move { lock.lock().await });
+    let waiting = contenders[1].spawn_lock();
     members.until_entries(&[2, 1, 1]).await;
-    let lock = contenders[2].lock.clone();
-    let next = tokio::spawn(async move { lock.lock().await });
+    let next = contenders[2].spawn_lock();
     members.until_entries(&[3, 1, 1]).await;
     // Drop all requests of the holder and of the first waiter.
     let dead: Vec<String> = (0..3).flat_map(|at| [0, 1].map(|of| contenders[of].session(at))).collect();
@@ -234,7 +194,7 @@ async fn dead_holder_and_waiter_block_at_most_one_ttl() {
         });
     }
     let (lost, start) = (guard.lost(), Instant::now());
-    let next = soon(next).await.unwrap().unwrap();
+    let next = soon(next).await.unwrap();
     assert!(start.elapsed() <= TTL + SLACK, "{:?}", start.elapsed());
     assert_eq!(soon(lost).await.reason, LossReason::DeadlinePassed);
     assert!(next.is_held() && !guard.is_held());
@@ -249,7 +209,7 @@ async fn exclusion_and_progress_under_random_member_faults() {
     for (count, seed) in [(3, 11), (5, 12)] {
         let members = Members::real(count);
         let contenders = members.contenders(CONTENDERS).await;
-        let (checker, lost) = (ExclusionChecker::default(), Arc::new(AtomicU64::new(0)));
+        let checker = ExclusionChecker::default();
         let stop = Arc::new(AtomicBool::new(false));
         let sessions: Vec<Vec<_>> =
             contenders.iter().map(|one| one.nodes.iter().map(|node| node.status()).collect()).collect();
@@ -263,7 +223,7 @@ async fn exclusion_and_progress_under_random_member_faults() {
                     match drawn / count % 3 {
                         0 => {
                             service.pause();
-                            sleep(Duration::from_millis(20)).await;
+                            sleep(millis(20)).await;
                             service.resume();
                         }
                         1 => service.restart(),
@@ -274,35 +234,24 @@ async fn exclusion_and_progress_under_random_member_faults() {
                             session.map(|session| service.expire_session(&session));
                         }
                     }
-                    sleep(Duration::from_millis(15)).await;
+                    sleep(millis(15)).await;
                 }
             }
         });
-        let mut tasks = Vec::new();
-        for Contender { lock, nodes } in contenders {
-            let (checker, lost) = (checker.clone(), lost.clone());
-            tasks.push(tokio::spawn(async move {
+        let tasks = contenders.iter().map(|contender| {
+            let (checker, lock) = (checker.clone(), contender.lock.clone());
+            tokio::spawn(async move {
                 for _ in 0..ROUNDS {
-                    let guard = checker.lock_and_hold(&lock, Duration::from_millis(2)).await;
-                    match guard.release().await {
-                        Ok(()) => {}
-                        Err(error) => {
-                            lost.fetch_add(u64::from(error.is_lost()), Ordering::SeqCst);
-                        }
-                    }
+                    // The faults may make a release fail.
+                    let _ = checker.lock_and_hold(&lock, millis(2)).await.release().await;
                 }
-                nodes
-            }));
-        }
-        let mut all_nodes = Vec::new();
-        for task in tasks {
-            all_nodes.push(soon(task).await.unwrap());
-        }
+            })
+        });
+        soon(try_join_all(tasks)).await.unwrap();
         stop.store(true, Ordering::SeqCst);
         trouble.await.unwrap();
         assert_eq!(checker.hold_count(), CONTENDERS * ROUNDS);
         members.assert_no_leftovers().await;
-        drop(all_nodes);
     }
 }
 
@@ -310,10 +259,8 @@ async fn exclusion_and_progress_under_random_member_faults() {
 async fn holder_survives_data_loss_on_two_of_five_members() {
     let members = Members::paused(5);
     let [one, other] = [members.contender().await, members.contender().await];
-    let guard = one.lock.lock().await.unwrap();
-    wait_until_idle().await;
-    let lock = other.lock.clone();
-    let waiting = tokio::spawn(async move { lock.lock().await });
+    let guard = one.lock_all().await;
+    let waiting = other.spawn_lock();
     members.until_entries(&[2, 1, 1, 1, 1]).await;
     for at in [0, 1] {
         members.0[at].expire_session(&one.session(at));
@@ -322,7 +269,6 @@ async fn holder_survives_data_loss_on_two_of_five_members() {
     assert!(guard.is_held() && !waiting.is_finished());
     assert_eq!(held(&guard), [false, false, true, true, true], "the waiter holds the two lost members");
     guard.release().await.unwrap();
-    let next = soon(waiting).await.unwrap().unwrap();
-    next.release().await.unwrap();
+    soon(waiting).await.unwrap().release().await.unwrap();
     members.assert_no_leftovers().await;
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use leasehold::memory::MemoryService;
 use leasehold::{Coordinator, LossReason, QuorumGuard, QuorumHeld, QuorumLock};
-use leasehold_core::{KeyPath, Kind, Namespace};
 pub(crate) use leasehold_testkit::soon;
 use tokio::time::{sleep, timeout};
 
@@ -57,8 +56,7 @@ impl Members {
 
     /// Returns the number of the lock's entries on each member.
     pub(crate) fn entries(&self) -> Vec<usize> {
-        let path = KeyPath::new(&Namespace::default(), Kind::Lock, NAME).unwrap();
-        self.0.iter().map(|service| service.entries(&path).len()).collect()
+        self.0.iter().map(|service| service.entries(&path(NAME)).len()).collect()
     }
 
     pub(crate) async fn until_entries(&self, entries: &[usize]) {
@@ -87,6 +85,19 @@ impl Contender {
     pub(crate) fn over(nodes: Vec<Coordinator>) -> Self {
         let labels = (1..).map(|at: usize| at.to_string());
         Self { lock: QuorumLock::new(labels.zip(nodes.clone()), NAME).unwrap(), nodes }
+    }
+
+    /// Acquires the lock, and waits until the members beyond the majority are acquired too.
+    pub(crate) async fn lock_all(&self) -> QuorumGuard {
+        let guard = self.lock.lock().await.unwrap();
+        wait_until_idle().await;
+        guard
+    }
+
+    /// Acquires the lock in a new task.
+    pub(crate) fn spawn_lock(&self) -> tokio::task::JoinHandle<QuorumGuard> {
+        let lock = self.lock.clone();
+        tokio::spawn(async move { lock.lock().await.unwrap() })
     }
 
     /// Returns the session ID on the member `at`.
@@ -144,6 +155,16 @@ impl ExclusionChecker {
         // Losing the lock is acceptable here.
         let _ = guard.while_held(sleep(time)).await;
         guard
+    }
+
+    /// Acquires and releases the lock `rounds` times in a new task.
+    pub(crate) fn spawn_rounds(&self, lock: QuorumLock, rounds: usize) -> tokio::task::JoinHandle<()> {
+        let checker = self.clone();
+        tokio::spawn(async move {
+            for _ in 0..rounds {
+                checker.lock_and_hold(&lock, millis(1)).await.release().await.unwrap();
+            }
+        })
     }
 
     pub(crate) fn hold_count(&self) -> usize {

@@ -1,22 +1,30 @@
 //! Loss of the quorum lock, and its notification.
 
 use std::sync::mpsc;
-use std::time::Duration;
 
 use leasehold::memory::{Call, Fault, MemoryService, Operation};
 use leasehold::{ErrorKind, LossReason};
 use leasehold_core::local_deadline;
-use tokio::runtime::Builder;
+use leasehold_tests::until;
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, sleep};
 
-use super::fixture::{Contender, Members, SLACK, TTL, held, losses, soon, wait_until_idle};
+use super::fixture::*;
+
+/// Creates three members, and a contender with a separate runtime for each member.
+fn on_separate_runtimes() -> (Vec<Runtime>, Members, Contender) {
+    let runtime = |_| Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let (runtimes, members): (Vec<_>, _) = ((0..3).map(runtime).collect(), Members::real(3));
+    let nodes = members.0.iter().zip(&runtimes).map(|(service, runtime)| runtime.block_on(node(service)));
+    let contender = Contender::over(nodes.collect());
+    (runtimes, members, contender)
+}
 
 /// Returns a contender with a separate TTL, in seconds, for each member.
 async fn with_ttls(members: &Members, ttls: &[u64]) -> Contender {
     let mut nodes = Vec::new();
     for (service, ttl) in members.0.iter().zip(ttls) {
-        let one = Members(vec![service.clone()]);
-        nodes.extend(one.nodes(Duration::from_secs(*ttl)).await);
+        nodes.push(builder_for(service.backend()).ttl(secs(*ttl)).connect().await.unwrap());
     }
     Contender::over(nodes)
 }
@@ -33,16 +41,15 @@ async fn the_deadline_is_that_of_the_majority() {
     ] {
         let members = Members::paused(ttls.len());
         let one = with_ttls(&members, ttls).await;
-        let guard = one.lock.lock().await.unwrap();
-        wait_until_idle().await;
+        let guard = one.lock_all().await;
         let clock = leasehold_core::Clock::tokio();
-        let until = local_deadline(clock.now(), Duration::from_secs(decides)).saturating_since(clock.now());
+        let until = local_deadline(clock.now(), secs(decides)).saturating_since(clock.now());
         // No renewal has been sent since the sessions were opened, a moment ago.
         let remaining = guard.remaining();
         assert!(remaining <= until && remaining + SLACK >= until, "{ttls:?}: {remaining:?}, not {until:?}");
         members.0.iter().for_each(MemoryService::pause);
         let start = Instant::now();
-        let lost = tokio::time::timeout(Duration::from_secs(100), guard.lost()).await.unwrap();
+        let lost = tokio::time::timeout(secs(100), guard.lost()).await.unwrap();
         let took = start.elapsed();
         assert!(took + SLACK >= until && took <= until + SLACK, "{ttls:?}: {took:?}, not {until:?}");
         assert_eq!(lost.reason, LossReason::DeadlinePassed);
@@ -56,7 +63,7 @@ async fn the_deadline_is_that_of_the_majority() {
 /// No task can report the loss, so the guard's methods must check the deadlines themselves.
 #[test]
 fn blocked_runtime_does_not_extend_the_hold() {
-    let ttl = Duration::from_secs(1);
+    let ttl = secs(1);
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let members = Members::real(3);
     let (guard, contender) = runtime.block_on(async {
@@ -82,25 +89,17 @@ fn blocked_runtime_does_not_extend_the_hold() {
 /// Re-acquiring a member does not undo an unnoticed loss of the majority.
 #[test]
 fn unobserved_loss_is_permanent() {
-    let runtime = |_| Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let runtimes: Vec<_> = (0..3).map(runtime).collect();
-    let members = Members::real(3);
-    let nodes: Vec<_> = (members.0.iter().zip(&runtimes))
-        .map(|(service, runtime)| runtime.block_on(Members(vec![service.clone()]).nodes(TTL)).remove(0))
-        .collect();
+    let (runtimes, members, contender) = on_separate_runtimes();
     let slow = |call: &Call| match call.operation {
-        Operation::Enqueue => Fault::Delay(Duration::from_millis(100)),
+        Operation::Enqueue => Fault::Delay(millis(100)),
         _ => Fault::None,
     };
     // The maintenance task runs on the runtime of the first member to reply.
     members.0[1].on_call(slow);
     members.0[2].on_call(slow);
-    let contender = Contender::over(nodes);
     let guard = runtimes[0].block_on(async {
         let guard = contender.lock.lock().await.unwrap();
-        while held(&guard) != [true; 3] {
-            sleep(Duration::from_millis(1)).await;
-        }
+        until(async || held(&guard) == [true; 3]).await;
         guard
     });
     let (asked, asking) = mpsc::channel();
@@ -111,7 +110,7 @@ fn unobserved_loss_is_permanent() {
         slow(call)
     });
     members.0[1].expire_session(&contender.session(1));
-    asking.recv_timeout(Duration::from_secs(60)).expect("the lost member is asked again");
+    asking.recv_timeout(secs(60)).expect("the lost member is asked again");
     // Block the maintenance task until all the following events have happened.
     let (stopped, is_stopped) = mpsc::channel();
     let (go_on, going_on) = mpsc::channel::<()>();
@@ -125,9 +124,9 @@ fn unobserved_loss_is_permanent() {
     members.0[2].expire_session(&contender.session(2));
     // The holder lacks two of three members for a while.
     runtimes[2].block_on(async {
-        let other = Members(vec![members.0[2].clone()]).nodes(TTL).await.remove(0);
+        let other = node(&members.0[2]).await;
         soon(other.mutex("x").lock()).await.unwrap().release().await.unwrap();
-        sleep(Duration::from_millis(100)).await;
+        sleep(millis(100)).await;
     });
     go_on.send(()).unwrap();
     runtimes[1].block_on(async {
@@ -146,8 +145,7 @@ fn unobserved_loss_is_permanent() {
 async fn loss_is_signalled_and_remaining_entries_stay() {
     let members = Members::paused(3);
     let [one, other] = [members.contender().await, members.contender().await];
-    let guard = one.lock.lock().await.unwrap();
-    wait_until_idle().await;
+    let guard = one.lock_all().await;
     let (lost, stop) = (guard.lost(), guard.cancellation_token());
     members.0[0].expire_session(&one.session(0));
     members.0[1].expire_session(&one.session(1));
@@ -209,7 +207,7 @@ fn lock_is_lost_when_its_maintenance_runtime_stops() {
         let contender = members.contender().await;
         (contender.lock.lock().await.unwrap(), contender)
     });
-    runtime.shutdown_timeout(Duration::from_secs(10));
+    runtime.shutdown_timeout(secs(10));
     assert!(!guard.is_held());
     assert!(guard.cancellation_token().is_cancelled());
     let error = leasehold::blocking::wait(guard.release()).unwrap_err();
@@ -220,21 +218,15 @@ fn lock_is_lost_when_its_maintenance_runtime_stops() {
 /// A member counts as lost once its runtime stops, even if acquisitions ran on that runtime.
 #[test]
 fn member_with_a_stopped_runtime_counts_as_lost() {
-    let runtime = |_| Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let mut runtimes: Vec<_> = (0..3).map(runtime).collect();
-    let members = Members::real(3);
-    let nodes: Vec<_> = (members.0.iter().zip(&runtimes))
-        .map(|(service, runtime)| runtime.block_on(Members(vec![service.clone()]).nodes(TTL)).remove(0))
-        .collect();
-    let contender = Contender::over(nodes);
+    let (mut runtimes, _members, contender) = on_separate_runtimes();
     // Waiting needs no runtime.
     let lock = || leasehold::blocking::wait(contender.lock.lock());
-    runtimes.remove(0).shutdown_timeout(Duration::from_secs(10));
+    runtimes.remove(0).shutdown_timeout(secs(10));
     let guard = lock().unwrap();
     assert_eq!(held(&guard), [false, true, true]);
     leasehold::blocking::wait(guard.release()).unwrap();
-    runtimes.remove(1).shutdown_timeout(Duration::from_secs(10));
+    runtimes.remove(1).shutdown_timeout(secs(10));
     assert_eq!(lock().unwrap_err().kind(), ErrorKind::DriverGone);
-    runtimes.remove(0).shutdown_timeout(Duration::from_secs(10));
+    runtimes.remove(0).shutdown_timeout(secs(10));
     assert_eq!(lock().unwrap_err().kind(), ErrorKind::DriverGone);
 }

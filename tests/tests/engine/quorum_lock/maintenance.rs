@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{LossReason, Recipe, Released};
+use leasehold_tests::until;
 
 use super::fixture::{Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 
@@ -12,18 +13,12 @@ async fn a_holder_outlives_a_rolling_restart() {
     for count in [3, 5] {
         let members = Members::paused(count);
         let [one, other] = [members.contender().await, members.contender().await];
-        let guard = one.lock.lock().await.unwrap();
-        wait_until_idle().await;
+        let guard = one.lock_all().await;
         for at in 0..count {
             members.0[at].expire_session(&one.session(at));
             assert!(guard.is_held());
             assert!(other.lock.try_lock().await.unwrap().is_none());
-            soon(async {
-                while held(&guard) != vec![true; count] {
-                    tokio::time::sleep(Duration::from_millis(10)).await;
-                }
-            })
-            .await;
+            until(async || held(&guard) == vec![true; count]).await;
         }
         // Long enough for any session to expire unless renewed.
         tokio::time::sleep(TTL * 3).await;
@@ -39,8 +34,7 @@ async fn a_holder_outlives_a_rolling_restart() {
 async fn a_hung_minority_is_taken_again() {
     let members = Members::paused(3);
     let one = members.contender().await;
-    let guard = one.lock.lock().await.unwrap();
-    wait_until_idle().await;
+    let guard = one.lock_all().await;
     members.0[2].pause();
     tokio::time::sleep(TTL * 2).await;
     assert_eq!(held(&guard), [true, true, false]);
@@ -58,8 +52,7 @@ async fn a_hung_minority_is_taken_again() {
 async fn member_is_reacquired_after_another_client_releases() {
     let members = Members::paused(3);
     let [one, other] = [members.contender().await, members.contender().await];
-    let guard = one.lock.lock().await.unwrap();
-    wait_until_idle().await;
+    let guard = one.lock_all().await;
     let mutex = other.nodes[1].mutex("x");
     let waiting = tokio::spawn(async move { mutex.lock().await });
     wait_until_idle().await;
@@ -107,8 +100,7 @@ async fn coordinators_are_shut_down_under_a_holder() {
     const GRACE: Duration = Duration::from_secs(60);
     let members = Members::paused(3);
     let one = members.contender().await;
-    let guard = one.lock.lock().await.unwrap();
-    wait_until_idle().await;
+    let guard = one.lock_all().await;
     let (start, stop) = (tokio::time::Instant::now(), guard.cancellation_token());
     one.nodes[1].shutdown(GRACE).await.unwrap();
     assert!(start.elapsed() <= SLACK, "the shutdown waited for the holder: {:?}", start.elapsed());
@@ -127,8 +119,7 @@ async fn coordinators_are_shut_down_under_a_holder() {
 
     // A holder that ignores the cancellation loses the lock after the grace period.
     let two = members.contender().await;
-    let guard = two.lock.lock().await.unwrap();
-    wait_until_idle().await;
+    let guard = two.lock_all().await;
     let brief = Duration::from_secs(1);
     let (first, second) = tokio::join!(two.nodes[1].shutdown(brief), two.nodes[2].shutdown(brief));
     assert_eq!([first.is_ok(), second.is_ok()].iter().filter(|ok| **ok).count(), 1, "{first:?} {second:?}");

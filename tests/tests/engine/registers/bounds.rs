@@ -4,19 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use leasehold::memory::{Fault, MemoryService, Operation};
+use leasehold::memory::{Fault, Operation};
 use leasehold::{Error, ErrorKind, Updated};
 use tokio::time::{Instant, sleep};
 
-use super::node;
-use crate::fixture::session_of;
+use super::TTL;
+use crate::fixture::{service_with_ttl, session_of};
 
 /// The waiter's watch fires spuriously or late, and some reads lose their replies.
 #[tokio::test(start_paused = true)]
 async fn waits_read_again_after_any_wakeup() {
     for fault in [Fault::Refuse, Fault::Delay(Duration::from_secs(1))] {
-        let service = MemoryService::with_tokio_time();
-        let (mine, theirs) = (node(&service).await, node(&service).await);
+        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
         theirs.barrier("one").set().await.unwrap();
         let session = session_of(&mine);
         let woken = Arc::new(AtomicU64::new(0));
@@ -31,15 +30,10 @@ async fn waits_read_again_after_any_wakeup() {
             Operation::Read if call.session == session && call.nth % 3 == 0 => Fault::LoseReply,
             _ => Fault::None,
         });
+        let (barrier, latch) = (mine.barrier("one"), mine.latch("one", 1));
         let waits = [
-            tokio::spawn({
-                let barrier = mine.barrier("one");
-                async move { barrier.wait().await }
-            }),
-            tokio::spawn({
-                let latch = mine.latch("one", 1);
-                async move { latch.wait().await }
-            }),
+            tokio::spawn(async move { barrier.wait().await }),
+            tokio::spawn(async move { latch.wait().await }),
         ];
         sleep(Duration::from_secs(5)).await;
         assert!(waits.iter().all(|wait| !wait.is_finished()));
@@ -55,8 +49,7 @@ async fn waits_read_again_after_any_wakeup() {
 /// An update times out under constant conflicts, and succeeds once they stop.
 #[tokio::test(start_paused = true)]
 async fn update_respects_its_timeout() {
-    let service = MemoryService::with_tokio_time();
-    let (mine, theirs) = (node(&service).await, node(&service).await);
+    let (service, [mine, theirs]) = service_with_ttl(TTL).await;
     let max_wait = Duration::from_millis(500);
     // The rival writes after each read by `mine`.
     let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
@@ -92,8 +85,7 @@ async fn update_respects_its_timeout() {
 /// Reads and writes work while a coordinator drains, and fail once it is closed.
 #[tokio::test(start_paused = true)]
 async fn closed_coordinator_fails_immediately() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_ttl(TTL).await;
     node.register("one").write("x").await.unwrap();
     node.shutdown(Duration::from_secs(1)).await.unwrap();
     let start = Instant::now();

@@ -1,15 +1,15 @@
 //! Writes with lost requests or replies.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use leasehold::ErrorKind;
-use leasehold::memory::{Fault, MemoryService, Operation};
+use leasehold::memory::Fault;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::{FAULTS, MARKS, REQUEST_TIMEOUT, disturb, is_too_slow, node};
-use crate::fixture::session_of;
+use super::{FAULTS, MARKS, REQUEST_TIMEOUT, TTL, is_too_slow};
+use crate::fixture::{disturb, only_at, path, service_with_ttl, session_of};
 
 /// Injects each fault into each call of an increment. A rival makes from zero to more than `MARKS`
 /// increments.
@@ -18,19 +18,10 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
     for fault in FAULTS {
         for others in [0, 1, MARKS - 1, MARKS, MARKS + 5] {
             for nth in 1.. {
-                let service = MemoryService::with_tokio_time();
-                let (mine, theirs) = (node(&service).await, node(&service).await);
+                let (service, [mine, theirs]) = service_with_ttl(TTL).await;
                 mine.counter("one").add(100).await.unwrap();
                 let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
-                let calls = disturb(
-                    &service,
-                    &mine,
-                    move |call| call == nth,
-                    fault,
-                    move || {
-                        let _ = reached.send(());
-                    },
-                );
+                let calls = disturb(&service, &mine, only_at(nth, fault, move || reached.send(()).unwrap()));
                 let rival: JoinHandle<()> = tokio::spawn({
                     let counter = theirs.counter("one");
                     async move {
@@ -83,12 +74,11 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn unanswered_write_is_indeterminate_in_bounded_time() {
     for (fault, applied) in [(Fault::LoseReply, true), (Fault::LoseRequest, false)] {
-        let service = MemoryService::with_tokio_time();
-        let (mine, theirs) = (node(&service).await, node(&service).await);
+        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
         theirs.register("one").write("before").await.unwrap();
         let version = mine.register("one").read().await.unwrap().unwrap().version;
         // Every call fails.
-        disturb(&service, &mine, |_| true, fault, || {});
+        disturb(&service, &mine, move |_| fault);
         let start = Instant::now();
         let error = mine.register("one").compare_and_set(version, "after").await.unwrap_err();
         assert_eq!(
@@ -103,7 +93,7 @@ async fn unanswered_write_is_indeterminate_in_bounded_time() {
         assert_eq!(seen.value, if applied { "after" } else { "before" });
         assert_eq!(theirs.register("two").read().await.unwrap().is_some(), applied);
         // A refused request was not applied, so its outcome is known.
-        disturb(&service, &mine, |_| true, Fault::Refuse, || {});
+        disturb(&service, &mine, |_| Fault::Refuse);
         let start = Instant::now();
         let error = mine.register("one").write("refused").await.unwrap_err();
         assert_eq!((error.kind(), error.is_retryable()), (ErrorKind::Unavailable, true), "{error}");
@@ -121,19 +111,10 @@ async fn unanswered_write_is_indeterminate_in_bounded_time() {
 async fn an_unconditional_write_is_looked_for_and_not_repeated() {
     for fault in FAULTS {
         for others in ["nobody", "updates", "writes"] {
-            let service = MemoryService::with_tokio_time();
-            let (mine, theirs) = (node(&service).await, node(&service).await);
+            let (service, [mine, theirs]) = service_with_ttl(TTL).await;
             mine.register("one").write("before").await.unwrap();
             let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
-            disturb(
-                &service,
-                &mine,
-                |call| call == 1,
-                fault,
-                move || {
-                    let _ = reached.send(());
-                },
-            );
+            disturb(&service, &mine, only_at(1, fault, move || reached.send(()).unwrap()));
             let rival = tokio::spawn({
                 let register = theirs.register("one");
                 async move {
@@ -174,17 +155,10 @@ async fn an_unconditional_write_is_looked_for_and_not_repeated() {
 #[tokio::test(start_paused = true)]
 async fn blind_write_hides_earlier_writers() {
     for (other, found) in [("update", true), ("compare_and_set", false), ("write", false)] {
-        let service = MemoryService::with_tokio_time();
-        let (mine, theirs) = (node(&service).await, node(&service).await);
+        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
         let version = theirs.register("one").write("before").await.unwrap();
-        let session = session_of(&mine);
-        let calls = AtomicU64::new(0);
-        service.on_call(move |call| match call.operation {
-            Operation::Renew => Fault::None,
-            _ if call.session != session => Fault::None,
-            _ if calls.fetch_add(1, Ordering::SeqCst) == 0 => Fault::LoseReply,
-            _ => Fault::Delay(Duration::from_millis(500)),
-        });
+        let delay = Fault::Delay(Duration::from_millis(500));
+        disturb(&service, &mine, move |nth| if nth == 1 { Fault::LoseReply } else { delay });
         let register = mine.register("one");
         let (outcome, after) = tokio::join!(register.compare_and_set(version, "mine"), async {
             sleep(Duration::from_millis(100)).await;
@@ -210,27 +184,18 @@ async fn blind_write_hides_earlier_writers() {
 async fn conditional_write_reports_true_outcome_after_lock_loss() {
     for fault in FAULTS {
         for removed in [false, true] {
-            let service = MemoryService::with_tokio_time();
-            let (mine, theirs) = (node(&service).await, node(&service).await);
+            let (service, [mine, theirs]) = service_with_ttl(TTL).await;
             let version = mine.register("one").write("before").await.unwrap();
             let guard = mine.mutex("one").lock().await.unwrap();
-            let path =
-                leasehold_core::KeyPath::new(mine.namespace(), leasehold_core::Kind::Lock, "one").unwrap();
-            let entry = service.entries(&path)[0].attempt;
-            let admin = service.clone();
-            disturb(
-                &service,
-                &mine,
-                |call| call == 1,
-                fault,
-                move || {
-                    if removed {
-                        // Spawned, so that an undelayed write is applied before the removal.
-                        let (admin, path) = (admin.clone(), path.clone());
-                        tokio::spawn(async move { admin.remove_entry(&path, entry) });
-                    }
-                },
-            );
+            let (admin, entry) = (service.clone(), service.entries(&path("one"))[0].attempt);
+            let remove = move || {
+                if removed {
+                    // Spawned, so that an undelayed write is applied before the removal.
+                    let admin = admin.clone();
+                    tokio::spawn(async move { admin.remove_entry(&path("one"), entry) });
+                }
+            };
+            disturb(&service, &mine, only_at(1, fault, remove));
             let outcome = mine.register("one").compare_and_set_held(&guard, version, "mine").await;
             service.clear_on_call();
             sleep(Duration::from_secs(10)).await;
@@ -255,12 +220,11 @@ async fn a_count_down_is_counted_once_whatever_is_lost() {
     for fault in FAULTS {
         for created in [false, true] {
             for nth in 1.. {
-                let service = MemoryService::with_tokio_time();
-                let (mine, theirs) = (node(&service).await, node(&service).await);
+                let (service, [mine, theirs]) = service_with_ttl(TTL).await;
                 if created {
                     assert!(!theirs.latch("one", 5).wait_for(Duration::ZERO).await.unwrap());
                 }
-                let calls = disturb(&service, &mine, move |call| call == nth, fault, || {});
+                let calls = disturb(&service, &mine, only_at(nth, fault, || {}));
                 let left = mine.latch("one", 5).count_down().await;
                 service.clear_on_call();
                 sleep(Duration::from_secs(10)).await;
@@ -285,11 +249,10 @@ async fn a_count_down_is_counted_once_whatever_is_lost() {
 /// The service rejects a conditional write once the entry is removed, so waiting is pointless.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_was_lost_with_its_session_is_not_waited_for() {
-    let service = MemoryService::with_tokio_time();
-    let node = node(&service).await;
+    let (service, [node]) = service_with_ttl(TTL).await;
     let guard = node.mutex("one").lock().await.unwrap();
     let session = session_of(&node).unwrap();
-    disturb(&service, &node, |_| true, Fault::LoseRequest, || {});
+    disturb(&service, &node, |_| Fault::LoseRequest);
     let (register, begun) = (node.register("one"), Instant::now());
     let (written, ()) = tokio::join!(register.write_held(&guard, "v"), async {
         sleep(REQUEST_TIMEOUT / 2).await;

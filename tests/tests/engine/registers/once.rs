@@ -4,21 +4,20 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use leasehold::memory::{Fault, MemoryService, Operation};
+use leasehold::memory::{Fault, Operation};
 use leasehold::{Coordinator, ErrorKind};
 use tokio::time::sleep;
 
-use super::{FAULTS, disturb, is_too_slow, node};
-use crate::fixture::session_of;
+use super::{FAULTS, TTL, is_too_slow};
+use crate::fixture::{disturb, inject, only_at, service_with_ttl, session_of};
 
 /// Injects each fault into each call of a run. The work runs once, and is recorded once.
 #[tokio::test(start_paused = true)]
 async fn a_run_is_completed_once_whatever_is_lost() {
     for fault in FAULTS {
         for nth in 1.. {
-            let service = MemoryService::with_tokio_time();
-            let (mine, theirs) = (node(&service).await, node(&service).await);
-            let calls = disturb(&service, &mine, move |call| call == nth, fault, || {});
+            let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+            let calls = disturb(&service, &mine, only_at(nth, fault, || {}));
             let runs = AtomicU64::new(0);
             let run = async |node: &Coordinator| {
                 let once = node.once("billing").occurrence("2026-11-23");
@@ -57,9 +56,8 @@ async fn a_run_is_completed_once_whatever_is_lost() {
 /// the same result.
 #[tokio::test(start_paused = true)]
 async fn completing_runner_is_identified_despite_equal_results() {
-    let runs = (0..20).map(async |_| {
-        let service = MemoryService::with_tokio_time();
-        let (mine, theirs) = (node(&service).await, node(&service).await);
+    for _ in 0..20 {
+        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
         let session = session_of(&mine);
         service.on_call(move |call| match call.operation {
             Operation::Write if call.session == session => Fault::Refuse,
@@ -79,10 +77,7 @@ async fn completing_runner_is_identified_despite_equal_results() {
             // Both runs end at almost the same wall-clock time, which is not paused.
             run(&theirs).await
         };
-        tokio::join!(run(&mine), next)
-    });
-    for run in runs {
-        assert_eq!(run.await, (false, true));
+        assert_eq!(tokio::join!(run(&mine), next), (false, true));
     }
 }
 
@@ -90,12 +85,8 @@ async fn completing_runner_is_identified_despite_equal_results() {
 /// never ran.
 #[tokio::test(start_paused = true)]
 async fn a_run_that_a_shutdown_cuts_off_is_lost() {
-    let service = MemoryService::with_tokio_time();
-    let mine = node(&service).await;
-    service.on_call(|call| match call.operation {
-        Operation::Write => Fault::Refuse,
-        _ => Fault::None,
-    });
+    let (service, [mine]) = service_with_ttl(TTL).await;
+    inject(&service, Operation::Write, Fault::Refuse);
     let running = tokio::spawn({
         let once = mine.once("billing");
         async move { once.run(|_held| async { Ok::<_, Infallible>("done") }).await }
@@ -111,8 +102,7 @@ async fn a_run_that_a_shutdown_cuts_off_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn run_does_not_start_on_a_stale_read() {
     for late in [Operation::Read, Operation::RegisterChanged] {
-        let service = MemoryService::with_tokio_time();
-        let (mine, theirs) = (node(&service).await, node(&service).await);
+        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
         let session = session_of(&mine);
         let count = AtomicU64::new(0);
         service.on_call(move |call| {
