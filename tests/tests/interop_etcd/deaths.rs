@@ -26,9 +26,9 @@ async fn holder(server: &EtcdServer, recipe: &str) -> Worker {
 async fn lock_passes_from_killed_go_client_to_leasehold() {
     let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
-    let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
+    let mut go = go(&server).await;
     go.request(&format!("lock {PATH}"), "locked ").await;
-    let mutex = foreign_path(&coordinator).mutex().unwrap();
+    let mutex = foreign_path(&server).await.mutex().unwrap();
     let waiting = tokio::spawn(async move { mutex.lock().await.unwrap() });
     go.kill().await;
     let guard = timeout(SOON, waiting).await.unwrap().unwrap();
@@ -55,7 +55,7 @@ async fn lock_passes_from_killed_leasehold_to_go_client() {
 async fn paused_peer_loses_its_lock() {
     let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
-    let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
+    let mut go = go(&server).await;
     let mut stopped = holder(&server, "mutex").await;
     go.send(&format!("lock {PATH}")).await;
     stopped.pause();
@@ -65,7 +65,7 @@ async fn paused_peer_loses_its_lock() {
     stopped.resume();
     stopped.close_input();
     assert!(!stopped.wait().await.success(), "its release fails");
-    let mutex = foreign_path(&coordinator).mutex().unwrap();
+    let mutex = foreign_path(&server).await.mutex().unwrap();
     assert!(mutex.try_lock().await.unwrap().is_none());
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
 
@@ -85,8 +85,8 @@ async fn paused_peer_loses_its_lock() {
 async fn leadership_passes_from_killed_go_client_to_leasehold() {
     let mut met = record_interop("Go concurrency", go_version(), "election");
     let server = server().await;
-    let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
-    let election = foreign_path(&coordinator).election().unwrap();
+    let mut go = go(&server).await;
+    let election = foreign_path(&server).await.election().unwrap();
     let revision: u64 = go.request(&format!("campaign {PATH} theirs"), "leading ").await.parse().unwrap();
     let standing = tokio::spawn({
         let election = election.clone();
@@ -118,8 +118,7 @@ async fn leadership_passes_from_killed_leasehold_to_go_client() {
 async fn lock_passes_from_killed_etcdctl_to_leasehold() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "mutex");
     let server = server().await;
-    let coordinator = coordinator(&server).await;
-    let mutex = foreign_path(&coordinator).mutex().unwrap();
+    let mutex = foreign_path(&server).await.mutex().unwrap();
     let ttl = TTL.as_secs().to_string();
     let mut holds = Worker::spawn(etcdctl(&server, &["lock", "--ttl", &ttl, PATH]));
     holds.expect(&format!("{PATH}/")).await;
@@ -153,8 +152,7 @@ async fn lock_passes_from_killed_leasehold_to_etcdctl() {
 async fn leadership_passes_from_killed_etcdctl_to_leasehold() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "election");
     let server = server().await;
-    let coordinator = coordinator(&server).await;
-    let election = foreign_path(&coordinator).election().unwrap();
+    let election = foreign_path(&server).await.election().unwrap();
     let mut leads = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
     leads.expect("theirs").await;
     let theirs = election.leader().await.unwrap().expect("it leads").fencing_token();

@@ -18,13 +18,10 @@ pub(crate) async fn server() -> EtcdServer {
     EtcdServer::start(ServerOptions::default()).await
 }
 
-pub(crate) async fn coordinator(server: &EtcdServer) -> Coordinator {
+/// Connects a coordinator and returns its handle for `PATH`.
+pub(crate) async fn foreign_path(server: &EtcdServer) -> ForeignPath {
     let backend = EtcdBackend::new(EtcdConfig::new([server.endpoint()])).unwrap();
-    Coordinator::builder(backend).ttl(TTL).connect().await.unwrap()
-}
-
-pub(crate) fn foreign_path(coordinator: &Coordinator) -> ForeignPath {
-    coordinator.at(ClientLayout::EtcdV3, PATH)
+    Coordinator::builder(backend).ttl(TTL).connect().await.unwrap().at(ClientLayout::EtcdV3, PATH)
 }
 
 /// Starts the Go peer and waits until it is connected.

@@ -15,8 +15,8 @@ const SOON: Duration = Duration::from_secs(20);
 async fn clients_exclude_each_other_and_token_is_the_revision() {
     let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
-    let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
-    let mutex = foreign_path(&coordinator).mutex().unwrap();
+    let mut go = go(&server).await;
+    let mutex = foreign_path(&server).await.mutex().unwrap();
     let mut last = 0;
     for _ in 0..20 {
         let guard = mutex.try_lock().await.unwrap().expect("Go has released the lock");
@@ -50,11 +50,11 @@ async fn no_increment_is_lost_between_both() {
         peer.send(&format!("increment {PATH} {} {times}", file.display())).await;
         peers.push(peer);
     }
-    let coordinator = coordinator(&server).await;
+    let shared = foreign_path(&server).await;
     let mut tasks = JoinSet::new();
     // Two tasks of the same session must also exclude each other.
     for _ in 0..2 {
-        let (mutex, file) = (foreign_path(&coordinator).mutex().unwrap(), file.clone());
+        let (mutex, file) = (shared.mutex().unwrap(), file.clone());
         tasks.spawn(async move {
             for _ in 0..times {
                 let guard = mutex.lock().await.unwrap();
@@ -65,9 +65,7 @@ async fn no_increment_is_lost_between_both() {
             }
         });
     }
-    while let Some(ended) = tasks.join_next().await {
-        ended.unwrap();
-    }
+    tasks.join_all().await;
     for peer in &mut peers {
         assert_eq!(peer.line().await.as_deref(), Some("done"));
     }
@@ -79,8 +77,8 @@ async fn no_increment_is_lost_between_both() {
 async fn holds_of_both_clients_can_be_removed_by_force() {
     let mut met = record_interop("Go concurrency", go_version(), "mutex");
     let server = server().await;
-    let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
-    let mutex = foreign_path(&coordinator).mutex().unwrap();
+    let mut go = go(&server).await;
+    let mutex = foreign_path(&server).await.mutex().unwrap();
     go.request(&format!("lock {PATH}"), "locked ").await;
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
     mutex.force_release("ops").await.unwrap();

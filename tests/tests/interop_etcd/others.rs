@@ -15,8 +15,8 @@ const SOON: Duration = Duration::from_secs(20);
 async fn leaders_are_seen_by_both_sides() {
     let mut met = record_interop("Go concurrency", go_version(), "election");
     let server = server().await;
-    let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
-    let election = foreign_path(&coordinator).election().unwrap();
+    let mut go = go(&server).await;
+    let election = foreign_path(&server).await.election().unwrap();
     assert_eq!(request(&mut go, &format!("leader {PATH}")).await, "nobody");
     let leadership = election.campaign("ours").await.unwrap();
     let order = leadership.fencing_token().order();
@@ -32,15 +32,9 @@ async fn leaders_are_seen_by_both_sides() {
     assert_eq!(leader.fencing_token().order(), revision);
     assert_eq!(request(&mut go, &format!("proclaim {PATH} theirs-2")).await, "proclaimed");
     let mut leaders = election.observe().unwrap();
-    let seen = timeout(SOON, async {
-        while let Some(leader) = leaders.next().await {
-            if leader.is_some_and(|leader| leader.value() == b"theirs-2") {
-                return true;
-            }
-        }
-        false
-    });
-    assert!(seen.await.unwrap());
+    let seen =
+        async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != b"theirs-2") {} };
+    timeout(SOON, seen).await.unwrap();
     let standing = tokio::spawn(async move { election.campaign("ours-3").await.unwrap() });
     assert_eq!(request(&mut go, &format!("resign {PATH}")).await, "resigned");
     let leadership = timeout(SOON, standing).await.unwrap().unwrap();
@@ -52,8 +46,8 @@ async fn leaders_are_seen_by_both_sides() {
 async fn leadership_alternates_with_go() {
     let mut met = record_interop("Go concurrency", go_version(), "election");
     let server = server().await;
-    let (coordinator, mut go) = (coordinator(&server).await, go(&server).await);
-    let election = foreign_path(&coordinator).election().unwrap();
+    let mut go = go(&server).await;
+    let election = foreign_path(&server).await.election().unwrap();
     let mut leadership = election.campaign("ours").await.unwrap();
     for _ in 0..handover_rounds() {
         let last = leadership.fencing_token().order();
@@ -89,8 +83,7 @@ async fn until_there_are_two(mut count: impl AsyncFnMut() -> usize) {
 async fn etcdctl_and_leasehold_wait_for_each_other() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "mutex");
     let server = server().await;
-    let coordinator = coordinator(&server).await;
-    let mutex = foreign_path(&coordinator).mutex().unwrap();
+    let mutex = foreign_path(&server).await.mutex().unwrap();
     let guard = mutex.lock().await.unwrap();
     let mut etcdctl = Worker::spawn(etcdctl(&server, &["lock", "--ttl", "2", PATH]));
     assert!(timeout(Duration::from_millis(300), etcdctl.line()).await.is_err(), "etcdctl must wait");
@@ -107,8 +100,7 @@ async fn etcdctl_and_leasehold_wait_for_each_other() {
 async fn lock_alternates_with_etcdctl() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "mutex");
     let server = server().await;
-    let coordinator = coordinator(&server).await;
-    let mutex = foreign_path(&coordinator).mutex().unwrap();
+    let mutex = foreign_path(&server).await.mutex().unwrap();
     for _ in 0..handover_rounds() {
         let guard = mutex.try_lock().await.unwrap().expect("etcdctl has released the lock");
         let mut command = etcdctl(&server, &["lock", PATH, "true"]);
@@ -126,8 +118,7 @@ async fn lock_alternates_with_etcdctl() {
 async fn leadership_alternates_with_etcdctl() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "election");
     let server = server().await;
-    let coordinator = coordinator(&server).await;
-    let election = foreign_path(&coordinator).election().unwrap();
+    let election = foreign_path(&server).await.election().unwrap();
     for _ in 0..handover_rounds() {
         let leadership = election.try_campaign("ours").await.unwrap().expect("etcdctl has resigned");
         let mut theirs = Worker::spawn(etcdctl(&server, &["elect", PATH, "theirs"]));
@@ -146,8 +137,7 @@ async fn leadership_alternates_with_etcdctl() {
 async fn etcdctl_observes_and_succeeds_a_leasehold_leader() {
     let mut met = record_interop("etcdctl", &etcdctl_version().await, "election");
     let server = server().await;
-    let coordinator = coordinator(&server).await;
-    let election = foreign_path(&coordinator).election().unwrap();
+    let election = foreign_path(&server).await.election().unwrap();
     let leadership = election.campaign("ours").await.unwrap();
     let mut listener = Worker::spawn(etcdctl(&server, &["elect", "--listen", PATH]));
     listener.expect("ours").await;
@@ -164,8 +154,7 @@ async fn lock_alternates_with_the_etcd_lock_api() {
     let version = etcdctl_version().await;
     let mut met = record_interop("etcd's lock call", &version, "mutex");
     let server = server().await;
-    let coordinator = coordinator(&server).await;
-    let mutex = foreign_path(&coordinator).mutex().unwrap();
+    let mutex = foreign_path(&server).await.mutex().unwrap();
     let mut client = Client::connect([server.endpoint()], None).await.unwrap();
     let lease = client.lease_grant(600, None).await.unwrap().id();
     for _ in 0..handover_rounds() {
@@ -189,8 +178,7 @@ async fn leadership_alternates_with_the_etcd_election_api() {
     let version = etcdctl_version().await;
     let mut met = record_interop("etcd's election call", &version, "election");
     let server = server().await;
-    let coordinator = coordinator(&server).await;
-    let election = foreign_path(&coordinator).election().unwrap();
+    let election = foreign_path(&server).await.election().unwrap();
     let client = Client::connect([server.endpoint()], None).await.unwrap();
     let lease = client.lease_client().grant(600, None).await.unwrap().id();
     let mut calls = client.election_client();

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use leasehold::ClientLayout;
 use leasehold_testkit::process::Worker;
+use leasehold_tests::spawn_lock;
 use tokio::time::sleep;
 
 use crate::fixture::*;
-use crate::peer::Peer;
+use crate::peer::{Peer, start_sharing};
 
 with_both!(
     lock_passes_from_killed_peer_to_leasehold,
@@ -30,9 +31,7 @@ async fn holder(endpoint: &str, layout: ClientLayout, path: &str, recipe: &str) 
 }
 
 async fn lock_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("mutex");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "mutex").await;
     let ours = coordinator(&endpoint).await;
     let mutex = ours.at(layout, &path).mutex().unwrap();
     assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got");
@@ -44,9 +43,7 @@ async fn lock_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
 }
 
 async fn lock_passes_from_killed_leasehold_to_peer(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("mutex");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "mutex").await;
     let mut ours = holder(&endpoint, layout, &path, "mutex").await;
     assert_eq!(peer.request(&format!("acquire mutex {path} 200")).await, "busy");
     peer.send(&format!("acquire mutex {path} {}", PEER_TIMEOUT_MS)).await;
@@ -56,9 +53,7 @@ async fn lock_passes_from_killed_leasehold_to_peer(layout: ClientLayout) {
 }
 
 async fn leadership_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("election");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
     let ours = coordinator(&endpoint).await;
     let election = ours.at(layout, &path).election().unwrap();
     assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
@@ -73,9 +68,7 @@ async fn leadership_passes_from_killed_peer_to_leasehold(layout: ClientLayout) {
 }
 
 async fn leadership_passes_from_killed_leasehold_to_peer(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("election");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
     let mut ours = holder(&endpoint, layout, &path, "election").await;
     assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
     assert_eq!(peer.request("lead 200").await, "waiting");
@@ -87,9 +80,7 @@ async fn leadership_passes_from_killed_leasehold_to_peer(layout: ClientLayout) {
 
 /// After the pause, the process sends requests for an expired session.
 async fn paused_peer_loses_its_lock(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("mutex");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "mutex").await;
     let mut stopped = holder(&endpoint, layout, &path, "mutex").await;
     peer.send(&format!("acquire mutex {path} {}", PEER_TIMEOUT_MS)).await;
     stopped.pause();
@@ -103,13 +94,10 @@ async fn paused_peer_loses_its_lock(layout: ClientLayout) {
     assert!(mutex.try_lock().await.unwrap().is_none());
 
     // The reverse: the peer is paused, and leasehold takes over.
-    let waiting = tokio::spawn({
-        let mutex = mutex.clone();
-        async move { mutex.lock().await.unwrap() }
-    });
+    let waiting = spawn_lock(mutex.clone());
     sleep(Duration::from_millis(200)).await;
     peer.pause();
-    let guard = soon(waiting).await.unwrap();
+    let guard = soon(waiting).await.unwrap().unwrap();
     peer.resume();
     sleep(Duration::from_millis(300)).await;
     assert!(guard.is_held());

@@ -4,14 +4,12 @@ use leasehold::{ClientLayout, ErrorKind};
 use leasehold_testkit::interop::handover_rounds;
 
 use crate::fixture::*;
-use crate::peer::Peer;
+use crate::peer::start_sharing;
 
 with_both!(both_clients_see_the_same_leader, leadership_alternates_between_clients);
 
 async fn both_clients_see_the_same_leader(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("election");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let election = ours.at(layout, &path).election().unwrap();
     let mut leaders = election.observe().unwrap();
@@ -59,21 +57,13 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     assert!(leadership.is_held());
     leadership.resign().await.unwrap();
     assert_eq!(peer.request("lead 10000").await, "leading");
-    let again = async {
-        loop {
-            if leaders.next().await.unwrap().is_some_and(|leader| leader.value() == b"again") {
-                return;
-            }
-        }
-    };
-    soon(again).await;
+    soon(async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != b"again") {} })
+        .await;
     interop.add_acquisitions(3);
 }
 
 async fn leadership_alternates_between_clients(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("election");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
     let election = coordinator(&endpoint).await.at(layout, &path).election().unwrap();
     let stand = format!("stand {path} theirs");
     let mut leadership = election.campaign("ours").await.unwrap();

@@ -7,6 +7,7 @@ use leasehold::{ClientLayout, Coordinator};
 use leasehold_core::AttemptIds;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_testkit::soon;
+use leasehold_tests::until;
 use leasehold_zookeeper::ZooKeeperBackend;
 use tokio::sync::OnceCell;
 use tokio::time::sleep;
@@ -74,12 +75,7 @@ pub(crate) async fn wait_for_semaphore_nodes(outside: &Client, path: &str, locks
 
 /// Waits until a directory has `count` nodes.
 pub(crate) async fn wait_for_children(outside: &Client, path: &str, count: usize) {
-    let is_so = async {
-        while children(outside, path).await.len() != count {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    soon(is_so).await;
+    until(async || children(outside, path).await.len() == count).await;
 }
 
 /// Returns `true` if a node's name follows the layout.

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::fixture::*;
-use crate::peer::Peer;
+use crate::peer::{Peer, start_sharing};
 
 with_both!(
     clients_exclude_each_other,
@@ -17,9 +17,7 @@ with_both!(
 );
 
 async fn clients_exclude_each_other(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("mutex");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "mutex").await;
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let mutex = ours.at(layout, &path).mutex().unwrap();
 
@@ -55,9 +53,7 @@ async fn clients_exclude_each_other(layout: ClientLayout) {
 }
 
 async fn lock_alternates_between_clients(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("mutex");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "mutex").await;
     let ours = coordinator(&endpoint).await;
     let mutex = ours.at(layout, &path).mutex().unwrap();
     let (acquire, release) = (format!("acquire mutex {path} 0"), format!("release mutex {path}"));

@@ -8,7 +8,19 @@ use leasehold_testkit::interop::{self, InteropRecorder};
 use leasehold_testkit::process::Worker;
 use tokio::process::Command;
 
-use crate::fixture::TTL;
+use crate::fixture::{TTL, path, server};
+
+/// Starts a peer on the shared server and records that the test shares `recipe`. Also returns the
+/// server's endpoint and a unique path.
+pub(crate) async fn start_sharing(
+    layout: ClientLayout,
+    recipe: &str,
+) -> (String, String, Peer, InteropRecorder) {
+    let endpoint = server().await.endpoint();
+    let peer = Peer::start(layout, &endpoint).await;
+    let interop = peer.record_interop(recipe);
+    (endpoint, path(), peer, interop)
+}
 
 /// A connected peer process.
 pub(crate) struct Peer {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{ClientLayout, ErrorKind};
+use leasehold_tests::{spawn_lock, until};
 use tokio::time::sleep;
 
 use crate::fixture::*;
@@ -92,10 +93,7 @@ async fn real_programs_of_another_library_that_come_later_end_the_wait() {
         let path = path();
         let mutex = ours.at(layout, &path).mutex().unwrap();
         let guard = mutex.lock().await.unwrap();
-        let waiting = tokio::spawn({
-            let mutex = mutex.clone();
-            async move { mutex.lock().await.map(drop).unwrap_err() }
-        });
+        let waiting = spawn_lock(mutex.clone());
         wait_for_children(&outside, &path, 2).await;
         let mut peer = Peer::start(other, &endpoint).await;
         assert_eq!(
@@ -106,7 +104,7 @@ async fn real_programs_of_another_library_that_come_later_end_the_wait() {
         let error = mutex.try_lock().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
         guard.release().await.unwrap();
-        let error = soon(waiting).await.unwrap();
+        let error = soon(waiting).await.unwrap().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
         assert_eq!(peer.request(&format!("release mutex {path}")).await, "released");
         soon(mutex.lock()).await.unwrap().release().await.unwrap();
@@ -120,21 +118,13 @@ async fn foreign_node_created_during_a_wait_ends_the_wait() {
     let mut curator = Peer::start(ClientLayout::Curator, &endpoint).await;
     assert_eq!(curator.request(&format!("acquire mutex {path} 0")).await, "got");
     let mutex = ours.at(ClientLayout::Curator, &path).mutex().unwrap();
-    let waiting = tokio::spawn({
-        let mutex = mutex.clone();
-        async move { mutex.lock().await.map(drop).unwrap_err() }
-    });
+    let waiting = spawn_lock(mutex.clone());
     sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
     create_foreign_node(&outside, &path, KAZOO_NODE).await;
     assert_eq!(curator.request(&format!("release mutex {path}")).await, "released");
-    assert_eq!(soon(waiting).await.unwrap().kind(), ErrorKind::Corrupt);
-    let nothing_of_ours = async {
-        while children(&outside, &path).await != [KAZOO_NODE] {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    soon(nothing_of_ours).await;
+    assert_eq!(soon(waiting).await.unwrap().unwrap_err().kind(), ErrorKind::Corrupt);
+    until(async || children(&outside, &path).await == [KAZOO_NODE]).await;
 }
 
 #[tokio::test]

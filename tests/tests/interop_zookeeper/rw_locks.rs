@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::fixture::*;
-use crate::peer::Peer;
+use crate::peer::{Peer, start_sharing};
 
 with_both!(
     readers_share_and_writers_do_not,
@@ -19,9 +19,7 @@ with_both!(
 );
 
 async fn readers_share_and_writers_do_not(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("read/write lock");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "read/write lock").await;
     let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
     let lock = ours.at(layout, &path).rw_lock().unwrap();
     let (read, write) = match layout {
@@ -101,9 +99,7 @@ async fn readers_stand_behind_a_writer_that_waits(layout: ClientLayout) {
 }
 
 async fn lock_alternates_between_clients(layout: ClientLayout) {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("read/write lock");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "read/write lock").await;
     let lock = coordinator(&endpoint).await.at(layout, &path).rw_lock().unwrap();
     let [read, write] = ["read", "write"].map(|kind| format!("acquire {kind} {path} 0"));
     let [read_no_more, write_no_more] = ["read", "write"].map(|kind| format!("release {kind} {path}"));
@@ -129,9 +125,7 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
 /// Both clients write under the write lock, and leasehold also reads.
 async fn no_reader_sees_a_partial_write(layout: ClientLayout) {
     const TIMES: usize = 60;
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(layout, &endpoint).await, path());
-    let mut interop = peer.record_interop("read/write lock");
+    let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "read/write lock").await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("number");
     std::fs::write(&file, "0").unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::{ClientLayout, Error, ErrorKind};
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
-use leasehold_tests::{PLAIN_SNAPSHOTS, set_counter};
+use leasehold_tests::{PLAIN_SNAPSHOTS, set_counter, spawn_lock};
 use tokio::time::sleep;
 
 use crate::fixture::*;
@@ -50,14 +50,11 @@ async fn node_with_overflowed_sequence_blocks_the_lock(layout: ClientLayout) {
         };
         create_foreign_node(&outside, &path, &name).await;
         assert!(mutex.try_lock().await.unwrap().is_none(), "{name}");
-        let waiting = tokio::spawn({
-            let mutex = mutex.clone();
-            async move { mutex.lock().await.unwrap() }
-        });
+        let waiting = spawn_lock(mutex.clone());
         sleep(Duration::from_millis(200)).await;
         assert!(!waiting.is_finished(), "{name}");
         outside.delete(&format!("{path}/{name}"), None).await.unwrap();
-        soon(waiting).await.unwrap().release().await.unwrap();
+        soon(waiting).await.unwrap().unwrap().release().await.unwrap();
     }
 }
 

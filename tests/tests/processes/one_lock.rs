@@ -27,9 +27,9 @@ fn dir() -> TempDir {
 }
 
 /// Starts a worker, which connects and waits for the start signal.
-async fn worker(url: &str, file: &str, index: usize, times: u64, stall_at: Option<u64>) -> Worker {
-    let mut arguments =
-        vec![url.to_owned(), "the register".into(), file.into(), index.to_string(), times.to_string()];
+async fn worker(url: &str, file: &Path, index: usize, times: u64, stall_at: Option<u64>) -> Worker {
+    let file = file.display().to_string();
+    let mut arguments = vec![url.into(), "the register".into(), file, index.to_string(), times.to_string()];
     arguments.extend(stall_at.map(|at| at.to_string()));
     let mut worker = Worker::start(env!("CARGO_BIN_EXE_leasehold-test-worker"), arguments);
     worker.expect("ready").await;
@@ -46,18 +46,23 @@ async fn finish(mut worker: Worker) {
     assert!(status.success(), "{status}");
 }
 
-async fn increments_end_exact(url: &str) {
-    let dir = dir();
-    let path = dir.path().join("register");
-    let file = path.to_str().unwrap();
-    let register = FencedFile::create(&path, WORKERS).unwrap();
+/// Creates the register and starts all workers. The worker `victim` stalls halfway.
+async fn start_all(url: &str, file: &Path, victim: Option<usize>) -> (FencedFile, Vec<Worker>) {
+    let register = FencedFile::create(file, WORKERS).unwrap();
     let mut workers = Vec::new();
     for index in 0..WORKERS {
-        workers.push(worker(url, file, index, times(), None).await);
+        let stall_at = (Some(index) == victim).then_some(times() / 2);
+        workers.push(worker(url, file, index, times(), stall_at).await);
     }
     for worker in &mut workers {
         worker.send("go").await;
     }
+    (register, workers)
+}
+
+async fn increments_end_exact(url: &str) {
+    let dir = dir();
+    let (register, workers) = start_all(url, &dir.path().join("register"), None).await;
     for worker in workers {
         finish(worker).await;
     }
@@ -69,17 +74,8 @@ async fn increments_end_exact(url: &str) {
 async fn increments_end_exact_with_one_killed_in_mid_hold(url: &str) {
     const VICTIM: usize = 3;
     let dir = dir();
-    let path = dir.path().join("register");
-    let file = path.to_str().unwrap();
-    let register = FencedFile::create(&path, WORKERS).unwrap();
-    let mut workers = Vec::new();
-    for index in 0..WORKERS {
-        let stall_at = (index == VICTIM).then_some(times() / 2);
-        workers.push(worker(url, file, index, times(), stall_at).await);
-    }
-    for worker in &mut workers {
-        worker.send("go").await;
-    }
+    let file = &dir.path().join("register");
+    let (register, mut workers) = start_all(url, file, Some(VICTIM)).await;
     let mut victim = workers.remove(VICTIM);
     // The victim holds the lock and is between its read and its write.
     victim.expect("stalled").await;

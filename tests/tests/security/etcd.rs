@@ -7,7 +7,8 @@ use futures::FutureExt;
 use leasehold::ErrorKind;
 use leasehold::tls::TlsErrorKind;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions, ServerTls};
-use leasehold_tests::certificates::{Flaw, LOCAL_HOSTS};
+use leasehold_tests::certificates::Flaw;
+use leasehold_tests::spawn_lock;
 
 use crate::fixture::*;
 
@@ -59,35 +60,14 @@ async fn lock_works_over_tls() {
     let files = CertificateFiles::new();
     let server = tls_server(files.server()).await;
     let url = format!("etcds://{}/prod?{}", server.tls_endpoint(), files.ca_option());
-    run_lock_lifecycle([&url, &url], async |session| end_session(admin(&server).await, session).await).await;
+    run_lock_lifecycle(&url, async |session| end_session(admin(&server).await, session).await).await;
 }
 
 #[tokio::test]
 async fn untrusted_server_receives_no_data() {
     let files = CertificateFiles::new();
-    for (identity, options, words, fault) in [
-        (
-            files.authority.sign_for(&LOCAL_HOSTS),
-            files.other_ca_option(),
-            "not trusted",
-            TlsErrorKind::UntrustedIssuer,
-        ),
-        (files.authority.sign_for(&LOCAL_HOSTS), String::new(), "not trusted", TlsErrorKind::UntrustedIssuer),
-        (
-            files.authority.sign_flawed(Flaw::OtherHost),
-            files.ca_option(),
-            "for another host",
-            TlsErrorKind::HostnameMismatch,
-        ),
-        (files.authority.sign_flawed(Flaw::Expired), files.ca_option(), "has expired", TlsErrorKind::Expired),
-        (
-            files.authority.sign_flawed(Flaw::NotYetValid),
-            files.ca_option(),
-            "not valid yet",
-            TlsErrorKind::NotYetValid,
-        ),
-    ] {
-        let server = tls_server(files.of(&identity)).await;
+    for (tls, options, words, fault) in files.untrusted_servers() {
+        let server = tls_server(tls).await;
         for user in ["", "app:hunter2@"] {
             let error = refused(&format!("etcds://{user}{}?{options}", server.tls_endpoint())).await;
             assert_error(&error, ErrorKind::Untrusted, words);
@@ -99,14 +79,8 @@ async fn untrusted_server_receives_no_data() {
 }
 
 fn fault_of(error: &leasehold::Error) -> Option<TlsErrorKind> {
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source {
-        if let Some(fault) = cause.downcast_ref() {
-            return Some(*fault);
-        }
-        source = cause.source();
-    }
-    None
+    let mut causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+    causes.find_map(|cause| cause.downcast_ref().copied())
 }
 
 #[tokio::test]
@@ -117,8 +91,8 @@ async fn a_certificate_for_another_name_can_be_asked_for() {
         format!("etcds://{}?{}&tls_server_name={name}", server.tls_endpoint(), files.ca_option())
     };
     connect(&named("server.example")).await.mutex("a").lock().await.unwrap().release().await.unwrap();
-    assert_error(&refused(&named("other.example")).await, ErrorKind::Untrusted, "for another host");
-    assert_error(&refused(&named("no%20name")).await, ErrorKind::InvalidConfig, "no name");
+    assert_refused(&named("other.example"), ErrorKind::Untrusted, "for another host").await;
+    assert_refused(&named("no%20name"), ErrorKind::InvalidConfig, "no name").await;
 }
 
 #[tokio::test]
@@ -135,8 +109,7 @@ async fn server_requires_a_client_certificate() {
     assert_eq!(fault_of(&error), Some(TlsErrorKind::ClientCertificateRejected));
     assert_untouched(&mut admin(&server).await).await;
     let right = url(&files.client_cert_options("app", &files.authority.sign_client("app")));
-    run_lock_lifecycle([&right, &right], async |session| end_session(admin(&server).await, session).await)
-        .await;
+    run_lock_lifecycle(&right, async |session| end_session(admin(&server).await, session).await).await;
 }
 
 #[tokio::test]
@@ -160,11 +133,11 @@ async fn the_common_name_of_a_certificate_is_a_user() {
         let shown = files.client_cert_options(name, &files.authority.sign_client(name));
         format!("etcds://{}/{path}?{shown}", server.tls_endpoint())
     };
-    assert_error(&refused(&url("nobody", "prod")).await, ErrorKind::PermissionDenied, "etcd at");
-    assert_error(&refused(&url("app", "other")).await, ErrorKind::PermissionDenied, "permission denied");
+    assert_refused(&url("nobody", "prod"), ErrorKind::PermissionDenied, "etcd at").await;
+    assert_refused(&url("app", "other"), ErrorKind::PermissionDenied, "permission denied").await;
     assert_untouched(&mut root).await;
     let right = url("app", "prod");
-    run_lock_lifecycle([&right, &right], async |session| end_session(root, session).await).await;
+    run_lock_lifecycle(&right, async |session| end_session(root, session).await).await;
 }
 
 #[tokio::test]
@@ -172,11 +145,8 @@ async fn auth_errors_are_distinguished_and_leave_nothing() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let at = server.endpoint();
     // Clients get their credentials before authentication is enabled.
-    connect(&format!("etcd://app:app-hunter2@{at}/prod"))
-        .await
-        .shutdown(Duration::from_secs(5))
-        .await
-        .unwrap();
+    let early = connect(&format!("etcd://app:app-hunter2@{at}/prod")).await;
+    early.shutdown(Duration::from_secs(5)).await.unwrap();
     let mut root = with_users(&server, &[("app", "prod")]).await;
     for wrong in ["app:wrong-hunter2@", "nobody:app-hunter2@", ""] {
         let error = refused(&format!("etcd://{wrong}{at}/prod")).await;
@@ -197,21 +167,15 @@ async fn tokens_that_expire_all_the_time_are_replaced() {
     let root = with_users(&server, &[("app", "prod")]).await;
     // The session renews every 5 s, and an auth token expires after 1 s.
     let url = format!("etcd://app:app-hunter2@{}/prod", server.endpoint());
-    run_lock_lifecycle([&url, &url], async |session| end_session(root.clone(), session).await).await;
+    run_lock_lifecycle(&url, async |session| end_session(root.clone(), session).await).await;
 
     let (ours, theirs) = (connect(&url).await, connect(&url).await);
     let mutexes = ["b", "c"].map(|name| ours.mutex(name));
     let held = futures::future::try_join_all(mutexes.iter().map(leasehold::Mutex::lock)).await.unwrap();
     // A wait starts on a watch stream that was opened with a now expired token.
-    let first = tokio::spawn({
-        let mutex = theirs.mutex("b");
-        async move { mutex.lock().await }
-    });
+    let first = spawn_lock(theirs.mutex("b"));
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let second = tokio::spawn({
-        let mutex = theirs.mutex("c");
-        async move { mutex.lock().await }
-    });
+    let second = spawn_lock(theirs.mutex("c"));
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert!(!first.is_finished() && !second.is_finished());
     for guard in held {
@@ -261,13 +225,8 @@ async fn users_and_roles_are_changed_under_a_live_session() {
     assert!(guard.is_held());
     soon(coordinator.mutex("b").lock()).await.unwrap().release().await.unwrap();
     // Revoking access to the namespace loses the lock, and the status reports the reason.
-    root.role_revoke_permission(
-        "role-of-app",
-        "prod/",
-        Some(etcd_client::RoleRevokePermissionOptions::new().with_prefix()),
-    )
-    .await
-    .unwrap();
+    let prefix = etcd_client::RoleRevokePermissionOptions::new().with_prefix();
+    root.role_revoke_permission("role-of-app", "prod/", Some(prefix)).await.unwrap();
     soon(guard.lost()).await;
     let mut status = coordinator.status();
     let refused =
@@ -297,10 +256,8 @@ async fn another_user_neither_reads_nor_releases_nor_forges() {
         denied("overwrite", eve.put(key, "x", None).await.map(drop));
     }
     let session = i64::from_str_radix(&ours.status().borrow().session.clone().unwrap(), 16).unwrap();
-    denied(
-        "forge",
-        eve.put("prod/locks/a/forged", "", Some(PutOptions::new().with_lease(session))).await.map(drop),
-    );
+    let their_lease = PutOptions::new().with_lease(session);
+    denied("forge", eve.put("prod/locks/a/forged", "", Some(their_lease)).await.map(drop));
     denied("revoke", eve.lease_revoke(session).await.map(drop));
     assert!(guard.is_held());
     guard.release().await.unwrap();

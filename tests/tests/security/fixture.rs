@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use leasehold::tls::TlsErrorKind;
 use leasehold::{Coordinator, Error, ErrorKind, LossReason, Register};
 use leasehold_testkit::servers::ServerTls;
 pub(crate) use leasehold_testkit::soon;
-use leasehold_tests::certificates::{Authority, Identity, LOCAL_HOSTS};
+use leasehold_tests::certificates::{Authority, Flaw, Identity, LOCAL_HOSTS};
+use leasehold_tests::spawn_lock;
 use tempfile::TempDir;
 
 use crate::logs;
@@ -39,6 +41,13 @@ pub(crate) async fn refused(url: &str) -> Error {
     without_secrets(connect_result(url).await.map(drop).expect_err(url))
 }
 
+/// Asserts that the server refuses `url` with `kind`, and that the message contains `words`.
+pub(crate) async fn assert_refused(url: &str, kind: ErrorKind, words: &str) -> Error {
+    let error = refused(url).await;
+    assert_error(&error, kind, words);
+    error
+}
+
 /// Like `refused`, but tries only once, because the server may be unable to reply.
 pub(crate) async fn unanswered(url: &str) -> Error {
     logs::start_capture();
@@ -61,17 +70,14 @@ pub(crate) fn assert_no_secret_in(text: &str) {
 
 /// Runs two coordinators through acquisition, renewal beyond the TTL, handoff, a register watch,
 /// loss and re-acquisition. `end` must end the given session at the service.
-pub(crate) async fn run_lock_lifecycle(urls: [&str; 2], end: impl AsyncFnOnce(&str)) {
-    let (ours, theirs) = (connect(urls[0]).await, connect(urls[1]).await);
+pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
+    let (ours, theirs) = (connect(url).await, connect(url).await);
     assert_no_secret_in(&format!("{ours:?} {:?}", ours.status().borrow()));
     let (mutex, their_mutex) = (ours.mutex("a"), theirs.mutex("a"));
     let guard = soon(mutex.lock()).await.unwrap();
     let first = guard.fencing_token();
     assert!(soon(their_mutex.try_lock()).await.unwrap().is_none(), "the lock is exclusive");
-    let waiting = tokio::spawn({
-        let their_mutex = their_mutex.clone();
-        async move { their_mutex.lock().await }
-    });
+    let waiting = spawn_lock(their_mutex.clone());
     let ttl = ours.status().borrow().ttl.unwrap();
     tokio::time::sleep(ttl + ttl / 8).await;
     assert!(guard.is_held(), "the session is renewed");
@@ -132,6 +138,19 @@ impl CertificateFiles {
 
     pub(crate) fn of(&self, identity: &Identity) -> ServerTls {
         ServerTls::new(&*identity.certificate, &*identity.key, &*self.authority.pem)
+    }
+
+    /// Returns the servers that a client must not trust. Each row also has the client's URL
+    /// options, words of the error message, and the cause.
+    pub(crate) fn untrusted_servers(&self) -> [(ServerTls, String, &str, TlsErrorKind); 5] {
+        let flawed = |flaw| self.of(&self.authority.sign_flawed(flaw));
+        [
+            (self.server(), self.other_ca_option(), "not trusted", TlsErrorKind::UntrustedIssuer),
+            (self.server(), String::new(), "not trusted", TlsErrorKind::UntrustedIssuer),
+            (flawed(Flaw::OtherHost), self.ca_option(), "for another host", TlsErrorKind::HostnameMismatch),
+            (flawed(Flaw::Expired), self.ca_option(), "has expired", TlsErrorKind::Expired),
+            (flawed(Flaw::NotYetValid), self.ca_option(), "not valid yet", TlsErrorKind::NotYetValid),
+        ]
     }
 
     /// Returns the URL option for trusting `authority`.

@@ -3,8 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold::{Coordinator, Recipe};
+use leasehold::Recipe;
 use leasehold_testkit::servers::{EtcdServer, RedisClient, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_tests::{spawn_lock, until_queued};
 use zookeeper_client::{Acls, CreateMode};
 
 use crate::fixture::*;
@@ -34,11 +35,8 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
     let (ours, theirs) = (connect(url).await, connect(url).await);
     let (mutex, their_mutex) = (ours.mutex("a"), theirs.mutex("a"));
     let guard = soon(mutex.lock()).await.unwrap();
-    let waiting = tokio::spawn({
-        let mutex = their_mutex.clone();
-        async move { mutex.lock().await }
-    });
-    wait_until_queued(&ours).await;
+    let waiting = spawn_lock(their_mutex.clone());
+    until_queued(&mutex, 2).await;
     plant(1).await;
     assert!(guard.is_held() && !waiting.is_finished(), "hostile data affected the holder or waiter");
     assert!(soon(mutex.try_lock()).await.unwrap().is_none());
@@ -58,11 +56,8 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
         guard.release().await.unwrap();
         alone.push(began.elapsed());
         let guard = soon(their_mutex.try_lock()).await.unwrap().expect("the lock is free");
-        let waiting = tokio::spawn({
-            let mutex = mutex.clone();
-            async move { mutex.lock().await }
-        });
-        wait_until_queued(&ours).await;
+        let waiting = spawn_lock(mutex.clone());
+        until_queued(&mutex, 2).await;
         let began = Instant::now();
         guard.release().await.unwrap();
         let guard = soon(waiting).await.unwrap().unwrap();
@@ -80,24 +75,11 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
         handoffs[handoffs.len() / 2],
         handoffs[handoffs.len() - 1]
     );
-    assert_eq!(
-        ours.admin().names(Recipe::Mutex, "").await.unwrap(),
-        [""; 0],
-        "hostile data is not listed as a lock"
-    );
+    let listed = ours.admin().names(Recipe::Mutex, "").await.unwrap();
+    assert_eq!(listed, [""; 0], "hostile data is not listed as a lock");
     for coordinator in [ours, theirs] {
         coordinator.shutdown(Duration::from_secs(10)).await.unwrap();
     }
-}
-
-/// Waits until the queue has two contenders.
-async fn wait_until_queued(coordinator: &Coordinator) {
-    soon(async {
-        while coordinator.admin().contenders(Recipe::Mutex, "a").await.unwrap().len() != 2 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
 }
 
 #[tokio::test]

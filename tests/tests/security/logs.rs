@@ -39,7 +39,9 @@ impl Visit for Text {
     }
 }
 
-fn scan_for_secret(target: &str, text: Text) {
+fn scan_for_secret(target: &str, record: impl FnOnce(&mut Text)) {
+    let mut text = Text(String::new());
+    record(&mut text);
     HEARD.fetch_add(1, Ordering::Relaxed);
     if text.0.contains(SECRET) {
         *LEAKED.lock().unwrap() = Some(format!("{target}:{}", text.0));
@@ -52,24 +54,18 @@ impl Subscriber for SecretScanner {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        let mut text = Text(String::new());
-        span.record(&mut text);
-        scan_for_secret(span.metadata().target(), text);
+        scan_for_secret(span.metadata().target(), |text| span.record(text));
         Id::from_u64(1)
     }
 
     fn record(&self, _: &Id, values: &Record<'_>) {
-        let mut text = Text(String::new());
-        values.record(&mut text);
-        scan_for_secret("span", text);
+        scan_for_secret("span", |text| values.record(text));
     }
 
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let mut text = Text(String::new());
-        event.record(&mut text);
-        scan_for_secret(event.metadata().target(), text);
+        scan_for_secret(event.metadata().target(), |text| event.record(text));
     }
 
     fn enter(&self, _: &Id) {}

@@ -34,13 +34,13 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
         ("app:app-hunter2", "eve", ErrorKind::PermissionDenied),
         ("app:app-hunter2", "app2", ErrorKind::PermissionDenied),
     ] {
-        assert_error(&refused(&url(user, path)).await, kind, &server.tls_endpoint());
+        assert_refused(&url(user, path), kind, &server.tls_endpoint()).await;
     }
     let bare = format!("rediss://app:app-hunter2@{}/app?{}", server.tls_endpoint(), files.ca_option());
-    assert_error(&refused(&bare).await, ErrorKind::Unauthenticated, "asks for a client certificate");
+    assert_refused(&bare, ErrorKind::Unauthenticated, "asks for a client certificate").await;
     assert_eq!(server.keys("*").await, [""; 0]);
     let right = url("app:app-hunter2", "app");
-    run_lock_lifecycle([&right, &right], async |session| {
+    run_lock_lifecycle(&right, async |session| {
         for key in server.keys(&format!("*:session:{session}")).await {
             server.command(&["DEL", &key]).await;
         }

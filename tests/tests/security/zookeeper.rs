@@ -6,19 +6,15 @@ use leasehold::tls::Tls;
 use leasehold::{ErrorKind, Severity};
 use leasehold_core::BackendErrorKind;
 use leasehold_testkit::servers::{ServerOptions, ServerTls, ZooKeeperServer};
-use leasehold_tests::certificates::{Authority, Flaw, LOCAL_HOSTS};
+use leasehold_tests::certificates::{Authority, Flaw};
 use leasehold_tls::TlsClient;
 use tempfile::TempDir;
 use zookeeper_client::{Acl, Acls, Client, CreateMode, Error, Permission};
 
 use crate::fixture::*;
 
-fn options() -> ServerOptions {
-    ServerOptions::default()
-}
-
 async fn tls_server(tls: ServerTls) -> ZooKeeperServer {
-    start(options(), Some(tls)).await
+    start(ServerOptions::default(), Some(tls)).await
 }
 
 async fn start(options: ServerOptions, tls: Option<ServerTls>) -> ZooKeeperServer {
@@ -46,7 +42,7 @@ async fn with_sasl(tls: Option<ServerTls>) -> (ZooKeeperServer, TempDir) {
     let users = "user_app=\"app-hunter2\" user_eve=\"eve-hunter2\"";
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
     std::fs::write(&jaas, format!("Server {{ {module} required {users}; }};\n")).unwrap();
-    let options = options()
+    let options = ServerOptions::default()
         .arg(format!("-Djava.security.auth.login.config={}", jaas.display()))
         .arg("-Dzookeeper.authProvider.sasl=org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
         // Since 3.9, FIPS mode is the default and refuses DIGEST-MD5.
@@ -97,10 +93,10 @@ async fn assert_owned_by(client: &Client, path: &str, scheme: &str, id: &str) ->
 
 #[tokio::test]
 async fn a_digest_user_has_its_nodes_to_itself() {
-    let server = ZooKeeperServer::start(options()).await;
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url = |user: &str, path: &str| format!("zookeeper://{user}{}/{path}?tick=500ms", server.endpoint());
     let ours = url("app:app-hunter2@", "team/prod");
-    run_lock_lifecycle([&ours, &ours], async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle(&ours, async |_| end_sessions(&server).await).await;
 
     let coordinator = connect(&ours).await;
     let guard = coordinator.mutex("a").lock().await.unwrap();
@@ -116,11 +112,7 @@ async fn a_digest_user_has_its_nodes_to_itself() {
     assert_eq!(eve.set_acl("/team", &Acls::anyone_all(), None).await.unwrap_err(), Error::NoAuth);
     // A different password, or no login, counts as a different user.
     for stranger in ["app:wrong-hunter2@", "eve:eve-hunter2@", ""] {
-        assert_error(
-            &refused(&url(stranger, "team/prod")).await,
-            ErrorKind::PermissionDenied,
-            "does not permit",
-        );
+        assert_refused(&url(stranger, "team/prod"), ErrorKind::PermissionDenied, "does not permit").await;
     }
     let queue = "/team/prod/locks/a";
     for outcome in [
@@ -145,7 +137,7 @@ async fn a_digest_user_has_its_nodes_to_itself() {
 
 #[tokio::test]
 async fn lock_at_foreign_path_leaves_parent_nodes_open() {
-    let server = ZooKeeperServer::start(options()).await;
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ours = connect(&format!("zookeeper://app:app-hunter2@{}?tick=500ms", server.endpoint())).await;
     let at = ours.at(leasehold::ClientLayout::Curator, "/shared/deep/lock").mutex().unwrap();
     let guard = at.lock().await.unwrap();
@@ -159,7 +151,7 @@ async fn lock_at_foreign_path_leaves_parent_nodes_open() {
 
 #[tokio::test]
 async fn nodes_are_shared_with_users_named_in_the_url() {
-    let server = ZooKeeperServer::start(options()).await;
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let eve = digest_user(&server, "eve:eve-hunter2").await;
     let eves_name = {
         let open = CreateMode::Ephemeral.with_acls(Acls::creator_all());
@@ -176,11 +168,8 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
     assert!(theirs.mutex("a").try_lock().await.unwrap().is_none());
     guard.release().await.unwrap();
     theirs.mutex("a").lock().await.unwrap().release().await.unwrap();
-    assert_error(
-        &refused(&format!("zookeeper://{}/both?tick=500ms", server.endpoint())).await,
-        ErrorKind::PermissionDenied,
-        "",
-    );
+    let anonymous = refused(&format!("zookeeper://{}/both?tick=500ms", server.endpoint())).await;
+    assert_eq!(anonymous.kind(), ErrorKind::PermissionDenied, "{anonymous:?}");
     let open = format!("zookeeper://app:app-hunter2@{}/open?tick=500ms&share=everybody", server.endpoint());
     connect(&open).await.mutex("a").lock().await.unwrap().release().await.unwrap();
     let anybody = connect(&format!("zookeeper://{}/open?tick=500ms", server.endpoint())).await;
@@ -195,16 +184,11 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
 async fn sasl_users() {
     let (server, _jaas) = with_sasl(None).await;
     let url = |user: &str| format!("zookeeper://{user}{}/prod?tick=500ms&auth=sasl", server.endpoint());
-    assert_error(
-        &refused(&url("app:wrong-hunter2@")).await,
-        ErrorKind::Unauthenticated,
-        "does not accept the credentials",
-    );
-    let nobody = refused(&url("nobody:nobody-hunter2@")).await;
-    assert_error(&nobody, ErrorKind::Unauthenticated, "does not accept the credentials");
-    for plain in ["", "app:app-hunter2@"] {
-        let error = refused(&format!("zookeeper://{plain}{}/prod", server.endpoint())).await;
-        assert_error(&error, ErrorKind::Unauthenticated, "does not accept the credentials");
+    let plain = |user: &str| format!("zookeeper://{user}{}/prod", server.endpoint());
+    for wrong in
+        [url("app:wrong-hunter2@"), url("nobody:nobody-hunter2@"), plain(""), plain("app:app-hunter2@")]
+    {
+        assert_refused(&wrong, ErrorKind::Unauthenticated, "does not accept the credentials").await;
     }
     let app = Client::connector()
         .with_session_timeout(OBSERVER_TTL)
@@ -214,11 +198,11 @@ async fn sasl_users() {
         .unwrap();
     assert_eq!(children(&app, "/").await, ["zookeeper"], "nothing is left");
     let ours = url("app:app-hunter2@");
-    run_lock_lifecycle([&ours, &ours], async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle(&ours, async |_| end_sessions(&server).await).await;
     let coordinator = connect(&ours).await;
     let held = coordinator.mutex("a").lock().await.unwrap();
     assert!(assert_owned_by(&app, "/prod", "sasl", "app").await >= 5);
-    assert_error(&refused(&url("eve:eve-hunter2@")).await, ErrorKind::PermissionDenied, "does not permit");
+    assert_refused(&url("eve:eve-hunter2@"), ErrorKind::PermissionDenied, "does not permit").await;
     // ZooKeeper 3.8 accepts an unknown name with the password of the last login, as a different
     // user. 3.9 refuses the name.
     let more = format!("zookeeper://app:app-hunter2@{}/more?tick=500ms&auth=sasl", server.endpoint());
@@ -230,9 +214,9 @@ async fn sasl_users() {
 
 #[tokio::test]
 async fn sasl_login_fails_on_a_server_without_sasl() {
-    let server = ZooKeeperServer::start(options()).await;
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&auth=sasl", server.endpoint());
-    assert_error(&refused(&url).await, ErrorKind::InvalidConfig, "the session is not authenticated");
+    assert_refused(&url, ErrorKind::InvalidConfig, "the session is not authenticated").await;
     assert_eq!(children(&digest_user(&server, "x:y").await, "/").await, ["zookeeper"]);
 }
 
@@ -241,7 +225,7 @@ async fn lock_works_over_tls() {
     let files = CertificateFiles::new();
     let server = tls_server(files.server()).await;
     let url = format!("zookeepers://{}/prod?tick=500ms&{}", server.tls_endpoint(), files.ca_option());
-    run_lock_lifecycle([&url, &url], async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle(&url, async |_| end_sessions(&server).await).await;
     let examined = connect(&url).await.server_reports().await.unwrap();
     assert!(examined[0].version.is_some() && examined[0].findings.is_empty(), "{examined:?}");
 }
@@ -249,17 +233,10 @@ async fn lock_works_over_tls() {
 #[tokio::test]
 async fn untrusted_server_receives_no_data() {
     let files = CertificateFiles::new();
-    for (identity, options, words) in [
-        (files.authority.sign_for(&LOCAL_HOSTS), files.other_ca_option(), "not trusted"),
-        (files.authority.sign_for(&LOCAL_HOSTS), String::new(), "not trusted"),
-        (files.authority.sign_flawed(Flaw::OtherHost), files.ca_option(), "for another host"),
-        (files.authority.sign_flawed(Flaw::Expired), files.ca_option(), "has expired"),
-        (files.authority.sign_flawed(Flaw::NotYetValid), files.ca_option(), "not valid yet"),
-    ] {
-        let server = tls_server(files.of(&identity)).await;
+    for (tls, options, words, _) in files.untrusted_servers() {
+        let server = tls_server(tls).await;
         let url = format!("zookeepers://app:hunter2@{}?{options}", server.tls_endpoint());
-        let error = refused(&url).await;
-        assert_error(&error, ErrorKind::Untrusted, words);
+        let error = assert_refused(&url, ErrorKind::Untrusted, words).await;
         assert_error(&error, ErrorKind::Untrusted, &server.tls_endpoint());
         assert_eq!(children(&digest_user(&server, "x:y").await, "/").await, ["zookeeper"]);
     }
@@ -287,28 +264,22 @@ async fn each_client_certificate_is_a_separate_user() {
     let files = CertificateFiles::new();
     let server = tls_server(files.server().require_client_certificate()).await;
     let url = |more: &str| format!("zookeepers://{}/prod?tick=500ms&{more}", server.tls_endpoint());
-    assert_error(
-        &refused(&url(&files.ca_option())).await,
-        ErrorKind::Unauthenticated,
-        "asks for a client certificate",
-    );
+    assert_refused(&url(&files.ca_option()), ErrorKind::Unauthenticated, "asks for a client certificate")
+        .await;
     let stranger = files.client_cert_options("stranger", &files.other_authority.sign_client("app"));
-    assert_error(
-        &refused(&url(&stranger)).await,
-        ErrorKind::Unauthenticated,
-        "does not accept the client certificate",
-    );
+    assert_refused(&url(&stranger), ErrorKind::Unauthenticated, "does not accept the client certificate")
+        .await;
     let outside = digest_user(&server, "x:y").await;
     assert_eq!(children(&outside, "/").await, ["zookeeper"]);
     let app = files.client_cert_options("app", &files.authority.sign_client("app"));
     let right = url(&app);
-    run_lock_lifecycle([&right, &right], async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle(&right, async |_| end_sessions(&server).await).await;
     let coordinator = connect(&right).await;
     let held = coordinator.mutex("a").lock().await.unwrap();
     assert_eq!(outside.list_children("/prod").await.unwrap_err(), Error::NoAuth);
     assert_eq!(outside.list_children("/prod/locks/a").await.unwrap_err(), Error::NoAuth);
     let eve = url(&files.client_cert_options("eve", &files.authority.sign_client("eve")));
-    assert_error(&refused(&eve).await, ErrorKind::PermissionDenied, "does not permit");
+    assert_refused(&eve, ErrorKind::PermissionDenied, "does not permit").await;
     assert!(held.is_held());
     // Clients with different certificates share nodes by naming each other in `share`.
     let both = |name: &str, other: &str| {
@@ -336,11 +307,8 @@ async fn sasl_within_tls() {
         let at = server.tls_endpoint();
         format!("zookeepers://{user}@{at}/prod?tick=500ms&auth=sasl&{}", files.ca_option())
     };
-    assert_error(
-        &refused(&url("app:wrong-hunter2")).await,
-        ErrorKind::Unauthenticated,
-        "does not accept the credentials",
-    );
+    assert_refused(&url("app:wrong-hunter2"), ErrorKind::Unauthenticated, "does not accept the credentials")
+        .await;
     let coordinator = connect(&url("app:app-hunter2")).await;
     coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
     coordinator.shutdown(Duration::from_secs(5)).await.unwrap();

@@ -9,40 +9,10 @@ use leasehold::fencing::Fence;
 
 const DOCUMENTATION: &str = include_str!("../../../crates/leasehold-core/src/fencing/sql.md");
 
-/// The statements of the documentation, in its order.
-struct Statements {
-    create_accounts: String,
-    write_account: String,
-    read_account: String,
-    create_documents: String,
-    write_document: String,
-    read_document: String,
-    read_document_shared: String,
-}
-
-impl Statements {
-    fn documented() -> Self {
-        let blocks = DOCUMENTATION.split("```sql\n").skip(1);
-        let blocks: Vec<_> = blocks.map(|block| block.split("```").next().unwrap().to_owned()).collect();
-        let [
-            create_accounts,
-            write_account,
-            read_account,
-            create_documents,
-            write_document,
-            read_document,
-            read_document_shared,
-        ] = blocks.try_into().unwrap();
-        Self {
-            create_accounts,
-            write_account,
-            read_account,
-            create_documents,
-            write_document,
-            read_document,
-            read_document_shared,
-        }
-    }
+/// Returns the statements of the documentation, in its order.
+fn documented_statements() -> [&'static str; 7] {
+    let blocks = DOCUMENTATION.split("```sql\n").skip(1);
+    blocks.map(|block| block.split("```").next().unwrap()).collect::<Vec<_>>().try_into().unwrap()
 }
 
 /// The storage format of a token.
@@ -154,11 +124,12 @@ impl Transcript {
 }
 
 fn run(encoding: Encoding, shared: bool) {
-    let sql = Statements::documented();
+    let [create_accounts, write_account, read_account, documents @ ..] = documented_statements();
+    let [create_documents, write_document, read_document, read_document_shared] = documents;
     let (schema, table, value, accesses): (_, _, _, &[Access]) = if shared {
-        (&sql.create_documents, "documents", "body", &[Access::Write, Access::Read, Access::ReadShared])
+        (create_documents, "documents", "body", &[Access::Write, Access::Read, Access::ReadShared])
     } else {
-        (&sql.create_accounts, "accounts", "balance", &[Access::Write, Access::Read])
+        (create_accounts, "accounts", "balance", &[Access::Write, Access::Read])
     };
     let marks = if shared {
         format!("{} || '-' || {}", encoding.column("exclusive"), encoding.column("shared"))
@@ -177,11 +148,11 @@ fn run(encoding: Encoding, shared: bool) {
                 Access::ReadShared => fence.check_shared(token).is_ok(),
             };
             let statement = match (access, shared) {
-                (Access::Write, false) => &sql.write_account,
-                (Access::Write, true) => &sql.write_document,
-                (Access::Read, false) => &sql.read_account,
-                (Access::Read, true) => &sql.read_document,
-                (Access::ReadShared, _) => &sql.read_document_shared,
+                (Access::Write, false) => write_account,
+                (Access::Write, true) => write_document,
+                (Access::Read, false) => read_account,
+                (Access::Read, true) => read_document,
+                (Access::ReadShared, _) => read_document_shared,
             };
             if access == Access::Write {
                 transcript.set(value, &number.to_string());
@@ -199,21 +170,13 @@ fn run(encoding: Encoding, shared: bool) {
 }
 
 #[test]
-fn sql_with_one_text_column_matches_the_fence() {
+fn sql_with_one_column_matches_the_fence() {
     run(Encoding::Text, false);
-}
-
-#[test]
-fn sql_with_one_binary_column_matches_the_fence() {
     run(Encoding::Bytes, false);
 }
 
 #[test]
-fn sql_with_two_text_columns_matches_the_fence() {
+fn sql_with_two_columns_matches_the_fence() {
     run(Encoding::Text, true);
-}
-
-#[test]
-fn sql_with_two_binary_columns_matches_the_fence() {
     run(Encoding::Bytes, true);
 }

@@ -85,13 +85,8 @@ async fn the_second_service_is_down() {
     let error = guard.release().await.unwrap_err();
     let failures: Vec<_> = error.failures().map(|(label, error)| (label, error.is_lost())).collect();
     assert_eq!(failures, [("2 new", true)], "{error}");
-    soon(other.mutex("x").try_lock())
-        .await
-        .unwrap()
-        .expect("the other member was released")
-        .release()
-        .await
-        .unwrap();
+    let free = soon(other.mutex("x").try_lock()).await.unwrap().expect("the other member was released");
+    free.release().await.unwrap();
 
     let start = Instant::now();
     let error = both.try_lock().await.unwrap_err();
