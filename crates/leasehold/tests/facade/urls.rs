@@ -16,25 +16,23 @@ fn unknown_scheme_error_lists_the_known_schemes() {
     assert!(line.contains("memory://"), "{line}");
 }
 
-#[cfg(not(feature = "etcd"))]
 #[test]
 fn a_backend_that_was_not_compiled_in_names_its_feature() {
-    let error = fails("etcd://localhost");
-    assert_eq!(error.kind(), ErrorKind::FeatureNotEnabled);
-    assert!(error.to_string().contains("feature \"etcd\""), "{error}");
-}
-
-#[cfg(not(feature = "zookeeper"))]
-#[test]
-fn zookeeper_url_needs_its_feature() {
-    assert_eq!(fails("zookeeper://localhost").kind(), ErrorKind::FeatureNotEnabled);
-}
-
-#[cfg(not(feature = "redis"))]
-#[test]
-fn redis_url_needs_its_feature() {
-    for url in ["redis://localhost", "rediss://localhost"] {
-        assert_eq!(fails(url).kind(), ErrorKind::FeatureNotEnabled, "{url}");
+    for (url, feature, enabled) in [
+        ("etcd://localhost", "etcd", cfg!(feature = "etcd")),
+        ("zookeeper://localhost", "zookeeper", cfg!(feature = "zookeeper")),
+        ("redis://localhost", "redis", cfg!(feature = "redis")),
+        ("etcds://me:secret@a", "etcd-tls", cfg!(feature = "etcd-tls")),
+        ("zookeepers://me:secret@a", "zookeeper-tls", cfg!(feature = "zookeeper-tls")),
+        ("rediss://me:secret@a", "redis-tls", cfg!(feature = "redis-tls")),
+        ("rediss+sentinel://a/mymaster", "redis-tls", cfg!(feature = "redis-tls")),
+        ("rediss+cluster://a", "redis-tls", cfg!(feature = "redis-tls")),
+    ] {
+        if !enabled {
+            let error = fails(url);
+            assert_eq!(error.kind(), ErrorKind::FeatureNotEnabled, "{url}");
+            assert!(error.to_string().contains(&format!("feature {feature:?}")), "{error}");
+        }
     }
 }
 
@@ -73,16 +71,6 @@ fn redis_refuses_invalid_urls_and_hides_passwords() {
     }
 }
 
-#[cfg(all(feature = "redis", not(feature = "redis-tls")))]
-#[test]
-fn redis_over_tls_needs_its_own_feature() {
-    for url in ["rediss://me:secret@a", "rediss+sentinel://a/mymaster", "rediss+cluster://a"] {
-        let error = fails(url);
-        assert_eq!(error.kind(), ErrorKind::FeatureNotEnabled, "{url}");
-        assert!(error.to_string().contains("feature \"redis-tls\""), "{error}");
-    }
-}
-
 #[cfg(feature = "memory")]
 #[tokio::test]
 async fn equal_memory_urls_share_locks() {
@@ -109,22 +97,6 @@ fn memory_refuses_invalid_urls() {
         };
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{url}");
         assert!(!error.to_string().contains("secret"));
-    }
-}
-
-#[test]
-fn each_tls_scheme_needs_its_own_feature() {
-    for (url, feature, enabled) in [
-        ("etcds://me:secret@a", "etcd-tls", cfg!(feature = "etcd-tls")),
-        ("zookeepers://me:secret@a", "zookeeper-tls", cfg!(feature = "zookeeper-tls")),
-        ("rediss://me:secret@a", "redis-tls", cfg!(feature = "redis-tls")),
-    ] {
-        if enabled {
-            continue;
-        }
-        let error = fails(url);
-        assert_eq!(error.kind(), ErrorKind::FeatureNotEnabled, "{url}");
-        assert!(error.to_string().contains(&format!("feature {feature:?}")), "{error}");
     }
 }
 

@@ -14,6 +14,10 @@ fn documented() -> BTreeSet<&'static str> {
     cells.collect()
 }
 
+fn assert_in_row(name: &str, word: &str) {
+    assert!(row_of(name).contains(&format!("`{word}`")), "{word} is not in the row of {name:?}");
+}
+
 /// Returns the row that lists the fields or labels of `name`.
 fn row_of(name: &str) -> &'static str {
     let row = TABLE.lines().find(|line| line.starts_with(&format!("| `{name}` ")));
@@ -24,36 +28,25 @@ fn row_of(name: &str) -> &'static str {
 pub(crate) fn check(trace: &Trace, series: &[String]) {
     for series in series {
         let (name, labels) = series.split_once('{').unwrap();
-        let row = row_of(name);
         for label in labels.trim_end_matches('}').split(',') {
             let (label, value) = label.split_once('=').unwrap();
-            assert!(row.contains(&format!("`{label}`")), "{label} of {name} is not in its row");
-            let value = value.trim_matches('"');
-            let listed =
-                matches!(label, "backend" | "kind" | "reason") || row.contains(&format!("`{value}`"));
-            assert!(listed, "{label}={value} of {name} is not in its row");
+            assert_in_row(name, label);
+            if !matches!(label, "backend" | "kind" | "reason") {
+                assert_in_row(name, value.trim_matches('"'));
+            }
         }
     }
     for event in trace.all_events() {
         let message = &event.fields["message"];
         let row = row_of(message);
         for field in event.fields.keys().filter(|field| **field != "message") {
-            assert!(
-                row.contains(&format!("`{field}`")),
-                "the field {field} of {message:?} is not in its row"
-            );
+            assert_in_row(message, field);
         }
         assert!(row.contains(&event.level.to_string().to_lowercase()), "the level of {message:?}");
     }
     for span in trace.all_spans().iter().filter(|span| span.name != "work") {
-        let row = row_of(span.name);
-        for field in span.fields.keys() {
-            assert!(
-                row.contains(&format!("`{field}`")),
-                "the field {field} of {:?} is not in its row",
-                span.name
-            );
-        }
+        assert_in_row(span.name, span.name);
+        span.fields.keys().for_each(|field| assert_in_row(span.name, field));
     }
 }
 
