@@ -19,28 +19,21 @@ use std::process::ExitCode;
 
 use leasehold_testkit::conformance::{BehaviourTable, directory, document, read};
 
-fn main() -> ExitCode {
+fn main() -> Result<ExitCode, String> {
     let mut arguments = std::env::args().skip(1).peekable();
     if arguments.next_if(|argument| argument == "--document").is_some() {
         print!("{}", document(&arguments.collect::<Vec<_>>()));
-        return ExitCode::SUCCESS;
+        return Ok(ExitCode::SUCCESS);
     }
     let dir = arguments.next().map_or_else(directory, PathBuf::from);
-    let runs = match read(&dir) {
-        Ok(runs) if !runs.is_empty() => runs,
-        Ok(_) => {
-            eprintln!("{} contains no recorded runs", dir.display());
-            return ExitCode::FAILURE;
-        }
-        Err(error) => {
-            eprintln!("{}: {error}", dir.display());
-            return ExitCode::FAILURE;
-        }
-    };
+    let runs = read(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+    if runs.is_empty() {
+        return Err(format!("{} contains no recorded runs", dir.display()));
+    }
     let (table, errors) = BehaviourTable::from_runs(&runs, arguments);
     print!("{table}");
     for error in &errors {
         eprintln!("{error}");
     }
-    if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    Ok(if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

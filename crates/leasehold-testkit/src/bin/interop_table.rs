@@ -13,15 +13,9 @@ use std::process::ExitCode;
 use leasehold_testkit::conformance::directory;
 use leasehold_testkit::interop::{InteropTable, read};
 
-fn main() -> ExitCode {
+fn main() -> Result<ExitCode, String> {
     let dir = std::env::args().nth(1).map_or_else(directory, PathBuf::from);
-    let runs = match read(&dir) {
-        Ok(runs) => runs,
-        Err(error) => {
-            eprintln!("{}: {error}", dir.display());
-            return ExitCode::FAILURE;
-        }
-    };
+    let runs = read(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let (table, failed) = InteropTable::from_runs(runs);
     print!("{table}");
     if failed > 0 {
@@ -32,18 +26,11 @@ fn main() -> ExitCode {
     }
     let mut wrong = failed > 0 || table.is_empty();
     if let Some(document) = std::env::args().nth(2) {
-        match std::fs::read_to_string(&document) {
-            Ok(text) => {
-                for difference in table.differences(&text) {
-                    eprintln!("{document}: {difference}");
-                    wrong = true;
-                }
-            }
-            Err(error) => {
-                eprintln!("{document}: {error}");
-                wrong = true;
-            }
+        let text = std::fs::read_to_string(&document).map_err(|error| format!("{document}: {error}"))?;
+        for difference in table.differences(&text) {
+            eprintln!("{document}: {difference}");
+            wrong = true;
         }
     }
-    if wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    Ok(if wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::table::{behaviours, find_reason, reasons};
+use super::table::{behaviours, find_reason, reasons, row};
 
 /// Returns a Markdown table of the behaviours that are proven on each of `backends`.
 ///
@@ -15,21 +15,17 @@ pub fn document(backends: &[String]) -> String {
     text.push_str(&"|---".repeat(backends.len() + 2));
     text.push_str("|\n");
     for (number, what) in behaviours() {
-        let _ = write!(text, "| {number} | {what} |");
-        for backend in backends {
-            let cell = match find_reason(&reasons, number, backend) {
-                None => "yes".to_owned(),
-                Some((_, _, reason)) => {
-                    let place = notes.iter().position(|note| note == reason).unwrap_or_else(|| {
-                        notes.push(reason);
-                        notes.len() - 1
-                    });
-                    format!("({})", place + 1)
-                }
+        let cells = backends.iter().map(|backend| {
+            let Some((_, _, reason)) = find_reason(&reasons, number, backend) else {
+                return "yes".to_owned();
             };
-            let _ = write!(text, " {cell} |");
-        }
-        text.push('\n');
+            let place = notes.iter().position(|note| note == reason).unwrap_or_else(|| {
+                notes.push(reason);
+                notes.len() - 1
+            });
+            format!("({})", place + 1)
+        });
+        text += &row(number, what, cells);
     }
     text.push('\n');
     for (note, place) in notes.iter().zip(1..) {

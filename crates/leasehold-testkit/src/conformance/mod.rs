@@ -84,7 +84,7 @@ use plan::{PlannedCase, plan};
 pub use record::{
     BehaviourRecorder, CaseOutcome, CaseRun, RECORD_DIR_VAR, directory, read, record_behaviours,
 };
-pub use table::{BehaviourTable, TableError};
+pub use table::BehaviourTable;
 
 /// A slower case is printed with its duration. On an idle machine, no case takes half this long.
 const SLOW_CASE_THRESHOLD: Duration = Duration::from_secs(60);

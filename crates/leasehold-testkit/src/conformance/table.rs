@@ -1,7 +1,7 @@
 //! The table of recorded runs by behaviour and backend.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Write};
+use std::fmt;
 
 use super::plan::LAYOUT_SEPARATOR;
 use super::record::{CaseOutcome, CaseRun};
@@ -11,6 +11,9 @@ const BEHAVIOURS: &str = include_str!("behaviours.md");
 
 /// The skip reasons. Columns: behaviour number or range, backend or `*`, reason.
 const REASONS: &str = include_str!("reasons.tsv");
+
+const UNPROVEN: &str = "has no passed run and no skip reason";
+const CONTRADICTED: &str = "was tested, but also has a skip reason";
 
 /// The number of passed runs for a behaviour and backend, by adapter.
 type Cell = BTreeMap<String, usize>;
@@ -28,44 +31,11 @@ pub struct BehaviourTable {
 /// A skip reason: the behaviour number, the backend (`*` for all), and the text.
 pub(super) type Reason = (u32, String, String);
 
-/// A problem found in the recorded runs.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum TableError {
-    /// A behaviour has neither a passed run nor a skip reason.
-    #[error("behaviour {behaviour} has no passed run on {backend} and no skip reason")]
-    Empty {
-        /// The number of the behaviour.
-        behaviour: u32,
-        /// The name of the backend.
-        backend: String,
-    },
-    /// A behaviour has both a passed run and a skip reason for this backend.
-    #[error("behaviour {behaviour} was tested on {backend}, but also has a skip reason")]
-    Contradicted {
-        /// The number of the behaviour.
-        behaviour: u32,
-        /// The name of the backend.
-        backend: String,
-    },
-    /// The last run of a case failed.
-    #[error("{case} failed on {backend}")]
-    Failed {
-        /// The name of the case.
-        case: String,
-        /// The name of the backend.
-        backend: String,
-    },
-}
-
 impl BehaviourTable {
     /// Builds the table for `backends` and all backends in `runs`, and returns the problems found.
     ///
     /// If a case ran several times, the last run decides whether the case failed.
-    pub fn from_runs(
-        runs: &[CaseRun],
-        backends: impl IntoIterator<Item = String>,
-    ) -> (Self, Vec<TableError>) {
+    pub fn from_runs(runs: &[CaseRun], backends: impl IntoIterator<Item = String>) -> (Self, Vec<String>) {
         let mut table = Self {
             backends: backends.into_iter().chain(runs.iter().map(|run| run.backend.clone())).collect(),
             cells: BTreeMap::new(),
@@ -89,22 +59,19 @@ impl BehaviourTable {
             }
         }
         let failed = last.into_values().filter(|run| run.outcome == CaseOutcome::Failed);
-        let failed =
-            failed.map(|run| TableError::Failed { case: run.case.clone(), backend: run.backend.clone() });
+        let failed = failed.map(|run| format!("{} failed on {}", run.case, run.backend));
         let mut errors: Vec<_> = failed.collect();
         for (behaviour, _) in behaviours() {
             for backend in &table.backends {
                 let ran = table.cells.contains_key(&(behaviour, backend.clone()));
-                let backend = backend.clone();
-                match (ran, table.reason(behaviour, &backend)) {
+                let problem = match (ran, table.reason(behaviour, backend)) {
                     // A client layout supports only some recipes.
-                    (false, _) if backend.contains(LAYOUT_SEPARATOR) => {}
-                    (false, None) => errors.push(TableError::Empty { behaviour, backend }),
-                    (true, Some((_, of, _))) if of != "*" => {
-                        errors.push(TableError::Contradicted { behaviour, backend });
-                    }
-                    _ => {}
-                }
+                    (false, _) if backend.contains(LAYOUT_SEPARATOR) => continue,
+                    (false, None) => UNPROVEN,
+                    (true, Some((_, of, _))) if of != "*" => CONTRADICTED,
+                    _ => continue,
+                };
+                errors.push(format!("behaviour {behaviour} on {backend} {problem}"));
             }
         }
         (table, errors)
@@ -145,16 +112,8 @@ pub(super) fn reasons() -> Vec<Reason> {
 
 impl fmt::Display for BehaviourTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut line = |cells: &mut dyn Iterator<Item = String>| -> fmt::Result {
-            let mut text = String::new();
-            for cell in cells {
-                write!(text, " {cell} |")?;
-            }
-            writeln!(f, "|{text}")
-        };
-        let backends = || self.backends.iter().cloned();
-        line(&mut ["#".to_owned(), "behaviour".to_owned()].into_iter().chain(backends()))?;
-        line(&mut (0..self.backends.len() + 2).map(|_| "---".to_owned()))?;
+        f.write_str(&row("#", "behaviour", self.backends.iter().cloned()))?;
+        f.write_str(&row("---", "---", self.backends.iter().map(|_| "---".to_owned())))?;
         for (number, what) in behaviours() {
             let cells =
                 self.backends.iter().map(|backend| match self.cells.get(&(number, backend.clone())) {
@@ -165,14 +124,19 @@ impl fmt::Display for BehaviourTable {
                         None => "**nothing**".to_owned(),
                     },
                 });
-            line(&mut [number.to_string(), what.to_owned()].into_iter().chain(cells))?;
+            f.write_str(&row(number, what, cells))?;
         }
         let totals = self.backends.iter().map(|backend| {
             let [passed, failed, not_run] = self.totals.get(backend).copied().unwrap_or_default();
             format!("{passed} passed, {failed} failed, {not_run} not run")
         });
-        line(&mut [String::new(), "all case runs".to_owned()].into_iter().chain(totals))
+        f.write_str(&row("", "all case runs", totals))
     }
+}
+
+/// Formats a row of a Markdown table, with a cell for each backend.
+pub(super) fn row(number: impl fmt::Display, what: &str, cells: impl Iterator<Item = String>) -> String {
+    cells.fold(format!("| {number} | {what} |"), |row, cell| format!("{row} {cell} |")) + "\n"
 }
 
 /// Formats the total, followed by the count for each mutex adapter.
@@ -235,15 +199,8 @@ mod tests {
     }
 
     fn run(case: &str, behaviours: &[u32], backend: &str, adapter: &str, outcome: CaseOutcome) -> CaseRun {
-        let (case, clauses, behaviours) = (case.to_owned(), String::new(), behaviours.to_vec());
-        CaseRun {
-            case,
-            clauses,
-            behaviours,
-            backend: backend.to_owned(),
-            adapter: adapter.to_owned(),
-            outcome,
-        }
+        let [case, backend, adapter] = [case, backend, adapter].map(str::to_owned);
+        CaseRun { case, clauses: String::new(), behaviours: behaviours.to_vec(), backend, adapter, outcome }
     }
 
     #[test]
@@ -261,10 +218,10 @@ mod tests {
         let row = |number: u32| text.lines().find(|row| row.starts_with(&format!("| {number} |"))).unwrap();
         assert!(row(1).ends_with("| 2 (election 1, mutex 1) | **nothing** |"), "{}", row(1));
         assert!(row(5).contains("| 1 |"), "{}", row(5));
-        let empty = |behaviour, backend: &str| TableError::Empty { behaviour, backend: backend.into() };
+        let empty = |behaviour, backend: &str| format!("behaviour {behaviour} on {backend} {UNPROVEN}");
         assert!(errors.contains(&empty(1, "other")) && !errors.contains(&empty(1, "new")));
         assert!(errors.contains(&empty(3, "new")), "a skipped case proves nothing");
-        let failed = |case: &str| TableError::Failed { case: case.into(), backend: "new".into() };
+        let failed = |case: &str| format!("{case} failed on new");
         assert!(errors.contains(&failed("d")) && !errors.contains(&failed("e")), "the last run decides");
         // A skip reason for all backends also covers a new backend.
         assert!(!errors.contains(&empty(76, "new")), "{errors:?}");
@@ -277,6 +234,6 @@ mod tests {
             reasons().into_iter().find(|(_, backend, _)| backend != "*").expect("a reason");
         let (_, errors) =
             BehaviourTable::from_runs(&[run("a", &[number], &backend, "", CaseOutcome::Passed)], []);
-        assert!(errors.contains(&TableError::Contradicted { behaviour: number, backend }));
+        assert!(errors.contains(&format!("behaviour {number} on {backend} {CONTRADICTED}")));
     }
 }

@@ -10,7 +10,7 @@ use tokio::task::{JoinHandle, LocalSet};
 
 use super::ProxyCounts;
 use super::listener::Listener;
-use super::relay::{self, CloseMode, Direction, Flow, RelayPolicy, RelayState};
+use super::relay::{self, CloseMode, Flow, RelayPolicy, RelayState};
 use crate::servers::Port;
 
 /// The number of ports to try. Another program may bind a port after its reservation.
@@ -28,7 +28,7 @@ pub(super) enum Fault {
     DropReplies,
     Delay(Duration),
     CutAfterReplyBytes { bytes: usize, once: bool },
-    CutAfterRequestBytes { bytes: usize, once: bool },
+    CutAfterRequestBytes(usize),
     Heal,
 }
 
@@ -43,20 +43,13 @@ pub(super) fn run(
     upstream: String,
     requests: mpsc::UnboundedReceiver<FaultRequest>,
     counts: watch::Sender<ProxyCounts>,
-    started: oneshot::Sender<io::Result<String>>,
+    started: oneshot::Sender<String>,
 ) {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return drop(started.send(Err(error))),
-    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     LocalSet::new().block_on(&runtime, async {
-        match open() {
-            Ok((port, listener)) => {
-                let _ = started.send(Ok(port.endpoint()));
-                ControlTask::new(upstream, port, listener, counts).run(requests).await;
-            }
-            Err(error) => drop(started.send(Err(error))),
-        }
+        let (port, listener) = open().expect("a port is free");
+        let _ = started.send(port.endpoint());
+        ControlTask::new(upstream, port, listener, counts).run(requests).await;
     });
 }
 
@@ -71,13 +64,6 @@ fn open() -> io::Result<(Port, Listener)> {
     }
 }
 
-/// The number of bytes after which a new connection is cut.
-#[derive(Debug, Clone, Copy)]
-struct ByteLimit {
-    bytes: usize,
-    once: bool,
-}
-
 /// The control task's handle to a connection.
 struct Connection {
     state: Rc<RelayState>,
@@ -87,11 +73,8 @@ struct Connection {
 /// The source of `ProxyCounts`, shared by the relays and the control task.
 pub(super) struct TrafficCounters {
     connections: RefCell<Vec<Rc<RelayState>>>,
-    accepted: Cell<usize>,
-    swallowed: Cell<usize>,
-    request_bytes: Cell<usize>,
-    reply_bytes: Cell<usize>,
-    cut_after_bytes: Cell<usize>,
+    /// The cumulative counts. Receivers see a change at the next `publish`.
+    pub(super) totals: RefCell<ProxyCounts>,
     counts: watch::Sender<ProxyCounts>,
 }
 
@@ -101,30 +84,10 @@ impl TrafficCounters {
         let states = self.connections.borrow();
         let now = ProxyCounts {
             connections: states.len(),
-            accepted: self.accepted.get(),
             held_bytes: states.iter().map(|state| state.held_bytes()).sum(),
-            swallowed_bytes: self.swallowed.get(),
-            request_bytes: self.request_bytes.get(),
-            reply_bytes: self.reply_bytes.get(),
-            cut_after_bytes: self.cut_after_bytes.get(),
+            ..*self.totals.borrow()
         };
         self.counts.send_if_modified(|counts| std::mem::replace(counts, now) != now);
-    }
-
-    pub(super) fn record_swallowed(&self, bytes: usize) {
-        self.swallowed.set(self.swallowed.get() + bytes);
-    }
-
-    pub(super) fn record_delivered(&self, direction: Direction, bytes: usize) {
-        let counter = match direction {
-            Direction::Requests => &self.request_bytes,
-            Direction::Replies => &self.reply_bytes,
-        };
-        counter.set(counter.get() + bytes);
-    }
-
-    pub(super) fn record_cut_after_bytes(&self) {
-        self.cut_after_bytes.set(self.cut_after_bytes.get() + 1);
     }
 
     pub(super) fn remove_connection(&self, state: &Rc<RelayState>) {
@@ -134,7 +97,7 @@ impl TrafficCounters {
 
     fn add_connection(&self, state: &Rc<RelayState>) {
         self.connections.borrow_mut().push(Rc::clone(state));
-        self.accepted.set(self.accepted.get() + 1);
+        self.totals.borrow_mut().accepted += 1;
         self.publish();
     }
 }
@@ -147,8 +110,10 @@ struct ControlTask {
     connections: Vec<Connection>,
     black_hole: bool,
     delay: Rc<Cell<Duration>>,
-    reply_limit: Option<ByteLimit>,
-    request_limit: Option<ByteLimit>,
+    /// The number of bytes after which a new connection is cut.
+    reply_limit: Option<usize>,
+    reply_limit_once: bool,
+    request_limit: Option<usize>,
     counters: Rc<TrafficCounters>,
 }
 
@@ -162,14 +127,11 @@ impl ControlTask {
             black_hole: false,
             delay: Rc::default(),
             reply_limit: None,
+            reply_limit_once: false,
             request_limit: None,
             counters: Rc::new(TrafficCounters {
                 connections: RefCell::default(),
-                accepted: Cell::new(0),
-                swallowed: Cell::new(0),
-                request_bytes: Cell::new(0),
-                reply_bytes: Cell::new(0),
-                cut_after_bytes: Cell::new(0),
+                totals: RefCell::default(),
                 counts,
             }),
         }
@@ -204,12 +166,14 @@ impl ControlTask {
         self.connections.retain(|connection| !connection.task.is_finished());
         let flow = if self.black_hole { Flow::Hold } else { Flow::Pass };
         let policy = RelayPolicy { requests: flow, replies: flow, ..RelayPolicy::default() };
-        let state = Rc::new(RelayState::new(
-            policy,
-            take_limit(&mut self.request_limit),
-            take_limit(&mut self.reply_limit),
-            Rc::clone(&self.delay),
-        ));
+        let state = Rc::new(RelayState {
+            policy: watch::Sender::new(policy),
+            broken: Cell::new(false),
+            undelivered: Cell::new(0),
+            request_limit: self.request_limit,
+            reply_limit: if self.reply_limit_once { self.reply_limit.take() } else { self.reply_limit },
+            delay: Rc::clone(&self.delay),
+        });
         self.counters.add_connection(&state);
         let relay =
             relay::run(client, Rc::clone(&self.upstream), Rc::clone(&state), Rc::clone(&self.counters));
@@ -239,10 +203,11 @@ impl ControlTask {
             Fault::CloseClients => self.update_policies(|policy| policy.client_closed = true),
             Fault::DropReplies => self.update_policies(|policy| policy.replies = Flow::Swallow),
             Fault::Delay(delay) => self.delay.set(delay),
-            Fault::CutAfterReplyBytes { bytes, once } => self.reply_limit = Some(ByteLimit { bytes, once }),
-            Fault::CutAfterRequestBytes { bytes, once } => {
-                self.request_limit = Some(ByteLimit { bytes, once })
+            Fault::CutAfterReplyBytes { bytes, once } => {
+                self.reply_limit = Some(bytes);
+                self.reply_limit_once = once;
             }
+            Fault::CutAfterRequestBytes(bytes) => self.request_limit = Some(bytes),
             Fault::Heal => self.heal().await?,
         }
         Ok(())
@@ -292,12 +257,4 @@ async fn next_client(listener: Option<&Listener>) -> TcpStream {
         Some(listener) => listener.accept().await,
         None => std::future::pending().await,
     }
-}
-
-fn take_limit(limit: &mut Option<ByteLimit>) -> Option<usize> {
-    let ByteLimit { bytes, once } = (*limit)?;
-    if once {
-        *limit = None;
-    }
-    Some(bytes)
 }

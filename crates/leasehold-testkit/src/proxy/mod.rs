@@ -106,11 +106,8 @@ impl Proxy {
             .name("leasehold-proxy".into())
             .spawn(move || control::run(upstream, requests, counts_sender, started))
             .unwrap_or_else(|error| panic!("no thread for a proxy: {error}"));
-        match start.await {
-            Ok(Ok(endpoint)) => Self { endpoint, counts, commands: Some(commands), thread: Some(thread) },
-            Ok(Err(error)) => panic!("cannot start a proxy: {error}"),
-            Err(_) => panic!("the proxy's thread ended"),
-        }
+        let endpoint = start.await.expect("the proxy's thread starts");
+        Self { endpoint, counts, commands: Some(commands), thread: Some(thread) }
     }
 
     /// Returns the address for clients, `127.0.0.1:<port>`. Cuts do not change the address.
@@ -184,13 +181,7 @@ impl Proxy {
     /// Delivers `bytes` request bytes on each new connection, and cuts the connection at the next
     /// request byte. Lasts until [`heal`](Self::heal).
     pub fn cut_after_request_bytes(&self, bytes: usize) {
-        self.inject_fault(Fault::CutAfterRequestBytes { bytes, once: false });
-    }
-
-    /// Like [`cut_after_request_bytes`](Self::cut_after_request_bytes), for the next connection
-    /// only.
-    pub fn cut_once_after_request_bytes(&self, bytes: usize) {
-        self.inject_fault(Fault::CutAfterRequestBytes { bytes, once: true });
+        self.inject_fault(Fault::CutAfterRequestBytes(bytes));
     }
 
     /// Ends all faults. Accepts connections again, delivers held data, and closes connections that
@@ -217,23 +208,15 @@ impl Proxy {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn wait_until(&self, predicate: impl FnMut(&ProxyCounts) -> bool) -> ProxyCounts {
-        match self.counts.clone().wait_for(predicate).await {
-            Ok(counts) => *counts,
-            Err(_) => panic!("the proxy's thread ended"),
-        }
+        *self.counts.clone().wait_for(predicate).await.expect("the proxy's thread runs")
     }
 
     fn inject_fault(&self, fault: Fault) {
         let (done, acknowledged) = blocking::channel();
-        let sent = self
-            .commands
-            .as_ref()
-            .is_some_and(|commands| commands.send(FaultRequest { fault, done }).is_ok());
-        match acknowledged.recv() {
-            Ok(Ok(())) if sent => {}
-            Ok(Err(error)) => panic!("the proxy cannot {fault:?}: {error}"),
-            _ => panic!("the proxy's thread ended"),
-        }
+        let commands = self.commands.as_ref().expect("the proxy is not dropped");
+        commands.send(FaultRequest { fault, done }).expect("the proxy's thread runs");
+        let result = acknowledged.recv().expect("the proxy's thread runs");
+        result.unwrap_or_else(|error| panic!("the proxy cannot {fault:?}: {error}"));
     }
 }
 

@@ -61,29 +61,13 @@ pub(super) struct RelayState {
     /// `true` if replies were dropped or will be dropped.
     pub(super) broken: Cell<bool>,
     /// Bytes of requests that were read and not delivered yet.
-    undelivered: Cell<usize>,
-    request_limit: Option<usize>,
-    reply_limit: Option<usize>,
-    delay: Rc<Cell<Duration>>,
+    pub(super) undelivered: Cell<usize>,
+    pub(super) request_limit: Option<usize>,
+    pub(super) reply_limit: Option<usize>,
+    pub(super) delay: Rc<Cell<Duration>>,
 }
 
 impl RelayState {
-    pub(super) fn new(
-        policy: RelayPolicy,
-        request_limit: Option<usize>,
-        reply_limit: Option<usize>,
-        delay: Rc<Cell<Duration>>,
-    ) -> Self {
-        Self {
-            policy: watch::Sender::new(policy),
-            broken: Cell::new(false),
-            undelivered: Cell::new(0),
-            request_limit,
-            reply_limit,
-            delay,
-        }
-    }
-
     pub(super) fn held_bytes(&self) -> usize {
         if self.policy.borrow().requests == Flow::Hold { self.undelivered.get() } else { 0 }
     }
@@ -96,7 +80,7 @@ struct Chunk {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Direction {
+enum Direction {
     Requests,
     Replies,
 }
@@ -223,7 +207,7 @@ async fn write(
         let within = allowance.map_or(chunk.bytes.len(), |left| left.min(chunk.bytes.len()));
         if !passes {
             state.broken.set(true);
-            counters.record_swallowed(chunk.bytes.len());
+            counters.totals.borrow_mut().swallowed_bytes += chunk.bytes.len();
         } else if !vanished {
             if direction == Direction::Requests && state.policy.borrow().replies == Flow::Swallow {
                 // The reply must be lost, even if it arrives after the fault has ended.
@@ -231,14 +215,17 @@ async fn write(
             }
             vanished = to.write_all(&chunk.bytes[..within]).await.is_err();
             if !vanished {
-                counters.record_delivered(direction, within);
+                match direction {
+                    Direction::Requests => counters.totals.borrow_mut().request_bytes += within,
+                    Direction::Replies => counters.totals.borrow_mut().reply_bytes += within,
+                }
             }
         }
         if direction == Direction::Requests {
             state.undelivered.set(state.undelivered.get() - chunk.bytes.len());
         }
         if within < chunk.bytes.len() {
-            counters.record_cut_after_bytes();
+            counters.totals.borrow_mut().cut_after_bytes += 1;
             counters.publish();
             return Err(LimitReached);
         }
@@ -260,9 +247,6 @@ async fn pass_or_swallow(state: &RelayState, direction: Direction) -> bool {
         Direction::Replies => policy.replies,
     };
     let mut policy = state.policy.subscribe();
-    match policy.wait_for(|policy| flow(policy) != Flow::Hold).await {
-        Ok(policy) => flow(&policy) == Flow::Pass,
-        // Unreachable, because `state` owns the sender.
-        Err(_) => false,
-    }
+    let policy = policy.wait_for(|policy| flow(policy) != Flow::Hold).await.expect("`state` owns the sender");
+    flow(&policy) == Flow::Pass
 }
