@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
-# Compiles the tests' Curator peer if necessary, and prints its class path.
+# Compiles a Curator program if necessary, and prints its class path: `ci/curator-peer.sh [SOURCE]`.
+# The default is the tests' peer. A pom.xml beside the source selects a Maven release of Curator.
+# Without this file or without Maven, Debian's release is used.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-source=$root/tests/tests/interop_zookeeper/curator/CuratorPeer.java
-classes=${CARGO_TARGET_DIR:-$root/target}/curator
+source=$root/${1:-tests/tests/interop_zookeeper/curator/CuratorPeer.java}
+pom=${source%/*}/pom.xml
+classes=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}/peers/$(basename "$source" .java)")
 javac=${LEASEHOLD_JAVAC_BIN:-javac}
 # Each Debian jar lists its own dependencies.
-jars=${LEASEHOLD_CURATOR_CLASSPATH:-/usr/share/java/curator-recipes.jar:/usr/share/java/slf4j-simple.jar}
+debian=/usr/share/java/curator-recipes.jar:/usr/share/java/slf4j-simple.jar
 
 fail() {
     echo "ci/curator-peer.sh: $*" >&2
@@ -15,17 +18,25 @@ fail() {
 }
 
 command -v "$javac" >/dev/null || fail "no $javac (Debian package default-jdk-headless, or LEASEHOLD_JAVAC_BIN)"
-if [ -z "${LEASEHOLD_CURATOR_CLASSPATH:-}" ] && ! [ -e "${jars%%:*}" ]; then
-    fail "no ${jars%%:*} (Debian package libcurator-recipes-java, or LEASEHOLD_CURATOR_CLASSPATH)"
-fi
-wanted=$("$javac" -version 2>&1 && echo "$jars" && cat "$source")
+wanted=$("$javac" -version 2>&1 && echo "${LEASEHOLD_CURATOR_CLASSPATH:-}" && cat "${source%/*}"/*)
 
 mkdir -p "$classes"
 # Concurrent tests share a single compilation.
 exec 9>"$classes.lock"
 flock 9
 if [ "$(cat "$classes/made-of" 2>/dev/null)" != "$wanted" ]; then
-    "$javac" -Xlint:all,-path,-processing -Werror -cp "$jars" -d "$classes" "$source" >&2 || fail "$source does not compile"
+    if [ -n "${LEASEHOLD_CURATOR_CLASSPATH:-}" ]; then
+        echo "$LEASEHOLD_CURATOR_CLASSPATH" >"$classes/jars"
+    elif ! [ -e "$pom" ] ||
+        ! mvn --batch-mode --quiet --file "$pom" dependency:build-classpath -Dmdep.outputFile="$classes/jars" >&2; then
+        [ -e "${debian%%:*}" ] ||
+            fail "no ${debian%%:*} (Debian package libcurator-recipes-java, or LEASEHOLD_CURATOR_CLASSPATH)"
+        echo "$debian" >"$classes/jars"
+    fi
+    lints=("-Xlint:all,-path,-processing" -Werror)
+    [ ! -e "$pom" ] || lints=("-Xlint:all,-path,-processing,-classfile")
+    "$javac" "${lints[@]}" -cp "$(cat "$classes/jars")" -d "$classes" "$source" >&2 ||
+        fail "$source does not compile"
     printf '%s\n' "$wanted" >"$classes/made-of"
 fi
-printf '%s:%s\n' "$classes" "$jars"
+printf '%s:%s\n' "$classes" "$(cat "$classes/jars")"

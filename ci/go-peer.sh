@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Builds the Go peer of the interoperability tests if necessary, and prints its path. The peer uses
-# etcd's own client, in the version from tests/peers/go/go.mod.
+# Builds a program of tests/peers/go if necessary, and prints its path: `ci/go-peer.sh [FOLDER]`.
+# The default is the peer of the interoperability tests, which uses etcd's own client.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-program=${CARGO_TARGET_DIR:-$root/target}/peers/go-peer
+program=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}/peers/go-${1:-peer}")
 go=${LEASEHOLD_GO_BIN:-go}
 
 fail() {
@@ -20,6 +20,6 @@ exec 9>"$program.lock"
 flock 9
 cd "$root/tests/peers/go"
 # Needs no C compiler, and uses the client pinned in go.sum.
-CGO_ENABLED=0 "$go" build -mod=readonly -trimpath -o "$program" . >&2 ||
-    fail "cannot build the client go.etcd.io/etcd/client/v3 from the module proxy"
+CGO_ENABLED=0 "$go" build -mod=readonly -trimpath -o "$program" "./${1:-}" >&2 ||
+    fail "cannot build tests/peers/go/${1:-} with its modules from the module proxy"
 printf '%s\n' "$program"

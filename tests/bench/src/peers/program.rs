@@ -8,12 +8,12 @@
 //! - `contend CONTENDERS SECONDS`: elapsed time, owner changes, all acquisitions, wake-ups, median
 //!   wait, 99th percentile wait, and the grants of each contender.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_testkit::process::Worker;
+use tokio::process::Command;
 
 use super::Peer;
 use crate::Failure;
@@ -42,13 +42,15 @@ impl Program {
 
     /// Starts the peer for the mutex of etcd's Go client.
     pub(crate) async fn go(endpoint: &str) -> Result<Self, Failure> {
-        let program = run_build_script("tests/bench/programs/go-mutex.sh").await?;
+        let program = run_build_script("ci/go-peer.sh", &["benchmark"]).await?;
         Self::start("Go's concurrency.Mutex", vec![program, endpoint.to_owned()]).await
     }
 
     /// Starts the peer for Curator's mutex, with `warm` warm-up acquisitions.
     pub(crate) async fn curator(endpoint: &str, warm: usize) -> Result<Self, Failure> {
-        let class_path = run_build_script("tests/bench/programs/curator-mutex.sh").await?;
+        let class_path =
+            run_build_script("ci/curator-peer.sh", &["tests/bench/programs/curator/CuratorMutex.java"])
+                .await?;
         let java = std::env::var("LEASEHOLD_JAVA_BIN").unwrap_or_else(|_| "java".into());
         let warm = warm.to_string();
         let line =
@@ -57,7 +59,7 @@ impl Program {
     }
 
     async fn python(name: &str, program: &str, endpoint: &str) -> Result<Self, Failure> {
-        let interpreter = run_build_script("ci/python-venv.sh").await?;
+        let interpreter = run_build_script("ci/python-venv.sh", &[]).await?;
         let program = Path::new(ROOT).join("tests/bench/programs").join(program);
         // `-B` keeps bytecode out of the source directory.
         let line = vec![interpreter, "-B".into(), program.display().to_string(), endpoint.to_owned()];
@@ -122,13 +124,11 @@ impl Peer for Program {
     }
 }
 
-/// Runs a build script and returns its output, or an error naming the missing tool. Uses a blocking
-/// thread, because connected clients must renew their sessions during a long build.
-async fn run_build_script(script: &str) -> Result<String, Failure> {
-    let script: PathBuf = Path::new(ROOT).join(script);
-    let shown = script.display().to_string();
-    let made = tokio::task::spawn_blocking(move || Command::new(script).output()).await?;
-    let made = made.map_err(|error| format!("{shown}: {error}"))?;
+/// Runs a build script and returns its output, or an error naming the missing tool. Does not
+/// block, because connected clients must renew their sessions during a long build.
+async fn run_build_script(script: &str, arguments: &[&str]) -> Result<String, Failure> {
+    let made = Command::new(Path::new(ROOT).join(script)).args(arguments).output().await;
+    let made = made.map_err(|error| format!("{script}: {error}"))?;
     if !made.status.success() {
         return Err(String::from_utf8_lossy(&made.stderr).trim().into());
     }

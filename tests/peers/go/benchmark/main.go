@@ -1,5 +1,8 @@
-// The benchmark of the Mutex in etcd's Go client. src/peers/program.rs describes the line protocol.
-// Each contender has its own client and session.
+// The contenders' goroutines need a loop variable per iteration, as of Go 1.22.
+//go:build go1.22
+
+// The benchmark of the Mutex in etcd's Go client. Each contender has its own client and session.
+// tests/bench/src/peers/program.rs describes the line protocol.
 package main
 
 import (
