@@ -34,15 +34,11 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 
 use crate::signals;
+pub use crate::signals::is_running;
 use crate::test_timeout::TEST_TIMEOUT;
 
 /// Argument: the worker's process id.
 const WATCHDOG_SCRIPT: &str = r#"read -r _; kill -9 "$1""#;
-
-/// Returns `true` if the process is running or stopped, `false` if it is a zombie or is missing.
-pub fn is_running(pid: u32) -> bool {
-    signals::is_running(pid)
-}
 
 /// A child process that a test can send commands to, pause and kill.
 ///

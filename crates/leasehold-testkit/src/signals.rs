@@ -8,15 +8,9 @@ use rustix::process::{Pid, Signal, kill_process};
 /// The time allowed for the kernel to stop all threads of a busy process.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) fn pid(number: u32) -> io::Result<Pid> {
-    i32::try_from(number)
-        .ok()
-        .and_then(Pid::from_raw)
-        .ok_or_else(|| io::Error::other(format!("{number} is not a process id")))
-}
-
 pub(crate) fn send(number: u32, signal: Signal) -> io::Result<()> {
-    Ok(kill_process(pid(number)?, signal)?)
+    let pid = i32::try_from(number).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(kill_process(pid, signal)?)
 }
 
 /// Sends SIGSTOP and waits until the process has stopped, because the signal is asynchronous.
@@ -33,7 +27,7 @@ pub(crate) fn stop(number: u32) -> io::Result<()> {
 }
 
 /// Returns `true` if the process is running or stopped, `false` if it is a zombie or is missing.
-pub(crate) fn is_running(number: u32) -> bool {
+pub fn is_running(number: u32) -> bool {
     !matches!(state(number), None | Some('Z' | 'X'))
 }
 

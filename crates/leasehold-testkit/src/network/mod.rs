@@ -17,7 +17,7 @@
 //! ```
 //!
 //! This module needs root, kernel support for network namespaces, bridges and nftables, and the
-//! Debian packages `iproute2` and `nftables`. A missing requirement causes a [`NetworkError`] that
+//! Debian packages `iproute2` and `nftables`. A missing requirement causes a panic that
 //! names it; tests are never skipped. All addresses are in 198.18.0.0/16. There is no route between
 //! a namespace and another machine.
 //!
@@ -34,7 +34,6 @@
 //! Dropping the last handle removes the namespaces and the bridge. Each server in the network keeps
 //! a handle. See `names` for the cleanup after a crash.
 
-mod error;
 mod names;
 mod subnet;
 mod tool;
@@ -44,10 +43,9 @@ use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-pub use error::NetworkError;
 use names::Names;
 use subnet::Subnet;
-use tool::{IP, NFT, NSENTER};
+use tool::{IP, IP_IGNORING_ERRORS, NFT};
 
 /// The rules that drop packets from blocked addresses. The set starts empty.
 const RULES: &str = "table inet leasehold {
@@ -73,32 +71,18 @@ impl Network {
     /// Creates a network of at most 9 members. Also removes networks left by dead processes.
     ///
     /// # Panics
-    /// Panics on any [`NetworkError`], or if `members` is 0 or more than 9.
+    /// If a [requirement](self) is missing, or if `members` is 0 or more than 9.
     pub fn start(members: usize) -> Self {
-        Self::try_start(members).unwrap_or_else(|error| error.panic())
-    }
-
-    /// Like [`start`](Self::start), but returns a [`NetworkError`] instead of panicking.
-    ///
-    /// # Errors
-    /// See [`NetworkError`].
-    ///
-    /// # Panics
-    /// If `members` is 0 or more than 9.
-    pub fn try_start(members: usize) -> Result<Self, NetworkError> {
         assert!((1..=9).contains(&members), "a network of {members} members");
         let uid = rustix::process::geteuid();
-        if !uid.is_root() {
-            return Err(NetworkError::NotRoot { uid: uid.as_raw() });
-        }
-        for tool in [IP, NFT, NSENTER] {
-            tool.check_installed()?;
-        }
+        assert!(uid.is_root(), "network namespaces need root, but the effective user id is {}", uid.as_raw());
+        tool::assert_installed();
         let names = Names::next();
-        // If `build` fails, dropping `shared` removes the parts already created.
-        let shared = Arc::new(NetworkResources { names, subnet: Subnet::reserve()?, members });
-        shared.build()?;
-        Ok(Self { shared })
+        let subnet = Subnet::reserve().expect("a subnet is free");
+        // If `build` panics, dropping `network` removes the parts already created.
+        let network = Self { shared: Arc::new(NetworkResources { names, subnet, members }) };
+        network.build();
+        network
     }
 
     /// Returns the number of members.
@@ -111,7 +95,7 @@ impl Network {
     /// # Panics
     /// If there is no such member.
     pub fn address(&self, member: usize) -> Ipv4Addr {
-        self.shared.assert_member(member);
+        self.assert_member(member);
         self.shared.subnet.member(member)
     }
 
@@ -126,8 +110,9 @@ impl Network {
     /// # Panics
     /// If there is no such member.
     pub fn command_prefix(&self, member: usize) -> Vec<OsString> {
-        self.shared.assert_member(member);
-        vec![NSENTER.program.into(), tool::namespace_arg(&self.shared.names.namespace_path(member))]
+        self.assert_member(member);
+        let namespace = self.shared.names.namespace_path(member);
+        vec!["nsenter".into(), format!("--net={}", namespace.display()).into()]
     }
 
     /// Drops all packets between two members. Connections stay open but receive nothing.
@@ -175,52 +160,50 @@ impl Network {
     /// If `nft` fails.
     pub fn heal(&self) {
         for member in 0..self.members() {
-            self.nft(member, "flush set inet leasehold silenced\n");
+            self.run_inside(member, NFT, "flush set inet leasehold silenced\n");
         }
     }
 
     fn drop_packets_from(&self, member: usize, addresses: &[Ipv4Addr]) {
         let list: Vec<_> = addresses.iter().map(Ipv4Addr::to_string).collect();
         if !list.is_empty() {
-            self.nft(member, &format!("add element inet leasehold silenced {{ {} }}\n", list.join(", ")));
+            self.run_inside(
+                member,
+                NFT,
+                &format!("add element inet leasehold silenced {{ {} }}\n", list.join(", ")),
+            );
         }
     }
 
-    fn nft(&self, member: usize, lines: &str) {
-        self.shared.assert_member(member);
-        let namespace = self.shared.names.namespace_path(member);
-        if let Err(error) = NFT.batch_inside(&namespace, &["-f", "-"], lines) {
-            error.panic();
-        }
+    fn run_inside(&self, member: usize, tool: &[&str], lines: &str) {
+        let mut words = self.command_prefix(member);
+        words.extend(tool.iter().map(OsString::from));
+        tool::run(&words, lines).expect("this machine supports network namespaces with nftables");
     }
-}
 
-impl NetworkResources {
     fn assert_member(&self, member: usize) {
-        assert!(member < self.members, "member {member} of a network of {}", self.members);
+        assert!(member < self.members(), "member {member} of a network of {}", self.members());
     }
 
-    fn build(&self) -> Result<(), NetworkError> {
-        let (names, bridge) = (self.names, self.names.bridge());
+    fn build(&self) {
+        let (names, bridge) = (self.shared.names, self.shared.names.bridge());
         let mut lines = String::new();
         let _ = writeln!(lines, "link add {bridge} type bridge");
-        let _ = writeln!(lines, "address add {}/24 dev {bridge}", self.subnet.host());
+        let _ = writeln!(lines, "address add {}/24 dev {bridge}", self.shared.subnet.host());
         let _ = writeln!(lines, "link set {bridge} up");
-        for member in 0..self.members {
+        for member in 0..self.shared.members {
             let (namespace, cable) = (names.namespace(member), names.veth(member));
             let _ = writeln!(lines, "netns add {namespace}");
             let _ = writeln!(lines, "link add {cable} type veth peer name eth0 netns {namespace}");
             let _ = writeln!(lines, "link set {cable} master {bridge} up");
         }
-        IP.batch(&["-batch", "-"], &lines)?;
-        for member in 0..self.members {
-            let namespace = names.namespace_path(member);
-            let address = self.subnet.member(member);
+        tool::run(IP, &lines).expect("this machine supports network namespaces joined by a bridge");
+        for member in 0..self.members() {
+            let address = self.address(member);
             let lines = format!("link set lo up\naddress add {address}/24 dev eth0\nlink set eth0 up\n");
-            IP.batch_inside(&namespace, &["-batch", "-"], &lines)?;
-            NFT.batch_inside(&namespace, &["-f", "-"], RULES)?;
+            self.run_inside(member, IP, &lines);
+            self.run_inside(member, NFT, RULES);
         }
-        Ok(())
     }
 }
 
@@ -235,6 +218,6 @@ impl Drop for NetworkResources {
         }
         let _ = writeln!(lines, "link del {}", self.names.bridge());
         // Some parts are missing if `build` failed. `drop` cannot report other errors.
-        let _ = IP.batch(&["-force", "-batch", "-"], &lines);
+        let _ = tool::run(IP_IGNORING_ERRORS, &lines);
     }
 }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use leasehold_core::sync::Mutex;
 
-use super::tool::IP;
+use super::tool::{self, IP_IGNORING_ERRORS};
 
 /// The directory in which `ip netns` keeps named namespaces.
 const NAMESPACES: &str = "/run/netns";
@@ -86,7 +86,7 @@ fn remove_stale(own_too: bool) {
     }
     if !lines.is_empty() {
         // Fails if another process has removed the same items meanwhile.
-        let _ = IP.batch(&["-force", "-batch", "-"], &lines);
+        let _ = tool::run(IP_IGNORING_ERRORS, &lines);
     }
 }
 

@@ -3,8 +3,6 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 
-use super::error::NetworkError;
-
 /// A subnet of 198.18.0.0/16, which RFC 2544 sets aside for tests. Reserved on this machine until
 /// dropped.
 ///
@@ -16,15 +14,14 @@ pub(super) struct Subnet {
 }
 
 impl Subnet {
-    pub(super) fn reserve() -> Result<Self, NetworkError> {
+    pub(super) fn reserve() -> io::Result<Self> {
         for number in 0..=u8::MAX {
             match reserve(number) {
-                Ok(subnet) => return Ok(subnet),
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => continue,
-                Err(error) => return Err(NetworkError::io("cannot reserve a subnet")(error)),
+                result => return result,
             }
         }
-        Err(NetworkError::NoSubnet)
+        Err(io::Error::other("all subnets of 198.18.0.0/16 are in use by other networks"))
     }
 
     /// Returns the host's address, which is the source address of clients.

@@ -1,9 +1,7 @@
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::error::StartError;
 use super::options::ServerOptions;
-use super::server::{Server, Service, start_members};
-use crate::test_timeout::TEST_TIMEOUT;
+use super::server::{Server, Service, poll_until_ok, start_members};
 
 const MEMBERS: usize = 3;
 
@@ -22,17 +20,10 @@ impl<S: Service> Cluster<S> {
     /// # Panics
     /// See [`Server::start`].
     pub async fn start(options: ServerOptions) -> Self {
-        Self::try_start(options).await.unwrap_or_else(|error| error.panic())
-    }
-
-    /// Like [`start`](Self::start), but returns a [`StartError`] instead of panicking.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub async fn try_start(options: ServerOptions) -> Result<Self, StartError> {
-        let cluster = Self { nodes: start_members(&options, MEMBERS).await? };
+        let nodes = start_members(&options, MEMBERS).await.unwrap_or_else(|error| error.panic());
+        let cluster = Self { nodes };
         cluster.leader().await;
-        Ok(cluster)
+        cluster
     }
 
     /// Returns the client address of each server, in index order.
@@ -70,20 +61,19 @@ impl<S: Service> Cluster<S> {
     /// # Panics
     /// If there is no single leader within two minutes.
     pub async fn leader(&self) -> usize {
-        let deadline = Instant::now() + TEST_TIMEOUT;
-        loop {
+        poll_until_ok(POLL_INTERVAL, || async {
             let mut leaders = Vec::new();
             for (index, node) in self.nodes.iter().enumerate() {
                 if node.is_leader().await {
                     leaders.push(index);
                 }
             }
-            if let [leader] = leaders[..] {
-                return leader;
+            match leaders[..] {
+                [leader] => Ok(leader),
+                _ => Err(format!("{} has leaders {leaders:?}", S::NAME)),
             }
-            assert!(Instant::now() < deadline, "{} has leaders {leaders:?} after {TEST_TIMEOUT:?}", S::NAME);
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        })
+        .await
     }
 
     /// Kills all servers and restarts them with their data. Waits until they are ready and have a

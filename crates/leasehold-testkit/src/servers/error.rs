@@ -1,4 +1,5 @@
 use std::io;
+use std::process::Command;
 use std::time::Duration;
 
 /// An error from starting a server.
@@ -78,4 +79,13 @@ impl StartError {
             None => panic!("{self}"),
         }
     }
+}
+
+/// Runs a command to its end. After a failure, the error includes the command's standard error.
+pub(super) fn run(command: &mut Command) -> io::Result<()> {
+    let output = command.output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim())))
 }

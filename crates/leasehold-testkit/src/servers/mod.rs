@@ -36,7 +36,7 @@
 //! * Methods that only read or wait are cancel safe.
 
 mod cluster;
-mod environment;
+mod context;
 mod error;
 mod etcd;
 mod http;
@@ -58,12 +58,13 @@ mod watchdog;
 mod zookeeper;
 
 pub use cluster::Cluster;
+pub use context::LaunchContext;
 pub use error::StartError;
 pub use etcd::{Etcd, EtcdCluster, EtcdServer};
 pub use metrics::Metrics;
 pub use options::{ServerOptions, ServerTls, Storage};
 pub use postgres::{Postgres, PostgresServer};
-pub use program::{LaunchContext, Program, ProgramServer, ProgramService, find_program};
+pub use program::{Program, ProgramServer, ProgramService, find_program};
 pub use redis::{Redis, RedisProtocol, RedisServer};
 pub use redis_cluster::{RedisCluster, RedisNode};
 pub use resp::{RedisClient, RedisReply};
@@ -75,3 +76,4 @@ pub use wall_clock::{ClockOffset, WallClock};
 pub use zookeeper::{ZooKeeper, ZooKeeperCluster, ZooKeeperServer};
 
 pub(crate) use ports::Port;
+pub(crate) use server::poll_until_ok;

@@ -1,8 +1,5 @@
 use std::ffi::OsString;
-use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::wall_clock::WallClock;
@@ -18,7 +15,7 @@ pub enum Storage {
     /// A disk, as in production. Use this for benchmarks.
     Disk,
     /// A private in-memory file system of the given size in megabytes, which a test can
-    /// [fill](super::Server::fill_disk). Mounting needs root.
+    /// [fill](super::fill_disk). Mounting needs root.
     ///
     /// etcd preallocates 64 MB twice, so it needs about 130 MB to start.
     Small(u32),
@@ -66,31 +63,9 @@ impl ServerTls {
         self.client_certificate_required = true;
         self
     }
-
-    /// Writes four files, readable only by their owner: certificate, key, authorities, and key plus
-    /// certificate.
-    pub(super) fn write(&self, dir: &Path) -> io::Result<[PathBuf; 4]> {
-        let file = |name: &str, text: &str| {
-            let path = dir.join(name);
-            let mut options = fs::OpenOptions::new();
-            let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-            file.write_all(text.as_bytes()).map(|()| path)
-        };
-        Ok([
-            file("tls-cert.pem", &self.certificate)?,
-            file("tls-key.pem", &self.key)?,
-            file("tls-ca.pem", &self.authorities)?,
-            file("tls-both.pem", &format!("{}{}", self.key, self.certificate))?,
-        ])
-    }
 }
 
 impl ServerOptions {
-    /// Returns the default options, which keep the data in memory.
-    pub fn new() -> Self {
-        Self::default()
-    }
-
     /// Sets the storage for the server's data.
     #[must_use]
     pub fn storage(mut self, storage: Storage) -> Self {

@@ -8,8 +8,9 @@ use rustix::process::geteuid;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::context::LaunchContext;
 use super::error::StartError;
-use super::program::{LaunchContext, Program, ProgramServer, find_program};
+use super::program::{Program, ProgramServer, find_program};
 
 /// The PostgreSQL program.
 #[derive(Debug)]

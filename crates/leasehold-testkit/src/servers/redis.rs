@@ -1,16 +1,11 @@
-use std::ffi::OsString;
-use std::fs;
-use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
+use super::context::LaunchContext;
 use super::error::StartError;
-use super::options::ServerOptions;
-use super::ports::Port;
 use super::resp::{RedisClient, RedisReply};
 use super::server::kind::ServerKind;
 use super::server::{Package, Server, Service};
-use super::watchdog::CommandLine;
-use super::{environment, storage};
 
 pub(super) const PACKAGE: Package =
     Package { what: "Redis", package: "redis-server", variable: "LEASEHOLD_REDIS_BIN" };
@@ -29,20 +24,14 @@ pub type RedisServer = Server<Redis>;
 
 impl ServerKind for Redis {
     const NAME: &'static str = "redis";
+    const FOREIGN_ENV_PREFIX: Option<&'static str> = Some("REDIS_");
     const USES_LIBC_CLOCK: bool = true;
 
-    /// Starts a primary first, and then its Redis replicas.
-    async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
-        let mut nodes: Vec<Server<Self>> = Vec::with_capacity(members);
-        for _ in 0..members {
-            let mut more = Vec::new();
-            if let Some(primary) = nodes.first() {
-                let port = primary.client_port().number().to_string();
-                more.extend(["--replicaof".into(), "127.0.0.1".into(), port.into()]);
-            }
-            nodes.push(launch(options, Port::reserve()?, Vec::new(), more).await?);
-        }
-        Ok(nodes)
+    /// Makes the first member the primary, and the other members its Redis replicas.
+    fn command(context: &LaunchContext) -> Result<Command, StartError> {
+        let primary = context.members[0].client.number().to_string();
+        let replica = ["--replicaof", "127.0.0.1", &primary];
+        server_command(context, if context.index == 0 { &[] } else { &replica })
     }
 
     /// Returns `true` once the data is loaded, or if the server demands a password.
@@ -59,53 +48,23 @@ impl ServerKind for Redis {
     }
 }
 
-/// Starts a persistent server on `port`, with the additional arguments `more`.
-pub(super) async fn launch<S: Service>(
-    options: &ServerOptions,
-    port: Port,
-    peer_ports: Vec<Port>,
-    more: Vec<OsString>,
-) -> Result<Server<S>, StartError> {
-    let program = PACKAGE.program(options.program.as_deref(), "redis-server")?;
-    let placed = storage::fresh_dir(options.storage, S::NAME)?;
-    let data = placed.0.join("data");
-    fs::create_dir_all(&data).map_err(StartError::io(format!("cannot create {}", data.display())))?;
-    let settings: [(&str, OsString); 7] = [
-        ("--port", port.number().to_string().into()),
-        ("--bind", "127.0.0.1".into()),
-        ("--dir", data.into_os_string()),
-        ("--save", "".into()),
-        ("--appendonly", "yes".into()),
-        ("--appendfsync", "always".into()),
-        ("--daemonize", "no".into()),
-    ];
-    let mut args: Vec<OsString> =
-        settings.into_iter().flat_map(|(name, value)| [OsString::from(name), value]).collect();
-    args.extend(more);
-    let tls_port = options.tls.as_ref().map(|_| Port::reserve()).transpose()?;
-    if let (Some(tls), Some(port)) = (&options.tls, &tls_port) {
-        let files = tls.write(&placed.0).map_err(StartError::io("cannot write the certificates"))?;
-        let [certificate, key, authorities, _] = files.map(PathBuf::into_os_string);
-        let clients = if tls.client_certificate_required { "yes" } else { "no" };
-        let settings: [(&str, OsString); 5] = [
-            ("--tls-port", port.number().to_string().into()),
-            ("--tls-cert-file", certificate),
-            ("--tls-key-file", key),
-            ("--tls-ca-cert-file", authorities),
-            ("--tls-auth-clients", clients.into()),
-        ];
-        args.extend(settings.into_iter().flat_map(|(name, value)| [OsString::from(name), value]));
+/// Returns the command of a persistent server, with the additional arguments `more`.
+pub(super) fn server_command(context: &LaunchContext, more: &[&str]) -> Result<Command, StartError> {
+    let mut command = Command::new(PACKAGE.program(context.options.program.as_deref(), "redis-server")?);
+    command.args(["--port", &context.port().to_string(), "--bind", "127.0.0.1"]);
+    command.arg("--dir").arg(context.create_data_dir()?);
+    command.args(["--save", "", "--appendonly", "yes", "--appendfsync", "always", "--daemonize", "no"]);
+    command.args(more);
+    if let Some((tls, port)) = context.tls() {
+        command
+            .args(["--tls-port", &port.number().to_string()])
+            .args(["--tls-cert-file", &context.write("tls-cert.pem", &tls.certificate)?])
+            .args(["--tls-key-file", &context.write("tls-key.pem", &tls.key)?])
+            .args(["--tls-ca-cert-file", &context.write("tls-ca.pem", &tls.authorities)?])
+            .args(["--tls-auth-clients", if tls.client_certificate_required { "yes" } else { "no" }]);
     }
-    args.extend(options.args.iter().cloned());
-    let line = CommandLine {
-        program,
-        args,
-        env: environment::env(options),
-        foreign_env_prefix: Some("REDIS_"),
-        stop_signal: "KILL",
-        network: None,
-    };
-    Ok(Server::launch(line, placed, port, peer_ports).await?.with_tls_port(tls_port))
+    command.args(&context.options.args);
+    Ok(command)
 }
 
 pub(super) async fn try_command(endpoint: &str, words: &[&str]) -> Option<RedisReply> {
@@ -118,14 +77,10 @@ impl<S: RedisProtocol> Server<S> {
     /// # Panics
     /// If the connection fails or the server replies with an error.
     pub async fn command(&self, words: &[impl AsRef<[u8]>]) -> RedisReply {
-        let answer = match RedisClient::connect(&self.endpoint()).await {
-            Ok(mut client) => client.command(words).await,
-            Err(error) => Err(error),
-        };
-        match answer {
-            Ok(RedisReply::Error(error)) => panic!("{} refused: {error}", self.description()),
-            Ok(reply) => reply,
-            Err(error) => panic!("{} does not answer: {error}", self.description()),
+        let mut client = self.expect("connect", RedisClient::connect(&self.endpoint()).await);
+        match self.expect("send a command", client.command(words).await) {
+            RedisReply::Error(error) => panic!("{} refused: {error}", self.description()),
+            reply => reply,
         }
     }
 
@@ -134,14 +89,8 @@ impl<S: RedisProtocol> Server<S> {
         let mut keys = Vec::new();
         let mut cursor = "0".to_owned();
         loop {
-            let RedisReply::List(page) =
-                self.command(&["SCAN", &cursor, "MATCH", pattern, "COUNT", "1000"]).await
-            else {
-                panic!("invalid SCAN reply from {}", self.description());
-            };
-            let [next, found] = page.as_slice() else {
-                panic!("invalid SCAN reply from {}", self.description())
-            };
+            let page = self.command(&["SCAN", &cursor, "MATCH", pattern, "COUNT", "1000"]).await;
+            let Some([next, found]) = page.as_list() else { panic!("invalid SCAN reply: {page:?}") };
             keys.extend(found.texts());
             cursor = next.text();
             if cursor == "0" {

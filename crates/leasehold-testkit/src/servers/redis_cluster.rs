@@ -1,13 +1,12 @@
-use std::time::Instant;
+use std::process::Command;
 
+use super::context::LaunchContext;
 use super::error::StartError;
 use super::options::ServerOptions;
-use super::ports::Port;
-use super::redis::{Redis, RedisProtocol, launch, try_command};
+use super::redis::{Redis, RedisProtocol, server_command, try_command};
 use super::resp::RedisReply;
 use super::server::kind::ServerKind;
-use super::server::{POLL_INTERVAL, Server, start_members};
-use crate::test_timeout::TEST_TIMEOUT;
+use super::server::{POLL_INTERVAL, Server, poll_until_ok, start_members};
 
 const SLOTS: usize = 16_384;
 
@@ -22,24 +21,14 @@ impl RedisProtocol for RedisNode {}
 
 impl ServerKind for RedisNode {
     const NAME: &'static str = "redis-node";
+    const PEER_PORTS: usize = 1;
+    const FOREIGN_ENV_PREFIX: Option<&'static str> = Some("REDIS_");
 
-    /// Starts nodes that do not form a cluster yet.
-    async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
-        let mut nodes = Vec::with_capacity(members);
-        for _ in 0..members {
-            let bus = Port::reserve()?;
-            let settings = [
-                "--cluster-enabled".to_owned(),
-                "yes".to_owned(),
-                "--cluster-port".to_owned(),
-                bus.number().to_string(),
-                "--cluster-node-timeout".to_owned(),
-                "1500".to_owned(),
-            ];
-            let settings = settings.into_iter().map(Into::into).collect();
-            nodes.push(launch(options, Port::reserve()?, vec![bus], settings).await?);
-        }
-        Ok(nodes)
+    /// Configures a node that is not in a cluster yet.
+    fn command(context: &LaunchContext) -> Result<Command, StartError> {
+        let bus = context.ports().peers[0].number().to_string();
+        let settings = ["--cluster-enabled", "yes", "--cluster-port", &bus, "--cluster-node-timeout", "1500"];
+        server_command(context, &settings)
     }
 
     async fn is_serving(endpoint: &str) -> bool {
@@ -66,10 +55,7 @@ impl RedisCluster {
     /// # Panics
     /// See [`Server::start`].
     pub async fn start(options: ServerOptions, replicas: usize) -> Self {
-        let nodes = match start_members(&options, PRIMARIES + replicas).await {
-            Ok(nodes) => nodes,
-            Err(error) => error.panic(),
-        };
+        let nodes = start_members(&options, PRIMARIES + replicas).await.unwrap_or_else(|error| error.panic());
         let cluster = Self { nodes };
         cluster.form().await;
         cluster
@@ -95,8 +81,7 @@ impl RedisCluster {
     /// # Panics
     /// If the nodes do not agree within two minutes.
     pub async fn primary_of(&self, hash_tag: &str) -> &Server<RedisNode> {
-        let deadline = Instant::now() + TEST_TIMEOUT;
-        loop {
+        poll_until_ok(POLL_INTERVAL, || async {
             let mut reported = Vec::new();
             for node in self.nodes.iter().filter(|node| node.is_running()) {
                 reported.push(slot_owner(node, hash_tag).await);
@@ -106,11 +91,11 @@ impl RedisCluster {
                 && let Some(node) = self.nodes.iter().find(|node| node.endpoint() == *endpoint)
                 && node.is_leader().await
             {
-                return node;
+                return Ok(node);
             }
-            assert!(Instant::now() < deadline, "no primary after {TEST_TIMEOUT:?}; reported: {reported:?}");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+            Err(format!("no primary; reported: {reported:?}"))
+        })
+        .await
     }
 
     /// Moves the slot of `hash_tag` and its keys to another node, like
@@ -163,41 +148,29 @@ impl RedisCluster {
         }
         let first = &self.nodes[0];
         for node in &self.nodes[1..] {
-            let (port, bus) = (node.client_port().number().to_string(), node.peer_port().to_string());
+            let [port, bus] =
+                [&node.ports().client, &node.ports().peers[0]].map(|port| port.number().to_string());
             first.command(&["CLUSTER", "MEET", "127.0.0.1", &port, &bus]).await;
         }
-        let deadline = Instant::now() + TEST_TIMEOUT;
-        let all = self.nodes.len();
-        self.wait_for_cluster_info(deadline, |info| info.contains(&format!("cluster_known_nodes:{all}\r")))
-            .await;
+        let all_known = format!("cluster_known_nodes:{}\r", self.nodes.len());
+        wait_for_reply(&self.nodes, &["CLUSTER", "INFO"], &all_known).await;
         for (replica, primary) in replicas.iter().zip(primaries) {
             let id = id(primary).await;
             replica.command(&["CLUSTER", "REPLICATE", &id]).await;
         }
-        self.wait_for_cluster_info(deadline, |info| info.contains("cluster_state:ok")).await;
-        for replica in replicas {
-            while !replica.command(&["INFO", "replication"]).await.text().contains("master_link_status:up") {
-                assert!(Instant::now() < deadline, "{} does not follow its primary", replica.description());
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        }
+        wait_for_reply(&self.nodes, &["CLUSTER", "INFO"], "cluster_state:ok").await;
+        wait_for_reply(replicas, &["INFO", "replication"], "master_link_status:up").await;
     }
+}
 
-    async fn wait_for_cluster_info(&self, deadline: Instant, reached: impl Fn(&str) -> bool) {
-        for node in &self.nodes {
-            loop {
-                let info = node.command(&["CLUSTER", "INFO"]).await.text();
-                if reached(&info) {
-                    break;
-                }
-                assert!(
-                    Instant::now() < deadline,
-                    "{} reports an incomplete cluster: {info}",
-                    node.description()
-                );
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        }
+/// Waits until each node's reply to `command` contains `wanted`.
+async fn wait_for_reply(nodes: &[Server<RedisNode>], command: &[&str], wanted: &str) {
+    for node in nodes {
+        poll_until_ok(POLL_INTERVAL, || async {
+            let reply = node.command(command).await.text();
+            reply.contains(wanted).then_some(()).ok_or(format!("{} reports {reply}", node.description()))
+        })
+        .await;
     }
 }
 
@@ -211,15 +184,12 @@ async fn slot_owner(node: &Server<RedisNode>, hash_tag: &str) -> Option<String> 
     let slot = try_command(&endpoint, &["CLUSTER", "KEYSLOT", &format!("{{{hash_tag}}}")]).await?;
     let RedisReply::Number(slot) = slot else { return None };
     let RedisReply::List(ranges) = try_command(&endpoint, &["CLUSTER", "SLOTS"]).await? else { return None };
-    ranges.iter().find_map(|range| match range {
-        RedisReply::List(range) => match range.as_slice() {
-            [RedisReply::Number(from), RedisReply::Number(to), RedisReply::List(primary), ..]
-                if (*from..=*to).contains(&slot) =>
-            {
-                Some(format!("{}:{}", primary.first()?.text(), primary.get(1)?.text()))
-            }
-            _ => None,
-        },
+    ranges.iter().find_map(|range| match range.as_list()? {
+        [RedisReply::Number(from), RedisReply::Number(to), RedisReply::List(primary), ..]
+            if (*from..=*to).contains(&slot) =>
+        {
+            Some(format!("{}:{}", primary.first()?.text(), primary.get(1)?.text()))
+        }
         _ => None,
     })
 }

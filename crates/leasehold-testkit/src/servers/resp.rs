@@ -43,10 +43,11 @@ impl RedisReply {
     /// # Panics
     /// If the reply is not a list.
     pub fn texts(&self) -> Vec<String> {
-        match self {
-            RedisReply::List(list) => list.iter().map(RedisReply::text).collect(),
-            _ => panic!("{self:?} is not a list"),
-        }
+        self.as_list().unwrap_or_else(|| panic!("{self:?} is not a list")).iter().map(Self::text).collect()
+    }
+
+    pub(super) fn as_list(&self) -> Option<&[Self]> {
+        if let Self::List(list) = self { Some(list) } else { None }
     }
 }
 

@@ -1,16 +1,12 @@
-use std::fs;
-use std::time::Instant;
+use std::process::Command;
 
 use super::cluster::Cluster;
+use super::context::LaunchContext;
 use super::error::StartError;
 use super::options::ServerOptions;
-use super::ports::Port;
 use super::redis::{PACKAGE, Redis, RedisProtocol, RedisServer, try_command};
 use super::server::kind::ServerKind;
-use super::server::{POLL_INTERVAL, Server, start_members};
-use super::storage;
-use super::watchdog::CommandLine;
-use crate::test_timeout::TEST_TIMEOUT;
+use super::server::{POLL_INTERVAL, Server, poll_until_ok, start_members};
 
 /// The number of sentinels. A majority must agree on a failover.
 const SENTINELS: usize = 3;
@@ -23,47 +19,22 @@ impl RedisProtocol for Sentinel {}
 
 impl ServerKind for Sentinel {
     const NAME: &'static str = "redis-sentinel";
+    const SUPPORTS_TLS: bool = false;
+    const FOREIGN_ENV_PREFIX: Option<&'static str> = Some("REDIS_");
 
-    /// Starts sentinels that monitor the primary named in the configuration lines of `options`.
-    async fn launch(options: &ServerOptions, members: usize) -> Result<Vec<Server<Self>>, StartError> {
-        let program = PACKAGE.program(options.program.as_deref(), "redis-server")?;
-        let mut sentinels = Vec::with_capacity(members);
-        for _ in 0..members {
-            let port = Port::reserve()?;
-            let placed = storage::fresh_dir(options.storage, Sentinel::NAME)?;
-            let mut lines = vec![
-                format!("port {}", port.number()),
-                "bind 127.0.0.1".to_owned(),
-                format!("dir {}", placed.0.display()),
-            ];
-            lines.extend(options.config_lines.iter().cloned());
-            // A sentinel needs a configuration file to save its state in.
-            let config = placed.0.join("sentinel.conf");
-            fs::write(&config, lines.join("\n") + "\n")
-                .map_err(StartError::io(format!("cannot write {}", config.display())))?;
-            let mut args = vec![config.into_os_string(), "--sentinel".into()];
-            args.extend(options.args.iter().cloned());
-            let env = options.env.clone();
-            let line = CommandLine {
-                program: program.clone(),
-                args,
-                env,
-                foreign_env_prefix: Some("REDIS_"),
-                stop_signal: "KILL",
-                network: None,
-            };
-            sentinels.push(Server::launch(line, placed, port, Vec::new()).await?);
-        }
-        Ok(sentinels)
+    /// Configures a sentinel for the primary named in the configuration lines of the options.
+    fn command(context: &LaunchContext) -> Result<Command, StartError> {
+        let LaunchContext { options, dir, .. } = context;
+        let lines = options.config_lines.join("\n");
+        let config = format!("port {}\nbind 127.0.0.1\ndir {}\n{lines}\n", context.port(), dir.display());
+        let mut command = Command::new(PACKAGE.program(options.program.as_deref(), "redis-server")?);
+        // A sentinel needs a configuration file to save its state in.
+        command.arg(context.write("sentinel.conf", &config)?).arg("--sentinel").args(&options.args);
+        Ok(command)
     }
 
     async fn is_serving(endpoint: &str) -> bool {
         Redis::is_serving(endpoint).await
-    }
-
-    /// Returns `false`, because sentinels elect a leader only for a failover.
-    async fn is_leader(_endpoint: &str) -> bool {
-        false
     }
 }
 
@@ -97,10 +68,7 @@ impl RedisSentinels {
         let mut watch = ServerOptions::default().storage(options.storage);
         watch.program = options.program;
         watch.config_lines.extend(lines);
-        let sentinels = match start_members(&watch, SENTINELS).await {
-            Ok(sentinels) => sentinels,
-            Err(error) => error.panic(),
-        };
+        let sentinels = start_members(&watch, SENTINELS).await.unwrap_or_else(|error| error.panic());
         let started = Self { servers, sentinels };
         started.wait_for_discovery().await;
         started
@@ -126,48 +94,36 @@ impl RedisSentinels {
     /// # Panics
     /// If they do not agree within two minutes.
     pub async fn primary(&self) -> &RedisServer {
-        let deadline = Instant::now() + TEST_TIMEOUT;
-        loop {
+        poll_until_ok(POLL_INTERVAL, || async {
             let mut reported = Vec::new();
             for sentinel in self.sentinels.iter().filter(|sentinel| sentinel.is_running()) {
                 let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", Self::NAME];
-                reported.extend(
-                    try_command(&sentinel.endpoint(), &question)
-                        .await
-                        .map(|address| address.texts().join(":")),
-                );
+                let address = try_command(&sentinel.endpoint(), &question).await;
+                reported.extend(address.map(|address| address.texts().join(":")));
             }
             for server in self.servers() {
                 let votes = reported.iter().filter(|endpoint| **endpoint == server.endpoint()).count();
                 if votes * 2 > SENTINELS && server.is_leader().await {
-                    return server;
+                    return Ok(server);
                 }
             }
-            assert!(Instant::now() < deadline, "no primary after {TEST_TIMEOUT:?}; reported: {reported:?}");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+            Err(format!("no primary; reported: {reported:?}"))
+        })
+        .await
     }
 
     async fn wait_for_discovery(&self) {
-        let deadline = Instant::now() + TEST_TIMEOUT;
         for sentinel in &self.sentinels {
-            loop {
+            poll_until_ok(POLL_INTERVAL, || async {
                 let reported = sentinel.command(&["SENTINEL", "MASTER", Self::NAME]).await.texts();
-                let field = |name: &str| {
-                    let value = reported
-                        .iter()
-                        .position(|field| field == name)
-                        .map(|at| reported[at + 1].parse().unwrap_or(0));
-                    value.unwrap_or(0)
+                let has = |name: &str, count: usize| {
+                    reported.chunks(2).any(|field| field == [name, &count.to_string()])
                 };
-                if field("num-slaves") == self.servers().len() - 1
-                    && field("num-other-sentinels") == self.sentinels.len() - 1
-                {
-                    break;
-                }
-                assert!(Instant::now() < deadline, "the sentinels do not know each other: {reported:?}");
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
+                let complete =
+                    has("num-slaves", self.servers().len() - 1) && has("num-other-sentinels", SENTINELS - 1);
+                complete.then_some(()).ok_or(format!("the sentinels do not know each other: {reported:?}"))
+            })
+            .await;
         }
     }
 }

@@ -1,20 +1,21 @@
 use std::ffi::OsString;
-use std::fs;
-use std::future::Future;
 use std::marker::PhantomData;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 
+use super::context::{LaunchContext, Ports};
 use super::error::StartError;
 use super::options::{ServerOptions, Storage};
 use super::ports::Port;
 use super::storage;
-use super::watchdog::{CommandLine, Watchdog};
+use super::watchdog::Watchdog;
 use crate::signals;
 use crate::test_timeout::TEST_TIMEOUT;
 
@@ -37,9 +38,9 @@ pub trait Service: kind::ServerKind {}
 impl<S: kind::ServerKind> Service for S {}
 
 pub(super) mod kind {
-    use std::future::Future;
+    use std::process::Command;
 
-    use super::{Server, ServerOptions, StartError};
+    use super::{LaunchContext, StartError};
 
     /// The operations that differ between kinds of server.
     pub trait ServerKind: Sized + Send + Sync + 'static {
@@ -53,17 +54,29 @@ pub(super) mod kind {
         /// [`WallClock`](crate::servers::WallClock) requires.
         const USES_LIBC_CLOCK: bool = false;
 
-        /// Starts a cluster of `members` processes on new ports, without waiting for readiness.
-        fn launch(
-            options: &ServerOptions,
-            members: usize,
-        ) -> impl Future<Output = Result<Vec<Server<Self>>, StartError>> + Send;
+        /// `false` if the server ignores the TLS option.
+        const SUPPORTS_TLS: bool = true;
+
+        /// The number of ports for traffic between servers.
+        const PEER_PORTS: usize = 0;
+
+        /// The name of the signal that stops the server.
+        const STOP_SIGNAL: &'static str = "KILL";
+
+        /// The prefix of inherited variables to remove, because they would change the settings.
+        const FOREIGN_ENV_PREFIX: Option<&'static str> = None;
+
+        /// Prepares the server's directory and returns the command that runs the server.
+        fn command(context: &LaunchContext) -> Result<Command, StartError>;
 
         /// Returns `true` if the server at `endpoint` is ready to serve clients.
         fn is_serving(endpoint: &str) -> impl Future<Output = bool> + Send;
 
         /// Returns `true` if the server reports being the leader of its cluster.
-        fn is_leader(endpoint: &str) -> impl Future<Output = bool> + Send;
+        /// Sentinels and custom programs have no lasting leader.
+        fn is_leader(_endpoint: &str) -> impl Future<Output = bool> + Send {
+            async { false }
+        }
     }
 }
 
@@ -75,12 +88,9 @@ pub(super) mod kind {
 #[derive(Debug)]
 pub struct Server<S> {
     watchdog: Arc<Watchdog>,
-    dir: PathBuf,
+    /// Dropped after the watchdog, so the ports stay reserved until the server has exited.
+    context: LaunchContext,
     storage: Storage,
-    client_port: Port,
-    /// The ports for traffic between servers, kept here to stay reserved.
-    peer_ports: Vec<Port>,
-    tls_port: Option<Port>,
     /// The offset in the log file at which the current run begins.
     log_start: AtomicU64,
     service: PhantomData<S>,
@@ -106,26 +116,15 @@ impl<S: Service> Server<S> {
     }
 
     /// Starts the process without waiting for readiness.
-    pub(super) async fn launch(
-        line: CommandLine,
-        (dir, storage): (PathBuf, Storage),
-        client_port: Port,
-        peer_ports: Vec<Port>,
-    ) -> Result<Self, StartError> {
-        let watchdog = Watchdog::new(&dir, line).map_err(|error| {
-            storage::remove(&dir);
-            StartError::io("cannot run `sh`")(error)
-        })?;
-        let server = Self {
-            watchdog: Arc::new(watchdog),
-            dir,
-            storage,
-            client_port,
-            peer_ports,
-            tls_port: None,
-            log_start: AtomicU64::new(0),
-            service: PhantomData,
-        };
+    async fn launch(options: ServerOptions, members: Arc<[Ports]>, index: usize) -> Result<Self, StartError> {
+        let (dir, storage) = storage::fresh_dir(options.storage, S::NAME)?;
+        let context = LaunchContext { options, members, index, dir };
+        let watchdog = S::command(&context).and_then(|server| {
+            Watchdog::new(&context, &server, S::STOP_SIGNAL, S::FOREIGN_ENV_PREFIX)
+                .map_err(StartError::io("cannot run `sh`"))
+        });
+        let watchdog = Arc::new(watchdog.inspect_err(|_| storage::remove(&context.dir))?);
+        let server = Self { watchdog, context, storage, log_start: AtomicU64::new(0), service: PhantomData };
         server.try_respawn("").await?;
         Ok(server)
     }
@@ -134,7 +133,7 @@ impl<S: Service> Server<S> {
     /// [`Network`](crate::network::Network), the host is the member's address. Restarts do not
     /// change the address.
     pub fn endpoint(&self) -> String {
-        self.client_port.endpoint()
+        self.ports().client.endpoint()
     }
 
     /// Returns the address for TLS clients.
@@ -142,23 +141,11 @@ impl<S: Service> Server<S> {
     /// # Panics
     /// If the server was started without TLS.
     pub fn tls_endpoint(&self) -> String {
-        self.tls_port
-            .as_ref()
-            .unwrap_or_else(|| panic!("{} has no port for TLS", self.description()))
-            .endpoint()
+        self.ports().tls.as_ref().expect("the server was started with TLS").endpoint()
     }
 
-    pub(super) fn with_tls_port(self, tls_port: Option<Port>) -> Self {
-        Self { tls_port, ..self }
-    }
-
-    /// Returns the first peer port, or 0 if there is none.
-    pub(super) fn peer_port(&self) -> u16 {
-        self.peer_ports.first().map_or(0, Port::number)
-    }
-
-    pub(super) fn client_port(&self) -> &Port {
-        &self.client_port
+    pub(super) fn ports(&self) -> &Ports {
+        self.context.ports()
     }
 
     /// Returns the storage actually used. See [`Storage::Tmpfs`] for the fallback.
@@ -168,7 +155,7 @@ impl<S: Service> Server<S> {
 
     /// Returns the directory with the server's `data`, `log` and, for ZooKeeper, configuration.
     pub fn dir(&self) -> &Path {
-        &self.dir
+        self.context.dir()
     }
 
     /// Returns the process id, or `None` if the server was killed.
@@ -185,9 +172,7 @@ impl<S: Service> Server<S> {
     /// [`Program::STOP_SIGNAL`](super::Program::STOP_SIGNAL). Waits until the process has exited
     /// and its port refuses connections. The data is kept.
     pub async fn kill(&self) {
-        if let Err(error) = self.watchdog.kill().await {
-            panic!("cannot kill {}: {error}", self.description());
-        }
+        self.expect("kill the process", self.watchdog.kill().await);
     }
 
     /// Restarts the server with the same data and port, and waits until it is ready. A running
@@ -207,16 +192,12 @@ impl<S: Service> Server<S> {
 
     /// Like `respawn`, with an additional argument.
     pub(super) async fn respawn_with(&self, argument: &'static str) {
-        if let Err(error) = self.try_respawn(argument).await {
-            error.panic();
-        }
+        self.try_respawn(argument).await.unwrap_or_else(|error| error.panic());
     }
 
     /// Waits until the server is ready to serve clients.
     pub async fn ready(&self) {
-        if let Err(error) = self.try_ready().await {
-            error.panic();
-        }
+        self.try_ready().await.unwrap_or_else(|error| error.panic());
     }
 
     /// Waits until the server is ready (`true`) or has exited (`false`).
@@ -230,24 +211,17 @@ impl<S: Service> Server<S> {
 
     /// Sends SIGSTOP and waits until the process has stopped. Connections stay open but silent.
     pub fn pause(&self) {
-        let pid = self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to pause", self.description()));
-        if let Err(error) = signals::stop(pid) {
-            panic!("cannot stop {}: {error}", self.description());
-        }
+        self.expect("pause", signals::stop(self.pid().expect("the server was not killed")));
     }
 
     /// Resumes a paused process.
     pub fn resume(&self) {
-        let pid =
-            self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to resume", self.description()));
-        if let Err(error) = signals::send(pid, Signal::CONT) {
-            panic!("cannot resume {}: {error}", self.description());
-        }
+        self.expect("resume", signals::send(self.pid().expect("the server was not killed"), Signal::CONT));
     }
 
     /// Returns the server's log since its latest start.
     pub fn log(&self) -> String {
-        let log = fs::read(self.dir.join("log")).unwrap_or_default();
+        let log = fs::read(self.dir().join("log")).unwrap_or_default();
         let start = usize::try_from(self.log_start.load(Ordering::Relaxed)).unwrap_or(usize::MAX);
         String::from_utf8_lossy(log.get(start..).unwrap_or_default()).into_owned()
     }
@@ -260,10 +234,15 @@ impl<S: Service> Server<S> {
         format!("{} at {}", S::NAME, self.endpoint())
     }
 
+    /// Fails the test if `action` failed on this server.
+    pub(super) fn expect<T>(&self, action: &str, result: io::Result<T>) -> T {
+        result.unwrap_or_else(|error| panic!("{}: cannot {action}: {error}", self.description()))
+    }
+
     async fn try_respawn(&self, argument: &'static str) -> Result<(), StartError> {
         let cannot = || StartError::io(format!("cannot start {}", self.description()));
         self.watchdog.kill().await.map_err(cannot())?;
-        let log_size = fs::metadata(self.dir.join("log")).map_or(0, |log| log.len());
+        let log_size = fs::metadata(self.dir().join("log")).map_or(0, |log| log.len());
         self.log_start.store(log_size, Ordering::Relaxed);
         self.watchdog.start(argument).await.map_err(cannot())
     }
@@ -273,23 +252,15 @@ impl<S: Service> Server<S> {
         while !self.is_serving().await {
             // Check the process first: if it has exited, the log read afterwards is complete.
             let running = self.is_running();
-            let log = self.log();
+            let (what, log) = (self.description(), self.log());
             if log.to_lowercase().contains("address already in use") {
-                return Err(StartError::AddressInUse {
-                    what: self.description(),
-                    attempts: 1,
-                    log: tail(&log),
-                });
+                return Err(StartError::AddressInUse { what, attempts: 1, log: tail(&log) });
             }
             if !running {
-                return Err(StartError::Exited { what: self.description(), log: tail(&log) });
+                return Err(StartError::Exited { what, log: tail(&log) });
             }
             if Instant::now() > deadline {
-                return Err(StartError::NotReady {
-                    what: self.description(),
-                    within: TEST_TIMEOUT,
-                    log: tail(&log),
-                });
+                return Err(StartError::NotReady { what, within: TEST_TIMEOUT, log: tail(&log) });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -298,7 +269,7 @@ impl<S: Service> Server<S> {
 
     /// Checks all client ports, because ZooKeeper opens the TLS port after the plain port.
     async fn is_serving(&self) -> bool {
-        let secured = async || match &self.tls_port {
+        let secured = async || match &self.ports().tls {
             Some(port) => TcpStream::connect(port.endpoint()).await.is_ok(),
             None => true,
         };
@@ -350,11 +321,40 @@ async fn start_members_once<S: Service>(
     options: &ServerOptions,
     members: usize,
 ) -> Result<Vec<Server<S>>, StartError> {
-    let servers = S::launch(options, members).await?;
+    let ports = (0..members).map(|member| reserve_ports::<S>(options, member));
+    let ports: Arc<[Ports]> = ports.collect::<Result<_, _>>()?;
+    let mut servers = Vec::new();
+    for member in 0..members {
+        servers.push(Server::launch(options.clone(), Arc::clone(&ports), member).await?);
+    }
     for server in &servers {
         server.try_ready().await?;
     }
     Ok(servers)
+}
+
+fn reserve_ports<S: Service>(options: &ServerOptions, member: usize) -> Result<Ports, StartError> {
+    let host = options.network.as_ref().map_or(Ipv4Addr::LOCALHOST, |network| network.address(member));
+    Ok(Ports {
+        client: Port::reserve_at(host)?,
+        peers: (0..S::PEER_PORTS).map(|_| Port::reserve_at(host)).collect::<Result<_, _>>()?,
+        tls: (S::SUPPORTS_TLS && options.tls.is_some()).then(Port::reserve).transpose()?,
+    })
+}
+
+/// Repeats `check` until it succeeds. Panics with its last error after two minutes.
+pub(crate) async fn poll_until_ok<T, F>(interval: Duration, check: impl Fn() -> F) -> T
+where
+    F: Future<Output = Result<T, String>>,
+{
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    loop {
+        match check().await {
+            Ok(value) => return value,
+            Err(problem) => assert!(Instant::now() < deadline, "after {TEST_TIMEOUT:?}: {problem}"),
+        }
+        tokio::time::sleep(interval).await;
+    }
 }
 
 /// A required program, with the package to install and the variable that overrides its path.

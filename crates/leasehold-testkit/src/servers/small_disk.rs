@@ -12,8 +12,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::Command;
 
-use super::error::StartError;
-use super::server::{Server, Service};
+use super::error::run;
 
 const NAME: &str = "leasehold-small-";
 
@@ -21,21 +20,14 @@ const NAME: &str = "leasehold-small-";
 const FILLER: &str = "filler";
 
 /// Mounts a tmpfs at `data` in a server's directory.
-pub(super) fn mount(dir: &Path, megabytes: u32) -> Result<(), StartError> {
+pub(super) fn mount(dir: &Path, megabytes: u32) -> io::Result<()> {
     unmount_stale();
     let data = dir.join("data");
-    let what = || StartError::io(format!("cannot mount a disk of {megabytes} MB at {}", data.display()));
-    fs::create_dir(&data).map_err(what())?;
+    fs::create_dir(&data)?;
     let options = format!("size={megabytes}m,mode=700");
     let name = format!("{NAME}{}", std::process::id());
-    let output = Command::new("mount").args(["-t", "tmpfs", "-o", &options, &name]).arg(&data).output();
-    let output = output.map_err(what())?;
-    if !output.status.success() {
-        let output_text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        let _ = fs::remove_dir_all(dir);
-        return Err(what()(io::Error::other(output_text)));
-    }
-    File::create(dir.join("small")).map(drop).map_err(what())
+    run(Command::new("mount").args(["-t", "tmpfs", "-o", &options, &name]).arg(&data))?;
+    File::create(dir.join("small")).map(drop)
 }
 
 /// Unmounts the server's small disk, if any.
@@ -66,21 +58,15 @@ fn unmount_stale() {
 /// If the server has no small disk.
 pub fn fill_disk(server_dir: &Path) {
     assert!(server_dir.join("small").exists(), "{} has no small disk", server_dir.display());
-    let filled = File::create(server_dir.join("data").join(FILLER)).and_then(|mut filler| {
-        // Finish with single pages, so that less than a page stays free.
-        for piece in [1 << 20, 4096].map(|size| vec![0; size]) {
-            loop {
-                match filler.write_all(&piece) {
-                    Ok(()) => {}
-                    Err(error) if error.kind() == io::ErrorKind::StorageFull => break,
-                    Err(error) => return Err(error),
-                }
+    let mut filler = File::create(server_dir.join("data").join(FILLER)).expect("the disk is writable");
+    // Finish with single pages, so that less than a page stays free.
+    for piece in [1 << 20, 4096].map(|size| vec![0; size]) {
+        let error = loop {
+            if let Err(error) = filler.write_all(&piece) {
+                break error;
             }
-        }
-        Ok(())
-    });
-    if let Err(error) = filled {
-        panic!("cannot fill {}: {error}", server_dir.display());
+        };
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull, "cannot fill {}", server_dir.display());
     }
 }
 
@@ -89,25 +75,5 @@ pub fn fill_disk(server_dir: &Path) {
 /// # Panics
 /// If the disk was not filled.
 pub fn free_disk(server_dir: &Path) {
-    if let Err(error) = fs::remove_file(server_dir.join("data").join(FILLER)) {
-        panic!("cannot free {}: {error}", server_dir.display());
-    }
-}
-
-impl<S: Service> Server<S> {
-    /// [Fills](fill_disk) the server's disk.
-    ///
-    /// # Panics
-    /// If the storage is not [`Storage::Small`](super::Storage::Small).
-    pub fn fill_disk(&self) {
-        fill_disk(self.dir());
-    }
-
-    /// [Frees](free_disk) the server's disk.
-    ///
-    /// # Panics
-    /// If the disk was not filled.
-    pub fn free_disk(&self) {
-        free_disk(self.dir());
-    }
+    fs::remove_file(server_dir.join("data").join(FILLER)).expect("the disk was filled");
 }

@@ -1,6 +1,5 @@
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::error::StartError;
 use super::options::Storage;
@@ -16,22 +15,13 @@ const TMPFS_MAGIC: u64 = 0x0102_1994;
 
 /// Creates an empty directory for a server. Also returns the storage actually used.
 pub(super) fn fresh_dir(storage: Storage, what: &str) -> Result<(PathBuf, Storage), StartError> {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
     let (base, found) = base_dir(storage)?;
-    loop {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let dir = base.join(format!("leasehold-{what}-{}-{number}", std::process::id()));
-        match fs::create_dir(&dir) {
-            Ok(()) => {
-                let Storage::Small(megabytes) = storage else { return Ok((dir, found)) };
-                small_disk::mount(&dir, megabytes)?;
-                return Ok((dir, storage));
-            }
-            // A process in another PID namespace has the same id and the same base directory.
-            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => continue,
-            Err(error) => return Err(StartError::io(format!("cannot create {}", dir.display()))(error)),
-        }
-    }
+    let dir = tempfile::TempDir::with_prefix_in(format!("leasehold-{what}-{}-", std::process::id()), base)
+        .map_err(StartError::io("cannot create a server's directory"))?;
+    let Storage::Small(megabytes) = storage else { return Ok((dir.keep(), found)) };
+    small_disk::mount(dir.path(), megabytes)
+        .map_err(StartError::io(format!("cannot mount a disk of {megabytes} MB")))?;
+    Ok((dir.keep(), storage))
 }
 
 /// Removes a directory that no server was started in.

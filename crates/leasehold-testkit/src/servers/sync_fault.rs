@@ -13,16 +13,15 @@
 //!    `drop` kills strace.
 
 use std::fs;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
+use tempfile::NamedTempFile;
 
-use super::error::StartError;
-use super::server::{Package, Server, Service};
+use super::server::Package;
 use crate::signals;
 
 const STRACE: Package = Package { what: "strace", package: "strace", variable: "LEASEHOLD_STRACE_BIN" };
@@ -36,7 +35,7 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct SyncFault {
     target: u32,
     strace: Child,
-    log: PathBuf,
+    log: NamedTempFile,
 }
 
 impl SyncFault {
@@ -45,9 +44,7 @@ impl SyncFault {
     /// # Panics
     /// If strace is not installed or may not attach, or if the process is not running.
     pub async fn slow(pid: u32, by: Duration) -> Self {
-        Self::attach(pid, &format!("delay_enter={}", by.as_micros()))
-            .await
-            .unwrap_or_else(|error| error.panic())
+        Self::attach(pid, &format!("delay_enter={}", by.as_micros())).await
     }
 
     /// Makes each further disk sync of the process fail with EIO, without syncing. Waits until the
@@ -56,73 +53,41 @@ impl SyncFault {
     /// # Panics
     /// See [`slow`](Self::slow).
     pub async fn failing(pid: u32) -> Self {
-        Self::attach(pid, "error=EIO").await.unwrap_or_else(|error| error.panic())
+        Self::attach(pid, "error=EIO").await
     }
 
-    async fn attach(pid: u32, how: &str) -> Result<Self, StartError> {
-        static NEXT: AtomicUsize = AtomicUsize::new(0);
-        let what = || StartError::io(format!("cannot attach strace to process {pid}"));
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let log = std::env::temp_dir().join(format!("leasehold-syncs-{}-{number}", std::process::id()));
-        let strace = Command::new(STRACE.program(None, "strace")?)
+    async fn attach(pid: u32, how: &str) -> Self {
+        let log = NamedTempFile::with_prefix("leasehold-syncs-").expect("a temporary file can be created");
+        let strace = Command::new(STRACE.program(None, "strace").unwrap_or_else(|error| error.panic()))
             .args(["-f", "-q", "-e", "trace=fsync,fdatasync", "-e", "signal=none", "-e"])
             .arg(format!("inject=fsync,fdatasync:{how}"))
             .arg("-o")
-            .arg(&log)
+            .arg(log.path())
             .arg("-p")
             .arg(pid.to_string())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(what())?;
+            .expect("strace starts");
         let mut fault = Self { target: pid, strace, log };
         let deadline = Instant::now() + ATTACH_TIMEOUT;
         while !is_traced(pid, fault.strace.id()) {
-            if fault.strace.try_wait().map_err(what())?.is_some() {
-                if fault.hits() > 0 {
-                    return Ok(fault);
-                }
-                let mut output_text = String::new();
-                if let Some(mut errors) = fault.strace.stderr.take() {
-                    let _ = errors.read_to_string(&mut output_text);
-                }
-                return Err(what()(io::Error::other(output_text.trim().to_owned())));
+            if fault.strace.try_wait().expect("strace is a child").is_some() {
+                let errors = fault.strace.stderr.take().map(io::read_to_string);
+                assert!(fault.hits() > 0, "cannot attach strace to process {pid}: {errors:?}");
+                break;
             }
-            if Instant::now() > deadline {
-                return Err(what()(io::ErrorKind::TimedOut.into()));
-            }
+            assert!(Instant::now() <= deadline, "strace does not attach to process {pid}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        Ok(fault)
+        fault
     }
 
     /// Returns the number of syncs delayed or failed so far.
     pub fn hits(&self) -> usize {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         log.lines().filter(|line| line.contains("(DELAYED)") || line.contains("(INJECTED)")).count()
-    }
-}
-
-impl<S: Service> Server<S> {
-    /// Delays each further disk sync by `by`.
-    ///
-    /// # Panics
-    /// See [`SyncFault::slow`].
-    pub async fn slow_syncs(&self, by: Duration) -> SyncFault {
-        SyncFault::slow(self.expect_pid(), by).await
-    }
-
-    /// Makes each further disk sync fail with EIO.
-    ///
-    /// # Panics
-    /// See [`SyncFault::slow`].
-    pub async fn failing_syncs(&self) -> SyncFault {
-        SyncFault::failing(self.expect_pid()).await
-    }
-
-    fn expect_pid(&self) -> u32 {
-        self.pid().unwrap_or_else(|| panic!("{} was killed: nothing to attach to", self.description()))
     }
 }
 
@@ -150,6 +115,5 @@ impl Drop for SyncFault {
             }
             std::thread::sleep(Duration::from_millis(1));
         }
-        let _ = fs::remove_file(&self.log);
     }
 }

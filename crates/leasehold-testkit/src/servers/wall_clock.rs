@@ -10,14 +10,15 @@
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io::Write;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::error::StartError;
+use tempfile::TempDir;
+
+use super::error::run;
 
 /// An adjustable wall clock, which starts at the real time. Cheap to clone.
 ///
@@ -28,7 +29,7 @@ use super::error::StartError;
 /// from the kernel, so neither this clock nor libfaketime affects etcd.
 #[derive(Debug, Clone)]
 pub struct WallClock {
-    dir: Arc<Dir>,
+    dir: Arc<TempDir>,
 }
 
 /// The offset of a clock from the real time.
@@ -48,32 +49,15 @@ impl WallClock {
     /// # Panics
     /// If there is no C compiler, or the clock's files cannot be written.
     pub fn start() -> Self {
-        Self::try_start().unwrap_or_else(|error| error.panic())
-    }
-
-    /// Like [`start`](Self::start), but returns an error instead of panicking.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub fn try_start() -> Result<Self, StartError> {
-        let clock = Self { dir: Arc::new(Dir::create()?) };
-        let cannot = || StartError::io("cannot write a wall clock's files");
-        fs::write(clock.offset(), 0_i64.to_ne_bytes()).map_err(cannot())?;
-        let source = clock.dir.0.join("wall_clock.c");
-        fs::write(&source, include_str!("wall_clock.c")).map_err(cannot())?;
-        let mut compiler = Command::new("cc");
-        compiler
-            .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])
-            .arg(clock.library())
-            .arg(&source);
-        let output = compiler
-            .output()
-            .map_err(StartError::io("cannot run `cc` (Debian packages `gcc` and `libc6-dev`)"))?;
-        if output.status.success() {
-            return Ok(clock);
-        }
-        let output_text = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(StartError::io("`cc` does not compile wall_clock.c")(io::Error::other(output_text)))
+        let dir = TempDir::with_prefix("leasehold-clock-").expect("a temporary directory can be created");
+        let source = dir.path().join("wall_clock.c");
+        let clock = Self { dir: Arc::new(dir) };
+        fs::write(clock.offset(), 0_i64.to_ne_bytes()).expect("the directory is writable");
+        fs::write(&source, include_str!("wall_clock.c")).expect("the directory is writable");
+        let flags = ["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"];
+        run(Command::new("cc").args(flags).arg(clock.library()).arg(source))
+            .expect("`cc` compiles wall_clock.c (Debian packages `gcc` and `libc6-dev`)");
+        clock
     }
 
     /// Sets the offset from the real time.
@@ -99,35 +83,10 @@ impl WallClock {
     }
 
     fn library(&self) -> PathBuf {
-        self.dir.0.join("wall_clock.so")
+        self.dir.path().join("wall_clock.so")
     }
 
     fn offset(&self) -> PathBuf {
-        self.dir.0.join("offset")
-    }
-}
-
-#[derive(Debug)]
-struct Dir(PathBuf);
-
-impl Dir {
-    fn create() -> Result<Self, StartError> {
-        static NEXT: AtomicUsize = AtomicUsize::new(0);
-        loop {
-            let number = NEXT.fetch_add(1, Ordering::Relaxed);
-            let dir = std::env::temp_dir().join(format!("leasehold-clock-{}-{number}", std::process::id()));
-            match fs::create_dir(&dir) {
-                Ok(()) => return Ok(Self(dir)),
-                // A leftover of a process that had this id and was killed.
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
-                Err(error) => return Err(StartError::io(format!("cannot create {}", dir.display()))(error)),
-            }
-        }
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(Path::new(&self.0));
+        self.dir.path().join("offset")
     }
 }

@@ -22,15 +22,14 @@
 //!   Linux divides CPU time between sessions first. On a busy machine, the whole test process would
 //!   get no more time than each server.
 
-use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 
 use leasehold_core::sync::Mutex;
 
+use super::context::LaunchContext;
 use crate::network::Network;
 
 /// The watchdog script. Arguments: the server's directory, stop signal and command line.
@@ -73,21 +72,6 @@ end
 rm -rf "$dir"
 "#;
 
-/// The command line and environment of a server.
-#[derive(Debug, Clone)]
-pub(super) struct CommandLine {
-    pub(super) program: PathBuf,
-    pub(super) args: Vec<OsString>,
-    pub(super) env: Vec<(OsString, OsString)>,
-    /// The prefix of inherited variables to remove, because they would change the server's
-    /// settings.
-    pub(super) foreign_env_prefix: Option<&'static str>,
-    /// The name of the signal that stops the server.
-    pub(super) stop_signal: &'static str,
-    /// The server's network, or `None` for the host's network.
-    pub(super) network: Option<Network>,
-}
-
 #[derive(Debug)]
 pub(super) struct Watchdog {
     shell: Child,
@@ -105,23 +89,32 @@ struct Pipes {
 }
 
 impl Watchdog {
-    /// Starts the shell, which takes ownership of `dir`. Does not start the server.
-    pub(super) fn new(dir: &Path, line: CommandLine) -> io::Result<Self> {
+    /// Starts the shell, which takes ownership of the directory. Does not start the server.
+    pub(super) fn new(
+        context: &LaunchContext,
+        server: &Command,
+        stop_signal: &str,
+        foreign_env_prefix: Option<&str>,
+    ) -> io::Result<Self> {
+        let LaunchContext { options, index, dir, .. } = context;
         let mut command = Command::new("sh");
         command.process_group(0);
-        command.args(["-c", SCRIPT, "leasehold-watchdog"]).arg(dir).arg(line.stop_signal);
-        command.arg(&line.program).args(&line.args);
+        command.args(["-c", SCRIPT, "leasehold-watchdog"]).arg(dir).arg(stop_signal);
+        command.args(options.network.iter().flat_map(|network| network.command_prefix(*index)));
+        command.arg(server.get_program()).args(server.get_args());
         for (name, _) in std::env::vars_os() {
-            if line.foreign_env_prefix.is_some_and(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            if foreign_env_prefix.is_some_and(|prefix| name.to_string_lossy().starts_with(prefix)) {
                 command.env_remove(name);
             }
         }
-        command.envs(line.env).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command.envs(server.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        command.envs(options.env.clone()).envs(options.wall_clock.iter().flat_map(|clock| clock.env()));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut shell = command.spawn()?;
         let pipes = shell.stdin.take().zip(shell.stdout.take()).map(|(commands, answers)| {
             Mutex::new(Pipes { commands, responses: BufReader::new(answers), server_pid: None })
         });
-        Ok(Self { shell, pipes, _network: line.network })
+        Ok(Self { shell, pipes, _network: options.network.clone() })
     }
 
     /// Starts the server, after killing a running instance. Appends `argument` unless it is empty.

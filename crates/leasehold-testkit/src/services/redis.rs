@@ -14,7 +14,7 @@ use crate::contract::TestService;
 use crate::proxy::Proxy;
 use crate::servers::{
     Redis, RedisClient, RedisCluster, RedisNode, RedisProtocol, RedisReply, RedisServer, Server,
-    ServerOptions,
+    ServerOptions, poll_until_ok,
 };
 use crate::test_timeout::TEST_TIMEOUT;
 
@@ -84,29 +84,22 @@ impl<S: RedisProtocol> RedisTestService<S> {
 
     /// Sends a command to the server that has its keys.
     async fn command(&self, words: &[impl AsRef<[u8]>]) -> RedisReply {
-        let deadline = Instant::now() + TEST_TIMEOUT;
-        let mut refusal = String::new();
-        while Instant::now() < deadline {
+        poll_until_ok(Duration::from_millis(50), || async {
             match self.try_command(words).await {
-                RedisReply::Error(told) => refusal = told,
-                reply => return reply,
+                // Restarted nodes refuse commands until they agree on the cluster state.
+                RedisReply::Error(refusal) if refusal.starts_with("CLUSTERDOWN") => Err(refusal),
+                RedisReply::Error(refusal) => panic!("refused: {refusal}"),
+                reply => Ok(reply),
             }
-            // Restarted nodes refuse commands until they agree on the cluster state.
-            assert!(refusal.starts_with("CLUSTERDOWN"), "refused: {refusal}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("still refused after {TEST_TIMEOUT:?}: {refusal}");
+        })
+        .await
     }
 
     async fn try_command(&self, words: &[impl AsRef<[u8]>]) -> RedisReply {
         let known = self.last_server_index.load(Ordering::Relaxed);
         for (at, server) in self.servers.iter().enumerate().cycle().skip(known).take(self.servers.len()) {
-            match RedisClient::connect(&server.endpoint())
-                .await
-                .expect("the server is running")
-                .command(words)
-                .await
-            {
+            let mut client = RedisClient::connect(&server.endpoint()).await.expect("the server is running");
+            match client.command(words).await {
                 Ok(RedisReply::Error(refusal)) if refusal.starts_with("MOVED") => continue,
                 reply => {
                     self.last_server_index.store(at, Ordering::Relaxed);

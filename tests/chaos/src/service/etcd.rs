@@ -6,9 +6,7 @@ use etcd_client::{
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use leasehold_testkit::servers::{EtcdCluster, EtcdServer, Metrics, ServerOptions};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use leasehold_testkit::servers::{EtcdCluster, EtcdServer, ServerOptions};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Servers, Service, ServiceKind, any};
@@ -212,18 +210,10 @@ impl EtcdService {
     /// Returns each member's watch count, or `None` without a reply.
     async fn watchers(&self) -> Vec<Option<f64>> {
         let mut watchers = Vec::new();
-        for endpoint in self.cluster.endpoints() {
-            let metrics = timeout(ADMIN_TIMEOUT, metrics(&endpoint)).await.ok().and_then(Result::ok);
-            watchers.push(metrics.map(|text| Metrics::parse(&text).sum("etcd_debugging_mvcc_watcher_total")));
+        for node in self.cluster.nodes() {
+            let metrics = timeout(ADMIN_TIMEOUT, node.try_metrics()).await.ok().and_then(Result::ok);
+            watchers.push(metrics.map(|metrics| metrics.sum("etcd_debugging_mvcc_watcher_total")));
         }
         watchers
     }
-}
-
-async fn metrics(endpoint: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(endpoint).await?;
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
 }

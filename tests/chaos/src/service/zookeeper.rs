@@ -5,8 +5,6 @@ use async_trait::async_trait;
 use leasehold_core::sync::Mutex;
 use leasehold_testkit::servers::{ServerOptions, ZooKeeperCluster};
 use leasehold_testkit::services::end_zookeeper_session;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zookeeper_client::Client;
 
@@ -50,8 +48,9 @@ impl ZooKeeperService {
     /// Sends a four-letter command to each server.
     async fn query_all_servers(&self, word: &str) -> Vec<Result<String, String>> {
         let mut answers = Vec::new();
-        for endpoint in self.cluster.endpoints() {
-            let asked = timeout(ADMIN_TIMEOUT, four_letter_command(&endpoint, word)).await;
+        for node in self.cluster.nodes() {
+            let endpoint = node.endpoint();
+            let asked = timeout(ADMIN_TIMEOUT, node.try_four_letter(word)).await;
             answers.push(match asked {
                 Ok(answer) => answer.map_err(|error| format!("{endpoint}: {error}")),
                 Err(_) => Err(format!("{endpoint}: no answer to {word}")),
@@ -59,14 +58,6 @@ impl ZooKeeperService {
         }
         answers
     }
-}
-
-async fn four_letter_command(endpoint: &str, word: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(endpoint).await?;
-    stream.write_all(word.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
 }
 
 /// Extracts a number from a reply to `mntr`.

@@ -13,7 +13,7 @@ use super::server_pool::{PooledServer, ServerPool};
 use crate::contract::TestService;
 use crate::proxy::Proxy;
 use crate::servers::{ServerOptions, ZooKeeperServer};
-use raw_client::{NO_NODE, NODE_EXISTS, NOT_EMPTY, RawClient};
+use raw_client::RawClient;
 use reset::reset_server;
 
 static POOL: ServerPool<ZooKeeperServer> = ServerPool::new();
@@ -52,36 +52,8 @@ impl ZooKeeperTestService {
     }
 
     async fn raw_client(&self) -> RawClient {
-        RawClient::connect(&self.server.endpoint())
-            .await
-            .unwrap_or_else(|error| panic!("cannot connect to the server: {error}"))
+        RawClient::connect(&self.server.endpoint()).await.expect("the server is running")
     }
-
-    async fn create_with_parents(&self, client: &mut RawClient, path: &str, data: &[u8]) {
-        let ends = path.match_indices('/').map(|(end, _)| end).skip(1);
-        for parent in ends.map(|end| &path[..end]) {
-            self.create(client, parent, b"").await;
-        }
-        self.create(client, path, data).await;
-    }
-
-    async fn create(&self, client: &mut RawClient, path: &str, data: &[u8]) {
-        let created =
-            client.create(path, data).await.unwrap_or_else(|error| panic!("creating {path}: {error}"));
-        assert!(matches!(created, Ok(_) | Err(NODE_EXISTS)), "creating {path}: {created:?}");
-    }
-
-    async fn delete(&self, client: &mut RawClient, path: &str) -> Result<(), i32> {
-        let deleted = client.delete(path).await.unwrap_or_else(|error| panic!("deleting {path}: {error}"));
-        match deleted {
-            Ok(_) | Err(NO_NODE) => Ok(()),
-            Err(code) => Err(code),
-        }
-    }
-}
-
-async fn children(client: &mut RawClient, path: &str) -> Vec<String> {
-    client.children(path).await.unwrap_or_else(|error| panic!("listing {path}: {error}"))
 }
 
 #[async_trait]
@@ -112,16 +84,12 @@ impl TestService for ZooKeeperTestService {
         let (mut client, directory) = (self.raw_client().await, format!("/{path}"));
         // Clients may add entries while the queue is being removed.
         loop {
-            for child in children(&mut client, &directory).await {
-                let path = format!("{directory}/{child}");
-                self.delete(&mut client, &path)
-                    .await
-                    .unwrap_or_else(|code| panic!("deleting {path}: {code}"));
+            for child in client.children(&directory).await.expect("the node is listed") {
+                client.delete(&format!("{directory}/{child}")).await.expect("the entry is deleted");
             }
-            match self.delete(&mut client, &directory).await {
-                Err(NOT_EMPTY) => {}
-                Ok(()) => return,
-                Err(code) => panic!("deleting {directory}: {code}"),
+            match client.delete(&directory).await {
+                Err(error) if error.kind() == std::io::ErrorKind::DirectoryNotEmpty => {}
+                deleted => return deleted.expect("the queue is deleted"),
             }
         }
     }
@@ -138,7 +106,11 @@ impl TestService for ZooKeeperTestService {
             (&format!("{attempt}-y-0000000000"), b"x"),
             (&format!("{}-x-0000000000", attempt.to_uppercase()), b"x"),
         ] {
-            self.create_with_parents(&mut client, &format!("/{path}/{name}"), data).await;
+            let node = format!("/{path}/{name}");
+            for (end, _) in node.match_indices('/').skip(1) {
+                client.create(&node[..end], b"").await.expect("the parent is created");
+            }
+            client.create(&node, data).await.expect("the node is created");
         }
     }
 
@@ -148,7 +120,7 @@ impl TestService for ZooKeeperTestService {
         let mut unread = vec![top.to_owned()];
         let mut keys = Vec::new();
         while let Some(node) = unread.pop() {
-            for child in children(&mut client, &format!("/{node}")).await {
+            for child in client.children(&format!("/{node}")).await.expect("the node is listed") {
                 if child == "!sessions" {
                     continue;
                 }

@@ -12,9 +12,9 @@ const GET_CHILDREN: i32 = 8;
 const CLOSE_SESSION: i32 = -11;
 
 /// The error codes for a node that is missing, already exists, or has children.
-pub(super) const NO_NODE: i32 = -101;
-pub(super) const NODE_EXISTS: i32 = -110;
-pub(super) const NOT_EMPTY: i32 = -111;
+const NO_NODE: i32 = -101;
+const NODE_EXISTS: i32 = -110;
+const NOT_EMPTY: i32 = -111;
 
 const PASSWORD_BYTES: usize = 16;
 const ALL_PERMISSIONS: i32 = 31;
@@ -26,7 +26,7 @@ pub(super) struct RawClient {
 }
 
 /// The body of a reply, or the server's error code.
-pub(super) type Reply = Result<Vec<u8>, i32>;
+type Reply = Result<Vec<u8>, i32>;
 
 impl RawClient {
     /// Connects with a new session.
@@ -51,8 +51,8 @@ impl RawClient {
         })
     }
 
-    /// Creates a persistent node without access restrictions.
-    pub(super) async fn create(&mut self, path: &str, data: &[u8]) -> io::Result<Reply> {
+    /// Creates a persistent node without access restrictions, unless the node exists.
+    pub(super) async fn create(&mut self, path: &str, data: &[u8]) -> io::Result<()> {
         let mut body = Vec::new();
         append(&mut body, path.as_bytes());
         append(&mut body, data);
@@ -61,14 +61,22 @@ impl RawClient {
         append(&mut body, b"world");
         append(&mut body, b"anyone");
         body.extend(0_i32.to_be_bytes());
-        self.request(CREATE, &body).await
+        match self.request(CREATE, &body).await? {
+            Ok(_) | Err(NODE_EXISTS) => Ok(()),
+            Err(code) => Err(io::Error::other(format!("creating {path}: error {code}"))),
+        }
     }
 
-    pub(super) async fn delete(&mut self, path: &str) -> io::Result<Reply> {
+    /// Deletes a node if it exists. Fails with `DirectoryNotEmpty` if the node has children.
+    pub(super) async fn delete(&mut self, path: &str) -> io::Result<()> {
         let mut body = Vec::new();
         append(&mut body, path.as_bytes());
         body.extend((-1_i32).to_be_bytes()); // any version
-        self.request(DELETE, &body).await
+        match self.request(DELETE, &body).await? {
+            Ok(_) | Err(NO_NODE) => Ok(()),
+            Err(NOT_EMPTY) => Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, path)),
+            Err(code) => Err(io::Error::other(format!("deleting {path}: error {code}"))),
+        }
     }
 
     /// Returns the names of a node's children. The list is empty if the node does not exist.

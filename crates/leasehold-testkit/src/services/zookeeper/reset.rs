@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::raw_client::{NO_NODE, RawClient, end_session};
+use super::raw_client::{RawClient, end_session};
 use crate::servers::ZooKeeperServer;
 
 /// The subtree that a server keeps for itself.
@@ -32,10 +32,7 @@ async fn delete_all(client: &mut RawClient) -> io::Result<()> {
         found.push(node);
     }
     for node in found.iter().skip(1).rev() {
-        match client.delete(node).await? {
-            Ok(_) | Err(NO_NODE) => {}
-            Err(code) => return Err(io::Error::other(format!("deleting {node}: error {code}"))),
-        }
+        client.delete(node).await?;
     }
     Ok(())
 }
@@ -59,7 +56,7 @@ mod tests {
         let server = ZooKeeperServer::start(crate::servers::ServerOptions::default()).await;
         let mut client = RawClient::connect(&server.endpoint()).await.unwrap();
         for path in ["/a", "/a/b", "/a/b/c", "/d"] {
-            client.create(path, b"").await.unwrap().unwrap();
+            client.create(path, b"").await.unwrap();
         }
         assert_eq!(sessions(&server.four_letter("dump").await).len(), 1);
         reset_server(&server).await.unwrap();
