@@ -20,6 +20,7 @@ mod zookeeper;
 use std::fs;
 use std::process::ExitCode;
 
+use clap::Parser;
 use options::{Options, Service};
 use results::Results;
 
@@ -30,15 +31,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 // thread, which is the cheapest setup.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let options = match Options::read() {
-        Ok(Some(options)) => options,
-        Ok(None) => return ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("leasehold-bench: {error}; try --help");
-            return ExitCode::from(2);
-        }
-    };
-    match run(&options).await {
+    match run(&Options::parse()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("leasehold-bench: {error}");
@@ -48,7 +41,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(options: &Options) -> Result<(), Failure> {
-    for &(service, storage) in &options.runs {
+    for (service, storage) in options.runs() {
         let found = run::run(options, service, storage).await?;
         save_results(options, service, found)?;
     }
@@ -57,10 +50,11 @@ async fn run(options: &Options) -> Result<(), Failure> {
 
 /// Prints the page, and writes the result files if enabled.
 fn save_results(options: &Options, service: Service, found: Results) -> Result<(), Failure> {
-    let Some(dir) = &options.results else {
+    if options.no_page {
         println!("{}", report::page(service, &found));
         return Ok(());
-    };
+    }
+    let dir = &options.results;
     fs::create_dir_all(dir)?;
     let kept = dir.join(format!("{}.jsonl", service.name()));
     let mut results = Results::read(&kept)?;

@@ -3,12 +3,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use leasehold_testkit::servers::Storage;
+use leasehold_testkit::servers::{self, Server, Storage};
 use tokio::time::sleep;
 
 use crate::measure::{ContentionResult, Cost};
 use crate::options::{Options, Service};
-use crate::peers::Peer;
+use crate::peers::{Leasehold, OneCohort, Peer};
 use crate::results::{MissingPeer, Results, Run, Sample, Work};
 use crate::{Failure, etcd, machine, process, redis, zookeeper};
 
@@ -25,15 +25,6 @@ const FEW: usize = 8;
 /// The server under test.
 #[async_trait]
 pub(crate) trait Target: Send + Sync {
-    /// Describes the server.
-    fn facts(&self) -> machine::Facts;
-
-    /// Returns the server's actual storage medium.
-    fn storage(&self) -> Storage;
-
-    /// Returns the server's process ID.
-    fn pid(&self) -> Option<u32>;
-
     /// Returns the server's counters relevant to this client.
     async fn counts(&self, client: &dyn Peer) -> Result<Counts, Failure>;
 }
@@ -43,12 +34,33 @@ pub(crate) type Counts = Vec<(&'static str, f64)>;
 
 /// A server and its peers. The first peer is the floor.
 pub(crate) struct Setup {
-    pub(crate) target: Box<dyn Target>,
+    target: Box<dyn Target>,
+    /// The server's actual storage medium.
+    storage: Storage,
+    pid: Option<u32>,
+    server_facts: machine::Facts,
     pub(crate) peers: Vec<Box<dyn Peer>>,
-    pub(crate) missing: Vec<MissingPeer>,
+    missing: Vec<MissingPeer>,
 }
 
 impl Setup {
+    pub(crate) fn new<S: servers::Service>(server: Server<S>, server_facts: machine::Facts) -> Self
+    where
+        Server<S>: Target,
+    {
+        let (storage, pid) = (server.storage(), server.pid());
+        Self { target: Box::new(server), storage, pid, server_facts, peers: Vec::new(), missing: Vec::new() }
+    }
+
+    /// Adds all variants of leasehold.
+    pub(crate) async fn add_leasehold(&mut self, url: &str) -> Result<(), Failure> {
+        self.peers.push(Box::new(Leasehold::connect(url).await?));
+        self.peers.push(Box::new(Leasehold::on_this_runtime(url).await?));
+        self.peers.push(Box::new(Leasehold::in_one_process(url).await?));
+        self.peers.push(Box::new(OneCohort::connect(url).await?));
+        Ok(())
+    }
+
     /// Adds a peer, or records why it is missing.
     pub(crate) fn add(&mut self, name: &str, peer: Result<impl Peer + 'static, Failure>) {
         match peer {
@@ -61,7 +73,7 @@ impl Setup {
 /// Measures everything on one server.
 pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -> Result<Results, Failure> {
     let watch = machine::LoadMonitor::begin();
-    let Setup { target, mut peers, missing } = match service {
+    let Setup { target, storage, pid, server_facts, mut peers, missing } = match service {
         Service::Redis => redis::set_up(storage).await?,
         Service::Etcd => etcd::set_up(storage).await?,
         Service::ZooKeeper => zookeeper::set_up(storage, options.warm).await?,
@@ -78,19 +90,20 @@ pub(crate) async fn run(options: &Options, service: Service, storage: Storage) -
             std::mem::take(&mut is_floor) || options.only.iter().any(|name| *name == peer.name())
         });
     }
-    let storage = match target.storage() {
+    let storage = match storage {
         Storage::Disk => "disk",
         Storage::Tmpfs | Storage::Small(_) => "tmpfs",
     };
     let id = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    let mut run = Runner { options, target: &*target, run: id, storage, samples: Vec::new() };
+    let mut run =
+        Runner { options, target: &*target, server_pid: pid, run: id, storage, samples: Vec::new() };
     run.uncontended(&mut peers).await?;
     run.at_once(&mut peers).await?;
     run.held(&mut peers).await?;
     run.contended(&mut peers).await?;
     let samples = run.samples;
     let mut facts = machine::facts();
-    facts.extend(target.facts());
+    facts.extend(server_facts);
     facts.push(("command", command_line()));
     facts.extend(watch.end());
     let facts = facts.into_iter().map(|(name, fact)| (name.to_owned(), fact)).collect();
@@ -107,6 +120,7 @@ fn command_line() -> String {
 struct Runner<'a> {
     options: &'a Options,
     target: &'a dyn Target,
+    server_pid: Option<u32>,
     run: u64,
     storage: &'static str,
     samples: Vec<Sample>,
@@ -178,10 +192,10 @@ impl Runner<'_> {
         let time = self.options.time * HELD;
         for &number in &self.options.held {
             for peer in peers.iter_mut() {
-                let memory = process::memory(self.target.pid())?;
+                let memory = process::memory(self.server_pid)?;
                 let Some(held) = peer.hold(number).await? else { continue };
                 sleep(self.options.time * SETTLED).await;
-                let memory = process::memory(self.target.pid())?.saturating_sub(memory);
+                let memory = process::memory(self.server_pid)?.saturating_sub(memory);
                 let before = self.read(&**peer).await?;
                 sleep(time).await;
                 let minutes = number as f64 * time.as_secs_f64() / 60.0;
@@ -224,7 +238,7 @@ impl Runner<'_> {
     async fn read(&self, peer: &dyn Peer) -> Result<CounterSnapshot, Failure> {
         Ok(CounterSnapshot {
             counts: self.target.counts(peer).await?,
-            server: process::processor_time(self.target.pid())?,
+            server: process::processor_time(self.server_pid)?,
             client: process::processor_time(peer.pid())?,
         })
     }

@@ -5,8 +5,7 @@ use leasehold_testkit::servers::{ServerOptions, Storage, ZooKeeperServer};
 
 use crate::Failure;
 use crate::floors::ZooKeeperFloor;
-use crate::machine::Facts;
-use crate::peers::{Leasehold, OneCohort, Peer, Program, ZooKeeperClient};
+use crate::peers::{Peer, Program, ZooKeeperClient};
 use crate::run::{Counts, Setup, Target};
 
 /// Starts the server and the peers. `warm` acquisitions warm up the JVMs of the server and Curator.
@@ -15,48 +14,24 @@ pub(crate) async fn set_up(storage: Storage, warm: usize) -> Result<Setup, Failu
     let options = ServerOptions::default().storage(storage).arg("-XX:TieredStopAtLevel=4").arg("-Xmx512m");
     let server = ZooKeeperServer::try_start(options).await?;
     let endpoint = server.endpoint();
-    let url = format!("zookeeper://{endpoint}");
-    let mut floor = ZooKeeperFloor::connect(&endpoint).await?;
-    floor.uncontended(warm).await?;
-    let peers: Vec<Box<dyn Peer>> = vec![
-        Box::new(floor),
-        Box::new(Leasehold::connect(&url).await?),
-        Box::new(Leasehold::on_this_runtime(&url).await?),
-        Box::new(Leasehold::in_one_process(&url).await?),
-        Box::new(OneCohort::connect(&url).await?),
-        Box::new(ZooKeeperClient::connect(&endpoint).await?),
-    ];
     let told = server.four_letter("srvr").await;
     let version = told.lines().find_map(|line| line.strip_prefix("Zookeeper version:"));
-    let version = version.and_then(|version| version.split(',').next()).unwrap_or_default().trim().to_owned();
-    let target = Box::new(ZooKeeperTarget { server, version });
-    let mut field = Setup { target, peers, missing: Vec::new() };
-    field.add("Curator", Program::curator(&endpoint, warm).await);
-    field.add("kazoo", Program::kazoo(&endpoint).await);
-    Ok(field)
-}
-
-struct ZooKeeperTarget {
-    server: ZooKeeperServer,
-    version: String,
+    let version = version.and_then(|version| version.split(',').next()).unwrap_or_default().trim();
+    let mut setup = Setup::new(server, vec![("server", format!("ZooKeeper {version}"))]);
+    let mut floor = ZooKeeperFloor::connect(&endpoint).await?;
+    floor.uncontended(warm).await?;
+    setup.peers.push(Box::new(floor));
+    setup.add_leasehold(&format!("zookeeper://{endpoint}")).await?;
+    setup.peers.push(Box::new(ZooKeeperClient::connect(&endpoint).await?));
+    setup.add("Curator", Program::curator(&endpoint, warm).await);
+    setup.add("kazoo", Program::kazoo(&endpoint).await);
+    Ok(setup)
 }
 
 #[async_trait]
-impl Target for ZooKeeperTarget {
-    fn facts(&self) -> Facts {
-        vec![("server", format!("ZooKeeper {}", self.version))]
-    }
-
-    fn storage(&self) -> Storage {
-        self.server.storage()
-    }
-
-    fn pid(&self) -> Option<u32> {
-        self.server.pid()
-    }
-
+impl Target for ZooKeeperServer {
     async fn counts(&self, _client: &dyn Peer) -> Result<Counts, Failure> {
-        let told = self.server.four_letter("srvr").await;
+        let told = self.four_letter("srvr").await;
         let value = |name| told.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
         let (received, sent): (f64, f64) = (value("Received:").parse()?, value("Sent:").parse()?);
         let commits = i64::from_str_radix(value("Zxid:").trim_start_matches("0x"), 16)?;

@@ -30,8 +30,9 @@ impl RunOutput {
         })
     }
 
-    fn assert_shows(&self, who: &[&str]) {
-        for who in who {
+    /// Asserts that the page shows the variants of leasehold and the `others`.
+    fn assert_shows(&self, others: &[&str]) {
+        for who in ["leasehold", "leasehold, one coordinator", "leasehold, one cohort"].iter().chain(others) {
             for clients in ["2", "3"] {
                 assert!(
                     self.row(&[clients, who]).is_some(),
@@ -51,20 +52,8 @@ impl RunOutput {
 
 fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
     let run = Command::new(env!("CARGO_BIN_EXE_leasehold-bench"))
-        .args([
-            "run",
-            service,
-            "--repetitions",
-            "1",
-            "--rounds",
-            "20",
-            "--seconds",
-            "0.3",
-            "--contentions",
-            "1",
-            "--warm",
-            "100",
-        ])
+        .args(["run", service, "--repetitions", "1", "--rounds", "20"])
+        .args(["--seconds", "0.3", "--contentions", "1", "--warm", "100"])
         .args(extent)
         .arg("--results")
         .arg(dir)
@@ -79,13 +68,7 @@ fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
 #[test]
 fn redis_run_measures_every_peer() {
     let written = RunOutput::by("redis");
-    written.assert_shows(&[
-        "leasehold",
-        "leasehold, one coordinator",
-        "leasehold, one cohort",
-        "rslock",
-        "redis-py",
-    ]);
+    written.assert_shows(&["rslock", "redis-py"]);
     // Two requests, as counted by the server.
     let alone = written.row(&["leasehold"]).unwrap();
     assert_eq!(alone[3], "2.00", "{alone:?}");
@@ -94,13 +77,7 @@ fn redis_run_measures_every_peer() {
 #[test]
 fn etcd_run_measures_every_peer() {
     let written = RunOutput::by("etcd");
-    written.assert_shows(&[
-        "leasehold",
-        "leasehold, one coordinator",
-        "leasehold, one cohort",
-        "etcd's lock call",
-        "Go's concurrency.Mutex",
-    ]);
+    written.assert_shows(&["etcd's lock call", "Go's concurrency.Mutex"]);
     assert!(written.row(&["2", "the floor"]).is_some() && written.row(&["3", "the floor"]).is_none());
     assert!(
         std::fs::read_to_string(written.dir.join("etcd-tmpfs.svg")).unwrap().contains("concurrency.Mutex")
@@ -111,14 +88,7 @@ fn etcd_run_measures_every_peer() {
 #[test]
 fn zookeeper_run_measures_every_peer() {
     let written = RunOutput::by("zookeeper");
-    written.assert_shows(&[
-        "leasehold",
-        "leasehold, one coordinator",
-        "leasehold, one cohort",
-        "zookeeper-client",
-        "Curator",
-        "kazoo",
-    ]);
+    written.assert_shows(&["zookeeper-client", "Curator", "kazoo"]);
     let first = written.row(&["3", "zookeeper-client"]);
     let part = ["--contenders", "2", "--only", "zookeeper-client", "--locks", "none", "--held", "none"];
     let page = run("zookeeper", &written.dir, &part);

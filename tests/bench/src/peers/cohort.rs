@@ -46,22 +46,15 @@ impl Peer for OneCohort {
         started.cost()
     }
 
-    async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
-        Ok(())
-    }
-
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let lock = self.lock(&format!("cohort of {contenders}"));
-        measure::contend(vec![Member(lock); contenders], time).await
+        measure::contend(vec![lock; contenders], time).await
     }
 }
 
-#[derive(Clone)]
-struct Member(CohortMutex);
-
-impl Contender for Member {
+impl Contender for CohortMutex {
     async fn lock_and_release(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
-        let guard = self.0.lock().await?;
+        let guard = self.lock().await?;
         inside();
         Ok(guard.release().await?)
     }

@@ -100,7 +100,7 @@ impl Peer for Leasehold {
         // Each variant has its own locks, because a session watches a queue for some seconds after
         // use.
         let lock = format!("{}: of {contenders}", self.name);
-        let nodes = coordinators.map(|coordinator| Node(coordinator.mutex(&lock)));
+        let nodes = coordinators.map(|coordinator| coordinator.mutex(&lock));
         measure::contend(nodes.collect(), time).await
     }
 }
@@ -121,12 +121,9 @@ impl HeldLocks {
     }
 }
 
-/// One of several clients.
-struct Node(Mutex);
-
-impl Contender for Node {
+impl Contender for Mutex {
     async fn lock_and_release(&self, inside: impl FnOnce() + Send) -> Result<(), Failure> {
-        let guard = self.0.lock().await?;
+        let guard = self.lock().await?;
         inside();
         Ok(guard.release().await?)
     }

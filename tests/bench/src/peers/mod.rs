@@ -55,7 +55,9 @@ pub(crate) trait Peer: Send + Sync {
     }
 
     /// Opens any missing connections for the contenders, and keeps them open.
-    async fn prepare(&mut self, contenders: usize) -> Result<(), Failure>;
+    async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
+        Ok(())
+    }
 
     /// Lets the clients contend for a lock, by default with a connection each.
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure>;

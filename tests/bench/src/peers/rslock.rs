@@ -42,10 +42,6 @@ impl Peer for Rslock {
     }
 
     /// rslock connects at the first acquisition.
-    async fn prepare(&mut self, _contenders: usize) -> Result<(), Failure> {
-        Ok(())
-    }
-
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
         let key = format!("rslock: of {contenders}");
         let nodes = (0..contenders).map(|_| Node::new(&self.endpoint, key.clone())).collect();
