@@ -17,10 +17,12 @@ pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// Cancelling drops `event`.
 #[track_caller]
 pub fn soon<T>(event: impl Future<Output = T>) -> impl Future<Output = T> {
-    let caller = Location::caller();
-    async move {
-        timeout(TEST_TIMEOUT, event)
-            .await
-            .unwrap_or_else(|_| panic!("{caller}: timed out after {TEST_TIMEOUT:?}"))
-    }
+    within_test_timeout(Location::caller(), event)
+}
+
+pub(crate) async fn within_test_timeout<T>(
+    what: impl std::fmt::Display,
+    event: impl Future<Output = T>,
+) -> T {
+    timeout(TEST_TIMEOUT, event).await.unwrap_or_else(|_| panic!("{what}: timed out after {TEST_TIMEOUT:?}"))
 }

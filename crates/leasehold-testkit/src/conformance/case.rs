@@ -65,13 +65,19 @@ macro_rules! requirement {
 
 pub(crate) use requirement;
 
-/// Wraps a case function in a closure that boxes its future.
+/// Wraps a case function in a closure that makes its fixture and boxes its future.
 ///
 /// This crate's unit tests only read the lists of cases, so their build omits the bodies. The
 /// bodies took a third of the build time.
 macro_rules! body {
-    ($($case:tt)+) => {
-        |given| if cfg!(test) { unreachable!("a unit test runs a case") } else { Box::pin($($case)+(given)) }
+    ($case:path, $fixture:path) => {
+        |given| {
+            if cfg!(test) {
+                unreachable!("a unit test runs a case")
+            } else {
+                Box::pin($case($fixture(given)))
+            }
+        }
     };
 }
 

@@ -8,7 +8,7 @@ use leasehold_core::{Capabilities, ClientLayout};
 use super::foreign_layout::ForeignLayoutService;
 use super::record::{CaseOutcome, CaseRun};
 use crate::contract::{self, TestService};
-use crate::mutex::adapters::{ADAPTERS, AsCohort, MutexAdapter};
+use crate::mutex::adapters::{ADAPTERS, MutexAdapter};
 use crate::{mutex, recipes};
 
 /// The environment variable that enables all cases.
@@ -71,7 +71,7 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
     };
     let mut planned: Vec<PlannedCase> = contract.map(plain).collect();
     // The cohort runs the same sample of cases as the adapter at index 1.
-    let cohort: (usize, &dyn MutexAdapter) = (1, &AsCohort);
+    let cohort = (1, MutexAdapter::AsCohort);
     for (adapter_index, exclusive) in ADAPTERS.into_iter().enumerate().chain([cohort]) {
         for (index, case) in mutex::CASES.iter().enumerate() {
             let skip_reason = case.skip_reason(exclusive).map(str::to_owned);
@@ -127,7 +127,7 @@ const LOST_ENQUEUE_REPLY_CASES: [&str; 3] = [
 /// because they consist of more than a queue in these layouts.
 fn plan_layout_cases(service: &str, capabilities: Capabilities) -> Vec<PlannedCase> {
     let profiles = ClientLayout::ALL.into_iter().flat_map(|profile| {
-        let spoken = move |exclusive: &&dyn MutexAdapter| {
+        let spoken = move |exclusive: &MutexAdapter| {
             exclusive.name() != "semaphore"
                 && capabilities.client_layouts.contains(&(profile, exclusive.kind()))
         };
@@ -161,7 +161,7 @@ fn plan_layout_cases(service: &str, capabilities: Capabilities) -> Vec<PlannedCa
 fn plan_mutex_case(
     service: &str,
     case: &'static mutex::MutexCase,
-    exclusive: &'static dyn MutexAdapter,
+    exclusive: MutexAdapter,
     skip_reason: Option<String>,
 ) -> PlannedCase {
     let suite = match exclusive.name() {

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use leasehold_core::{
-    AttemptId, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry, WithdrawOutcome,
+    AttemptId, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry, WithdrawOutcome,
 };
 
-use super::TestService;
-use super::fixture::*;
+use super::queue_client::*;
 
-pub(super) async fn an_entry_goes_to_the_end(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn an_entry_goes_to_the_end(fixture: Fixture) {
     let clients = [fixture.client().await, fixture.client().await];
-    let attempts: Vec<_> = (0..6).map(|_| fixture.attempt()).collect();
+    let attempts: Vec<_> = (0..6).map(|_| new_attempt()).collect();
     let mut orders = Vec::new();
     for (place, attempt) in attempts.iter().enumerate() {
         let placed = clients[place % 2].try_enqueue(entry(*attempt, Mode::Exclusive)).await.expect("placed");
@@ -35,28 +33,26 @@ pub(super) async fn an_entry_goes_to_the_end(service: Arc<dyn TestService>) {
     }
 }
 
-pub(super) async fn a_repeated_enqueue_returns_the_same_order(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn a_repeated_enqueue_returns_the_same_order(fixture: Fixture) {
     let client = fixture.client().await;
-    let [first, second] = [fixture.attempt(), fixture.attempt()];
+    let [first, second] = [new_attempt(), new_attempt()];
     let order = client.enqueue_exclusive(first).await;
     client.enqueue_exclusive(second).await;
     for only_if_free in [false, true] {
         let again = NewEntry { only_if_free, ..entry(first, Mode::Exclusive) };
         assert_eq!(order_of(&client.try_enqueue(again).await.expect("placed")), order);
     }
-    let racing = fixture.attempt();
+    let racing = new_attempt();
     let orders = join_all((0..8).map(|_| client.enqueue_exclusive(racing))).await;
     assert!(orders.iter().all(|order| *order == orders[0]), "the orders are equal: {orders:?}");
     assert_eq!(client.attempts().await, [first, second, racing]);
 }
 
-pub(super) async fn orders_grow_across_removals_and_session_ends(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn orders_grow_across_removals_and_session_ends(fixture: Fixture) {
     let mut client = fixture.client().await;
     let mut last = 0;
     for round in 0..8 {
-        let attempt = fixture.attempt();
+        let attempt = new_attempt();
         let order = client.enqueue_exclusive(attempt).await;
         assert!(order > last, "round {round}: {order} after {last}");
         last = order;
@@ -76,10 +72,9 @@ pub(super) async fn orders_grow_across_removals_and_session_ends(service: Arc<dy
     }
 }
 
-pub(super) async fn enqueue_if_free_leaves_a_busy_queue_unchanged(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn enqueue_if_free_leaves_a_busy_queue_unchanged(fixture: Fixture) {
     let (holder, other) = (fixture.client().await, fixture.client().await);
-    let [held, tried] = [fixture.attempt(), fixture.attempt()];
+    let [held, tried] = [new_attempt(), new_attempt()];
     assert!(holder.enqueue_if_free(held, Mode::Exclusive).await.is_some(), "an empty queue is free");
     for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count: 1, limit: 3, granted: false }] {
         for client in [&holder, &other] {
@@ -90,11 +85,10 @@ pub(super) async fn enqueue_if_free_leaves_a_busy_queue_unchanged(service: Arc<d
     fixture.wait_until_no_keys_of(tried).await;
     holder.withdraw(held).await;
     other.wait_until_deleted(held).await;
-    assert!(other.enqueue_if_free(fixture.attempt(), Mode::Exclusive).await.is_some(), "free again");
+    assert!(other.enqueue_if_free(new_attempt(), Mode::Exclusive).await.is_some(), "free again");
 }
 
-pub(super) async fn enqueue_if_free_admits_only_compatible_modes(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn enqueue_if_free_admits_only_compatible_modes(fixture: Fixture) {
     let client = fixture.client().await;
     let permits = |count| Mode::Permits { count, limit: 3, granted: false };
     let of_four = Mode::Permits { count: 1, limit: 4, granted: false };
@@ -114,9 +108,9 @@ pub(super) async fn enqueue_if_free_admits_only_compatible_modes(service: Arc<dy
     for (row, (there, mode, admitted)) in rows.into_iter().enumerate() {
         let client = QueueClient::new(Arc::clone(&client.session), &fixture.path(&format!("row {row}")));
         for mode in &there {
-            client.enqueue(fixture.attempt(), *mode).await;
+            client.enqueue(new_attempt(), *mode).await;
         }
-        let answer = client.enqueue_if_free(fixture.attempt(), mode).await;
+        let answer = client.enqueue_if_free(new_attempt(), mode).await;
         assert_eq!(answer.is_some(), admitted, "{mode} behind {there:?}");
         let modes: Vec<_> = client.contenders().await.iter().map(|entry| entry.mode).collect();
         assert_eq!(modes.len(), there.len() + usize::from(admitted), "{mode} behind {there:?}");
@@ -124,16 +118,15 @@ pub(super) async fn enqueue_if_free_admits_only_compatible_modes(service: Arc<dy
     }
 }
 
-pub(super) async fn busy_permit_request_returns_the_current_contenders(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn busy_permit_request_returns_the_current_contenders(fixture: Fixture) {
     let [there, trying] = [fixture.client().await, fixture.client().await];
     let permits = |limit| Mode::Permits { count: limit, limit, granted: false };
     for limit in 1..=20 {
         // Read now, so that this session's replica is stale at the enqueue.
         trying.contenders().await;
-        let met = fixture.attempt();
+        let met = new_attempt();
         there.enqueue(met, permits(limit)).await;
-        let new = NewEntry { only_if_free: true, ..entry(fixture.attempt(), permits(limit + 1)) };
+        let new = NewEntry { only_if_free: true, ..entry(new_attempt(), permits(limit + 1)) };
         match trying.try_enqueue(new).await.expect("an enqueue succeeds") {
             EnqueueOutcome::Busy { contenders } => {
                 let contenders = contenders.expect("`Busy` includes the contenders");
@@ -146,12 +139,11 @@ pub(super) async fn busy_permit_request_returns_the_current_contenders(service: 
     }
 }
 
-pub(super) async fn concurrent_enqueues_if_free_place_at_most_one_entry(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn concurrent_enqueues_if_free_place_at_most_one_entry(fixture: Fixture) {
     let clients = join_all((0..4).map(|_| fixture.client())).await;
     let mut last = 0;
     for _ in 0..10 {
-        let attempts: Vec<_> = (0..8).map(|_| fixture.attempt()).collect();
+        let attempts: Vec<_> = (0..8).map(|_| new_attempt()).collect();
         let tries = attempts.iter().zip(clients.iter().cycle());
         let orders =
             join_all(tries.map(|(attempt, client)| client.enqueue_if_free(*attempt, Mode::Exclusive))).await;
@@ -171,8 +163,7 @@ pub(super) async fn concurrent_enqueues_if_free_place_at_most_one_entry(service:
     }
 }
 
-pub(super) async fn a_session_reads_its_own_writes(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn a_session_reads_its_own_writes(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let mut revision = client.contenders().await.revision();
     let mut grew = |contenders: &leasehold_core::Contenders, what: &str| {
@@ -180,27 +171,21 @@ pub(super) async fn a_session_reads_its_own_writes(service: Arc<dyn TestService>
         revision = contenders.revision();
     };
     for round in 0..20 {
-        let [mine, theirs] = [fixture.attempt(), fixture.attempt()];
-        client.enqueue_exclusive(mine).await;
+        let mine = client.enqueue_new().await;
         let seen = client.contenders().await;
         assert!(seen.get(mine).is_some(), "round {round}: the session sees its own enqueue");
         grew(&seen, "an entry");
 
         client.update_entry(mine, Mode::Shared, "changed").await;
         let seen = client.contenders().await;
-        assert_eq!(
-            seen.get(mine).map(|e| e.mode),
-            Some(Mode::Shared),
-            "round {round}: the session sees its own update"
-        );
+        let mode = seen.get(mine).map(|entry| entry.mode);
+        assert_eq!(mode, Some(Mode::Shared), "round {round}: the session sees its own update");
         grew(&seen, "a mode");
 
-        other.enqueue_exclusive(theirs).await;
+        let theirs = other.enqueue_new().await;
         client.wait_for_entry(theirs, "the other session's entry appears", |mode| mode.is_some()).await;
-        let (gone, ()) =
-            futures::join!(soon("the wait ends", client.queue.changed(deletion_of(theirs))), async {
-                other.withdraw(theirs).await;
-            });
+        let wait = soon("the wait ends", client.queue.changed(deletion_of(theirs)));
+        let (gone, _) = futures::join!(wait, other.withdraw(theirs));
         gone.expect("the wait succeeds");
         // A wait may end early, so read again, as every waiter does.
         client.wait_until_deleted(theirs).await;
@@ -213,8 +198,7 @@ pub(super) async fn a_session_reads_its_own_writes(service: Arc<dyn TestService>
     }
 }
 
-pub(super) async fn entries_carry_modes_and_values(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn entries_carry_modes_and_values(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let every_byte: Vec<u8> = (0..=255).collect();
     let rows: [(Mode, Bytes); 6] = [
@@ -227,7 +211,7 @@ pub(super) async fn entries_carry_modes_and_values(service: Arc<dyn TestService>
     ];
     let mut expected = Vec::new();
     for (mode, value) in rows {
-        let attempt = fixture.attempt();
+        let attempt = new_attempt();
         let new = NewEntry { attempt, mode, value: value.clone(), only_if_free: false };
         let order = order_of(&client.try_enqueue(new).await.expect("placed"));
         expected.push((attempt, order, mode, value));
@@ -242,24 +226,18 @@ pub(super) async fn entries_carry_modes_and_values(service: Arc<dyn TestService>
     assert!(modes.into_iter().eq(expected.iter().map(|(_, _, mode, _)| *mode)));
 }
 
-pub(super) async fn a_value_that_is_too_large_is_refused(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn a_value_that_is_too_large_is_refused(fixture: Fixture) {
     let client = fixture.client().await;
-    let [refused, there] = [fixture.attempt(), fixture.attempt()];
+    let [refused, there] = [new_attempt(), new_attempt()];
     let too_large = Bytes::from(vec![b'x'; fixture.service.backend().capabilities().max_value_bytes + 1]);
     let new = NewEntry { value: too_large.clone(), ..entry(refused, Mode::Exclusive) };
-    let kind = |error: leasehold_core::BackendError| error.kind();
-    let expected = leasehold_core::BackendErrorKind::TooLarge;
-    assert_eq!(client.try_enqueue(new).await.map_err(kind).err(), Some(expected));
+    assert_fails(client.try_enqueue(new).await, BackendErrorKind::TooLarge);
     client.enqueue_exclusive(there).await;
     let change =
         UpdateEntry { attempt: there, mode: Mode::Exclusive, value: too_large.clone(), if_version: None };
-    assert_eq!(client.try_update_entry(change).await.map_err(kind).err(), Some(expected));
+    assert_fails(client.try_update_entry(change).await, BackendErrorKind::TooLarge);
     let register = fixture.register("r");
-    assert_eq!(
-        client.session.write(&register, write(too_large, None)).await.map_err(kind).err(),
-        Some(expected)
-    );
+    assert_fails(client.session.write(&register, write(too_large, None)).await, BackendErrorKind::TooLarge);
     assert_eq!(client.attempts().await, [there]);
     assert_eq!(client.session.read(&register).await.expect("the read succeeds"), None);
     assert!(client.session.liveness().is_alive());

@@ -1,20 +1,13 @@
 //! Cases for `update_entry`: updates in place, compare-and-set, and updates by another session.
 
-use std::sync::Arc;
-
 use futures::future::join_all;
 use leasehold_core::{BackendErrorKind, Mode, UpdateEntry, UpdateEntryOutcome};
 
-use super::TestService;
-use super::fixture::*;
+use super::queue_client::*;
 
-pub(super) async fn update_entry_keeps_position_and_order(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn update_entry_keeps_position_and_order(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [a, b, c] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
-    for attempt in [a, b, c] {
-        client.enqueue_exclusive(attempt).await;
-    }
+    let [a, b, c] = [client.enqueue_new().await, client.enqueue_new().await, client.enqueue_new().await];
     let (before, position) =
         (client.entry(b).await, client.contenders().await.get(b).expect("the entry exists").position);
     let mut version = before.version;
@@ -44,11 +37,9 @@ pub(super) async fn update_entry_keeps_position_and_order(service: Arc<dyn TestS
     assert_eq!(client.attempts().await, [a, c], "a withdrawal finds the updated entry");
 }
 
-pub(super) async fn update_entry_compares_versions(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn update_entry_compares_versions(fixture: Fixture) {
     let client = fixture.client().await;
-    let attempt = fixture.attempt();
-    client.enqueue_exclusive(attempt).await;
+    let attempt = client.enqueue_new().await;
     let first = client.entry(attempt).await.version;
     let change = |mode, value: &'static str, version| UpdateEntry {
         attempt,
@@ -68,10 +59,9 @@ pub(super) async fn update_entry_compares_versions(service: Arc<dyn TestService>
     assert!(matches!(done, UpdateEntryOutcome::Done { version } if version > second));
 }
 
-pub(super) async fn update_entry_by_another_session_keeps_the_owner(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn update_entry_by_another_session_keeps_the_owner(fixture: Fixture) {
     let (owner, revoker) = (fixture.client().await, fixture.client().await);
-    let attempt = fixture.attempt();
+    let attempt = new_attempt();
     let order = owner.enqueue_exclusive(attempt).await;
     let version = revoker.update_entry(attempt, Mode::Exclusive, "please leave").await;
     let entry = owner.entry(attempt).await;
@@ -82,29 +72,25 @@ pub(super) async fn update_entry_by_another_session_keeps_the_owner(service: Arc
     fixture.wait_until_no_keys_of(attempt).await;
 }
 
-pub(super) async fn update_entry_fails_for_a_missing_entry(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn update_entry_fails_for_a_missing_entry(fixture: Fixture) {
     let client = fixture.client().await;
-    let (never, left) = (fixture.attempt(), fixture.attempt());
+    let (never, left) = (new_attempt(), new_attempt());
     client.enqueue_exclusive(left).await;
     client.withdraw(left).await;
     for attempt in [never, left] {
         for mode in [Mode::Exclusive, Mode::Shared] {
             let change = UpdateEntry { attempt, mode, value: "v".into(), if_version: None };
-            let error = client.try_update_entry(change).await.expect_err("there is no entry");
-            assert_eq!(error.kind(), BackendErrorKind::NoEntry, "{error:?}");
+            assert_fails(client.try_update_entry(change).await, BackendErrorKind::NoEntry);
         }
     }
     assert_eq!(client.attempts().await, []);
     assert_eq!(client.entries().await, []);
 }
 
-pub(super) async fn concurrent_entry_updates_do_not_overwrite_each_other(service: Arc<dyn TestService>) {
+pub(super) async fn concurrent_entry_updates_do_not_overwrite_each_other(fixture: Fixture) {
     const EACH: usize = 8;
-    let fixture = ContractFixture::new(service);
     let clients = join_all((0..3).map(|_| fixture.client())).await;
-    let attempt = fixture.attempt();
-    clients[0].enqueue_exclusive(attempt).await;
+    let attempt = clients[0].enqueue_new().await;
     clients[0].update_entry(attempt, Mode::Exclusive, "").await;
     join_all(clients.iter().map(async |client| {
         for _ in 0..EACH {

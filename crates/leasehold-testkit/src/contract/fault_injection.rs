@@ -1,19 +1,15 @@
 //! Cases with cuts, restarts and lost replies.
 
-use std::sync::Arc;
-
 use leasehold_core::{BackendErrorKind, EnqueueStatus, Mode, WatchTarget, WithdrawOutcome};
 use tokio::time::sleep;
 
-use super::TestService;
-use super::fixture::*;
+use super::queue_client::*;
 
-pub(super) async fn a_change_during_a_cut_is_not_missed(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_cuts();
+pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (client, other) = (fixture.client().await, fixture.direct_client().await);
-    let [first, second] = [fixture.attempt(), fixture.attempt()];
-    other.enqueue_exclusive(first).await;
-    other.enqueue_exclusive(second).await;
+    let first = other.enqueue_new().await;
+    let second = other.enqueue_new().await;
     client.wait_for_attempts("both entries are visible", &[first, second]).await;
     let revision = client.contenders().await.revision();
     let wait = async |interest| soon("the wait survives the cut", client.queue.changed(interest)).await;
@@ -34,20 +30,15 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(service: Arc<dyn TestSer
     for wait in [by_entry, by_mode, by_queue] {
         wait.expect("the wait succeeds");
     }
-    soon("the change is visible", async {
-        while client.try_contenders().await.map_or(true, |seen| seen.len() != 1) {
-            sleep(QUIET_PERIOD / 50).await;
-        }
-    })
-    .await;
+    let is_visible = async || client.try_contenders().await.is_ok_and(|seen| seen.len() == 1);
+    wait_until("the change is visible", is_visible).await;
     assert_eq!(client.contenders().await.get(second).map(|entry| entry.mode), Some(Mode::Shared));
 }
 
-pub(super) async fn a_change_after_a_cut_is_not_missed(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_cuts();
+pub(super) async fn a_change_after_a_cut_is_not_missed(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (client, other) = (fixture.client().await, fixture.direct_client().await);
-    let theirs = fixture.attempt();
-    other.enqueue_exclusive(theirs).await;
+    let theirs = other.enqueue_new().await;
     client.wait_for_attempts("the entry exists", &[theirs]).await;
     let waits = async {
         // A wait may end early while the connection is broken.
@@ -68,10 +59,9 @@ pub(super) async fn a_change_after_a_cut_is_not_missed(service: Arc<dyn TestServ
     });
 }
 
-pub(super) async fn an_entry_deleted_by_hand_is_noticed(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn an_entry_deleted_by_hand_is_noticed(fixture: Fixture) {
     let client = fixture.client().await;
-    let [first, second] = [fixture.attempt(), fixture.attempt()];
+    let [first, second] = [new_attempt(), new_attempt()];
     let order = client.enqueue_exclusive(first).await;
     client.enqueue_exclusive(second).await;
     let path = fixture.path("q");
@@ -83,15 +73,15 @@ pub(super) async fn an_entry_deleted_by_hand_is_noticed(service: Arc<dyn TestSer
     assert_eq!(client.attempts().await, []);
     assert_eq!(client.withdraw(first).await, WithdrawOutcome::NotFound);
     assert!(client.session.liveness().is_alive());
-    let third = fixture.attempt();
+    let third = new_attempt();
     assert!(client.enqueue_exclusive(third).await > order, "orders grow after the queue is removed");
     futures::join!(client.wait_until_deleted(third), fixture.service.remove_queue(&path));
 }
 
-pub(super) async fn a_restart_loses_nothing(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_cuts();
+pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [first, second] = [fixture.attempt(), fixture.attempt()];
+    let [first, second] = [new_attempt(), new_attempt()];
     let register = fixture.register("r");
     let order = client.enqueue_exclusive(first).await;
     other.enqueue_exclusive(second).await;
@@ -106,25 +96,19 @@ pub(super) async fn a_restart_loses_nothing(service: Arc<dyn TestService>) {
     });
     futures::join!(waits, async {
         fixture.service.restart().await;
-        let again = retry_transient("a repeated enqueue", async || {
-            client.queue.enqueue(entry(first, Mode::Exclusive)).await.map(|placed| order_of(&placed))
-        });
-        assert_eq!(again.await, order, "the same entry");
+        assert_eq!(client.enqueue_with_retries(first).await, order, "the same entry");
         let read = retry_transient("a read", async || other.session.read(&register).await).await;
         assert_eq!(read.map(|read| read.value), Some("kept".into()));
-        retry_transient("a withdrawal", async || {
-            client.queue.withdraw(first, EnqueueStatus::Confirmed).await
-        })
-        .await;
+        client.withdraw_with_retries(first).await;
     });
     let later = fixture.client().await;
-    assert!(later.enqueue_exclusive(fixture.attempt()).await > order, "orders grow over a restart");
+    assert!(later.enqueue_exclusive(new_attempt()).await > order, "orders grow over a restart");
 }
 
-pub(super) async fn a_lost_reply_leaves_one_entry(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_cuts();
+pub(super) async fn a_lost_reply_leaves_one_entry(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (client, observer) = (fixture.client().await, fixture.direct_client().await);
-    let [mine, theirs, earlier] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
+    let [mine, theirs, earlier] = [new_attempt(), new_attempt(), new_attempt()];
     // A backend may have to create the queue first. The lost reply must be the reply for the entry.
     observer.enqueue_exclusive(earlier).await;
     observer.withdraw(earlier).await;
@@ -134,46 +118,37 @@ pub(super) async fn a_lost_reply_leaves_one_entry(service: Arc<dyn TestService>)
     assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "the request may have arrived: {error:?}");
     fixture.service.heal().await;
     observer.wait_for_entry(mine, "the request arrived", |mode| mode.is_some()).await;
-    let order = retry_transient("the enqueue is repeated", async || {
-        client.queue.enqueue(entry(mine, Mode::Exclusive)).await.map(|placed| order_of(&placed))
-    })
-    .await;
+    let order = client.enqueue_with_retries(mine).await;
     observer.enqueue_exclusive(theirs).await;
     assert_eq!(observer.attempts().await, [mine, theirs], "the entry exists once and keeps its position");
     assert_eq!(observer.entry(mine).await.order, order);
     assert!(client.session.liveness().is_alive());
 }
 
-pub(super) async fn a_lost_reply_of_a_withdrawal_can_be_repeated(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_cuts();
+pub(super) async fn a_lost_reply_of_a_withdrawal_can_be_repeated(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (client, observer) = (fixture.client().await, fixture.direct_client().await);
-    let [mine, theirs] = [fixture.attempt(), fixture.attempt()];
-    client.enqueue_exclusive(mine).await;
-    observer.enqueue_exclusive(theirs).await;
+    let mine = client.enqueue_new().await;
+    let theirs = observer.enqueue_new().await;
     fixture.service.cut_replies().await;
-    let error = soon("a withdrawal ends", client.queue.withdraw(mine, EnqueueStatus::Confirmed)).await;
-    let error = error.expect_err("no reply");
-    assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
+    let withdrawn = soon("a withdrawal ends", client.queue.withdraw(mine, EnqueueStatus::Confirmed)).await;
+    assert_fails(withdrawn, BackendErrorKind::Indeterminate);
     fixture.service.heal().await;
-    retry_transient("the withdrawal is repeated", async || {
-        client.queue.withdraw(mine, EnqueueStatus::Confirmed).await
-    })
-    .await;
+    client.withdraw_with_retries(mine).await;
     observer.wait_for_attempts("the entry is deleted", &[theirs]).await;
     assert!(client.session.liveness().is_alive());
 }
 
-pub(super) async fn a_write_is_never_repeated(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_cuts();
-    let (client, observer) = (fixture.client().await, fixture.open_direct().await);
+pub(super) async fn a_write_is_never_repeated(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
+    let (client, observer) = (fixture.client().await, fixture.direct_session().await);
     let register = fixture.register("r");
     // A backend may have to create the register first. The lost reply must be the reply to the
     // write.
     observer.write(&register, write("before", None)).await.expect("written");
     fixture.service.cut_replies().await;
-    let error = soon("a write ends", client.session.write(&register, write("once", None))).await;
-    let error = error.expect_err("no reply");
-    assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "{error:?}");
+    let written = soon("a write ends", client.session.write(&register, write("once", None))).await;
+    assert_fails(written, BackendErrorKind::Indeterminate);
     soon("the request arrived", async {
         loop {
             let read = observer.read(&register).await.expect("read").expect("the register exists");

@@ -21,11 +21,6 @@ impl MemoryTestService {
         let service = MemoryService::new();
         Self { backend: service.backend(), service }
     }
-
-    /// Returns the underlying service, for operations that [`TestService`] lacks.
-    pub fn memory(&self) -> &MemoryService {
-        &self.service
-    }
 }
 
 impl Default for MemoryTestService {

@@ -1,6 +1,6 @@
 //! The conformance suite for each clause of the backend contract in `leasehold-core`.
 //!
-//! A case is an async function that takes a [`TestService`] and panics on failure. Each case uses
+//! A case is an async function that uses a [`TestService`] and panics on failure. Each case has
 //! its own namespace and cites the tested clauses. [`conformance`](crate::conformance) runs the
 //! cases.
 //!
@@ -17,10 +17,10 @@
 mod enqueueing;
 mod entry_updates;
 mod fault_injection;
-pub(crate) mod fixture;
 mod memory_test_service;
 mod model_based;
 mod naming;
+mod queue_client;
 mod registers;
 mod sessions;
 mod test_service;
@@ -40,7 +40,7 @@ macro_rules! table {
             clauses: $clauses,
             behaviours: &[],
             requires: requirement!($($($requirement)*)?),
-            run: body!($module::$name),
+            run: body!($module::$name, crate::fixture::Fixture::for_contract),
         }),*];
     };
 }

@@ -1,15 +1,12 @@
 //! Random operations on a queue, compared with a model after each step.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptId, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry,
-    UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry,
+    UpdateEntryOutcome, WithdrawOutcome,
 };
 
-use super::TestService;
-use super::fixture::*;
+use super::queue_client::*;
 use crate::SeededRng;
 
 const CLIENTS: usize = 3;
@@ -60,9 +57,8 @@ fn random_mode(rng: &SeededRng) -> Mode {
     rng.pick(&[Mode::Exclusive, Mode::Shared, Mode::Shared, permits(1, 3), permits(2, 3), permits(1, 4)])
 }
 
-pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn TestService>) {
+pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
     let rng = SeededRng::from_env("random_operations_match_the_queue_model");
-    let fixture = ContractFixture::new(service);
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         clients.push(fixture.client().await);
@@ -78,7 +74,7 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
         let at = (!model.entries.is_empty()).then(|| rng.index(model.entries.len()));
         match (what, at) {
             (0..=3, _) => {
-                let (attempt, mode, only_if_free) = (fixture.attempt(), random_mode(&rng), rng.below(3) == 0);
+                let (attempt, mode, only_if_free) = (new_attempt(), random_mode(&rng), rng.below(3) == 0);
                 let value = Bytes::from(format!("step {step}"));
                 let new = NewEntry { attempt, mode, value: value.clone(), only_if_free };
                 match client.try_enqueue(new).await.expect("an enqueue succeeds") {
@@ -119,8 +115,7 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
                 assert_eq!(client.withdraw(attempt).await, WithdrawOutcome::NotFound, "{history:?}");
                 let change =
                     UpdateEntry { attempt, mode: Mode::Shared, value: Bytes::new(), if_version: None };
-                let refused = client.try_update_entry(change).await.expect_err("there is no entry");
-                assert_eq!(refused.kind(), BackendErrorKind::NoEntry, "{history:?}");
+                assert_fails(client.try_update_entry(change).await, BackendErrorKind::NoEntry);
             }
             (8 | 9, Some(at)) => {
                 let entry = &mut model.entries[at];
@@ -166,14 +161,6 @@ pub(super) async fn random_operations_match_the_queue_model(service: Arc<dyn Tes
 /// Waits until the session's replica matches the model.
 async fn wait_until_matches_model(client: &QueueClient, model: &Model) {
     let expected = || model.entries.iter().map(|entry| (entry.attempt, entry.mode));
-    soon("the replica matches the model", async {
-        loop {
-            let seen = client.contenders().await;
-            if seen.iter().map(|entry| (entry.attempt, entry.mode)).eq(expected()) {
-                return;
-            }
-            client.changed(WatchTarget::Queue { revision: seen.revision() }).await;
-        }
-    })
-    .await;
+    let matches = |seen: &Contenders| seen.iter().map(|entry| (entry.attempt, entry.mode)).eq(expected());
+    client.wait_for_queue("the replica matches the model", matches).await;
 }

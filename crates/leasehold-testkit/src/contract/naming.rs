@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::{EnqueueStatus, KeyPath, Kind, Mode, Namespace};
 
-use super::TestService;
-use super::fixture::*;
+use super::queue_client::*;
 
 const HOSTILE: [&str; 24] = [
     "a",
@@ -34,59 +33,53 @@ const HOSTILE: [&str; 24] = [
     "locks",
 ];
 
-pub(super) async fn hostile_names_are_kept_apart(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
-    let (session, other) = (fixture.open().await, fixture.open().await);
+pub(super) async fn hostile_names_are_kept_apart(fixture: Fixture) {
+    let (session, other) = (fixture.session().await, fixture.session().await);
     let longest = "x".repeat(leasehold_core::MAX_NAME_BYTES);
     let widest = "锁".repeat(leasehold_core::MAX_NAME_BYTES / 3);
     let mut paths: Vec<_> =
         HOSTILE.iter().copied().chain([&longest[..], &widest]).map(|name| fixture.path(name)).collect();
     for path in &paths {
         let client = QueueClient::new(Arc::clone(&session), path);
-        assert!(client.enqueue_if_free(fixture.attempt(), Mode::Exclusive).await.is_some(), "{path} is free");
+        assert!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await.is_some(), "{path} is free");
     }
     for path in &paths {
         let client = QueueClient::new(Arc::clone(&other), path);
         assert_eq!(client.contenders().await.len(), 1, "{path}");
-        assert_eq!(client.enqueue_if_free(fixture.attempt(), Mode::Exclusive).await, None, "{path} is busy");
+        assert_eq!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await, None, "{path} is busy");
     }
     paths.sort();
     assert_eq!(other.queues(Kind::Lock).await.expect("listed"), paths);
 }
 
-pub(super) async fn queues_lists_only_paths_with_contenders(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
-    let session = fixture.open().await;
+pub(super) async fn queues_lists_only_paths_with_contenders(fixture: Fixture) {
+    let session = fixture.session().await;
     let listed = async |kind| session.queues(kind).await.expect("listed");
     assert_eq!(listed(Kind::Lock).await, []);
     let below =
         Namespace::parse(&format!("{}/locks", fixture.namespace.as_str())).expect("a valid namespace");
     let election = KeyPath::new(&fixture.namespace, Kind::Election, "b").expect("a valid name");
     let nested = KeyPath::new(&below, Kind::Lock, "c").expect("a valid name");
-    let emptied = fixture.path("emptied");
-    let paths = [fixture.path("b"), fixture.path("a"), election.clone(), nested, emptied.clone()];
-    let mut last = None;
-    for path in &paths {
-        let attempt = fixture.attempt();
-        QueueClient::new(Arc::clone(&session), path).enqueue_exclusive(attempt).await;
-        last = Some(attempt);
+    for path in [fixture.path("b"), fixture.path("a"), election.clone(), nested] {
+        QueueClient::new(Arc::clone(&session), &path).enqueue_new().await;
     }
+    let emptied = || QueueClient::new(Arc::clone(&session), &fixture.path("emptied"));
+    let attempt = emptied().enqueue_new().await;
     session.write(&fixture.path("a register"), write("v", None)).await.expect("written");
-    QueueClient::new(Arc::clone(&session), &emptied).withdraw(last.expect("an attempt")).await;
+    emptied().withdraw(attempt).await;
     assert_eq!(listed(Kind::Lock).await, [fixture.path("a"), fixture.path("b")], "the paths are sorted");
     assert_eq!(listed(Kind::Election).await, [election]);
     assert_eq!(listed(Kind::Group).await, []);
 }
 
-pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let path = fixture.path("q");
     fixture.service.insert_foreign_data(&path).await;
     assert_eq!(client.attempts().await, []);
     assert_eq!(client.entries().await, []);
     assert_eq!(client.session.queues(Kind::Lock).await.expect("listed"), []);
-    let [first, second] = [fixture.attempt(), fixture.attempt()];
+    let [first, second] = [new_attempt(), new_attempt()];
     assert!(client.enqueue_if_free(first, Mode::Exclusive).await.is_some(), "the queue is free");
     other.enqueue_exclusive(second).await;
     client.wait_for_attempts("both entries are visible", &[first, second]).await;

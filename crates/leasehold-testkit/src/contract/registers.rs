@@ -9,8 +9,7 @@ use leasehold_core::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::TestService;
-use super::fixture::*;
+use super::queue_client::*;
 
 async fn read(session: &Arc<dyn Session>, register: &KeyPath) -> Option<VersionedValue> {
     soon("a read ends", session.read(register)).await.expect("the read succeeds")
@@ -20,17 +19,16 @@ async fn put(session: &Arc<dyn Session>, register: &KeyPath, new: RegisterWrite)
     soon("a write ends", session.write(register, new)).await.expect("the write succeeds")
 }
 
-/// Writes unconditionally and returns the new version.
-async fn set(session: &Arc<dyn Session>, register: &KeyPath, value: &'static str) -> u64 {
-    match put(session, register, write(value, None)).await {
+/// Asserts that the write is applied, and returns the new version.
+async fn apply(session: &Arc<dyn Session>, register: &KeyPath, new: RegisterWrite) -> u64 {
+    match put(session, register, new).await {
         RegisterWriteOutcome::Written { version } => version,
-        other => panic!("no condition was given: {other:?}"),
+        other => panic!("refused although all conditions hold: {other:?}"),
     }
 }
 
-pub(super) async fn versions_begin_absent_and_grow(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
-    let (session, other) = (fixture.open().await, fixture.open().await);
+pub(super) async fn versions_begin_absent_and_grow(fixture: Fixture) {
+    let (session, other) = (fixture.session().await, fixture.session().await);
     let register = fixture.register("r");
     assert_eq!(read(&session, &register).await, None);
     assert_eq!(put(&session, &register, write("early", Some(7))).await, RegisterWriteOutcome::VersionDiffers);
@@ -39,10 +37,7 @@ pub(super) async fn versions_begin_absent_and_grow(service: Arc<dyn TestService>
     let every_byte: Vec<u8> = (0..=255).collect();
     for value in [Bytes::from_static(b"first"), Bytes::new(), every_byte.into(), Bytes::from_static(b"first")]
     {
-        let written = put(&session, &register, write(value.clone(), Some(last))).await;
-        let RegisterWriteOutcome::Written { version } = written else {
-            panic!("the version was right: {written:?}")
-        };
+        let version = apply(&session, &register, write(value.clone(), Some(last))).await;
         assert!(version > last, "{version} after {last}");
         for stale in [last, 0, version + 1] {
             let refused = put(&session, &register, write("stale", Some(stale))).await;
@@ -54,13 +49,12 @@ pub(super) async fn versions_begin_absent_and_grow(service: Arc<dyn TestService>
         }
         last = version;
     }
-    assert!(set(&other, &register, "whatever is there").await > last);
+    assert!(apply(&other, &register, write("whatever is there", None)).await > last);
 }
 
-pub(super) async fn one_of_many_writers_wins(service: Arc<dyn TestService>) {
+pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
     const EACH: usize = 6;
-    let fixture = ContractFixture::new(service);
-    let sessions = join_all((0..4).map(|_| fixture.open())).await;
+    let sessions = join_all((0..4).map(|_| fixture.session())).await;
     let register = fixture.register("r");
     join_all(sessions.iter().map(async |session| {
         for _ in 0..EACH {
@@ -81,11 +75,10 @@ pub(super) async fn one_of_many_writers_wins(service: Arc<dyn TestService>) {
     assert_eq!(value.len(), EACH * sessions.len(), "no update is lost");
 }
 
-pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let register = fixture.register("r");
-    let [held, withdrawn, never] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
+    let [held, withdrawn, never] = [new_attempt(), new_attempt(), new_attempt()];
     client.enqueue_exclusive(held).await;
     client.enqueue_exclusive(withdrawn).await;
     assert_eq!(client.withdraw(withdrawn).await, WithdrawOutcome::Removed);
@@ -102,19 +95,14 @@ pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(service:
     }
     assert_eq!(read(&client.session, &register).await, None, "nothing was written");
     for session in [&client.session, &other.session] {
-        let written = put(session, &register, if_held(held, None)).await;
-        let RegisterWriteOutcome::Written { version } = written else {
-            panic!("refused although the entry exists: {written:?}")
-        };
+        let version = apply(session, &register, if_held(held, None)).await;
         let stale = put(session, &register, if_held(held, Some(0))).await;
         assert_eq!(stale, RegisterWriteOutcome::VersionDiffers);
-        let written = put(session, &register, if_held(held, Some(version))).await;
-        assert!(matches!(written, RegisterWriteOutcome::Written { .. }), "{written:?}");
+        apply(session, &register, if_held(held, Some(version))).await;
     }
     // An entry keeps its identity when its mode changes.
     client.update_entry(held, leasehold_core::Mode::Shared, "v").await;
-    let written = put(&client.session, &register, if_held(held, None)).await;
-    assert!(matches!(written, RegisterWriteOutcome::Written { .. }), "{written:?}");
+    apply(&client.session, &register, if_held(held, None)).await;
     fixture.service.expire_session(&client.session.id()).await;
     fixture.wait_until_no_keys_of(held).await;
     let before = read(&other.session, &register).await;
@@ -122,14 +110,12 @@ pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(service:
     assert_eq!(read(&other.session, &register).await, before);
 }
 
-pub(super) async fn conditional_write_is_refused_if_unsupported(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
-    let (client, register, held) = (fixture.client().await, fixture.register("r"), fixture.attempt());
+pub(super) async fn conditional_write_is_refused_if_unsupported(fixture: Fixture) {
+    let (client, register, held) = (fixture.client().await, fixture.register("r"), new_attempt());
     client.enqueue_exclusive(held).await;
     let if_held = Some((fixture.path("q"), held));
     let new = RegisterWrite { value: "value".into(), if_version: None, if_held };
-    let error = client.session.write(&register, new).await.expect_err("conditional writes are unsupported");
-    assert_eq!(error.kind(), BackendErrorKind::Unsupported, "{error:?}");
+    assert_fails(client.session.write(&register, new).await, BackendErrorKind::Unsupported);
     assert_eq!(read(&client.session, &register).await, None, "nothing was written");
 }
 
@@ -147,16 +133,15 @@ async fn wait_for_new_version(session: &Arc<dyn Session>, register: &KeyPath, se
     .await
 }
 
-pub(super) async fn register_changed_reports_each_version(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
-    let (session, other) = (fixture.open().await, fixture.open().await);
+pub(super) async fn register_changed_reports_each_version(fixture: Fixture) {
+    let (session, other) = (fixture.session().await, fixture.session().await);
     let (register, neighbour) = (fixture.register("r"), fixture.register("r2"));
     let mut seen = 0;
     for round in 0..40_u32 {
         let pause = std::time::Duration::from_micros(u64::from(round % 10) * 200);
         let (version, written) = futures::join!(wait_for_new_version(&session, &register, seen), async {
             sleep(pause).await;
-            set(&other, &register, "value").await
+            apply(&other, &register, write("value", None)).await
         });
         assert_eq!(version, written);
         seen = version;
@@ -167,21 +152,21 @@ pub(super) async fn register_changed_reports_each_version(service: Arc<dyn TestS
         "an earlier change is reported immediately"
     );
     let quiet = timeout(QUIET_PERIOD, wait_for_new_version(&session, &register, seen));
-    let (unmoved, _) = futures::join!(quiet, set(&other, &neighbour, "another register"));
+    let (unmoved, _) = futures::join!(quiet, apply(&other, &neighbour, write("another register", None)));
     assert!(unmoved.is_err(), "nothing has changed");
 }
 
-pub(super) async fn register_changed_survives_a_cut(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_cuts();
-    let (session, other) = (fixture.open().await, fixture.open_direct().await);
+pub(super) async fn register_changed_survives_a_cut(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
+    let (session, other) = (fixture.session().await, fixture.direct_session().await);
     for seen_before in [false, true] {
         let register = fixture.register(&format!("r {seen_before}"));
-        let seen = if seen_before { set(&other, &register, "before").await } else { 0 };
+        let seen = if seen_before { apply(&other, &register, write("before", None)).await } else { 0 };
         let wait = soon("the wait survives the cut", session.register_changed(&register, seen));
         let (waited, ()) = futures::join!(wait, async {
             sleep(QUIET_PERIOD / 5).await;
             fixture.service.cut().await;
-            set(&other, &register, "meanwhile").await;
+            apply(&other, &register, write("meanwhile", None)).await;
             sleep(QUIET_PERIOD / 5).await;
             fixture.service.heal().await;
         });
@@ -191,14 +176,12 @@ pub(super) async fn register_changed_survives_a_cut(service: Arc<dyn TestService
     }
 }
 
-pub(super) async fn a_register_outlives_its_session(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
-    let (session, other) = (fixture.open().await, fixture.open().await);
+pub(super) async fn a_register_outlives_its_session(fixture: Fixture) {
+    let (session, other) = (fixture.session().await, fixture.session().await);
     let register = fixture.register("a/b 锁");
-    let version = set(&session, &register, "kept").await;
+    let version = apply(&session, &register, write("kept", None)).await;
     session.close().await;
     sleep(QUIET_PERIOD).await;
     assert_eq!(read(&other, &register).await, Some(VersionedValue { value: "kept".into(), version }));
-    let error = session.write(&register, write("late", None)).await.expect_err("the session is over");
-    assert_eq!(error.kind(), BackendErrorKind::SessionLost, "{error:?}");
+    assert_fails(session.write(&register, write("late", None)).await, BackendErrorKind::SessionLost);
 }

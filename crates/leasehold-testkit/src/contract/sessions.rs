@@ -5,22 +5,19 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold_core::{
-    BackendError, BackendErrorKind, Contenders, EnqueueStatus, Kind, Liveness, LockBackend, LossReason, Mode,
-    RegisterWrite, Session, SessionOptions, UpdateEntry, WatchTarget,
+    BackendError, BackendErrorKind, Contenders, EnqueueStatus, Kind, Liveness, LossReason, Mode, Session,
+    SessionOptions, UpdateEntry, WatchTarget,
 };
 use tokio::time::{Instant, sleep};
 
-use super::TestService;
-use super::fixture::*;
+use super::queue_client::*;
 
-pub(super) async fn session_expiry_deletes_its_entries(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn session_expiry_deletes_its_entries(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [mine, also_mine, theirs] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
     let elsewhere = QueueClient::new(Arc::clone(&client.session), &fixture.path("elsewhere"));
-    client.enqueue_exclusive(mine).await;
-    elsewhere.enqueue_exclusive(also_mine).await;
-    other.enqueue_exclusive(theirs).await;
+    let mine = client.enqueue_new().await;
+    let also_mine = elsewhere.enqueue_new().await;
+    let theirs = other.enqueue_new().await;
     other.wait_for_attempts("both entries are visible", &[mine, theirs]).await;
     let id = client.session.id();
     futures::join!(other.wait_until_deleted(mine), fixture.service.expire_session(&id));
@@ -31,20 +28,17 @@ pub(super) async fn session_expiry_deletes_its_entries(service: Arc<dyn TestServ
     let reason = soon("the loss is reported", client.session.liveness().lost()).await;
     assert_eq!(reason, LossReason::SessionEnded);
     assert!(!client.session.liveness().is_alive());
-    for new in [mine, fixture.attempt()] {
-        let error = client.try_enqueue(entry(new, Mode::Exclusive)).await.expect_err("the session is over");
-        assert_eq!(error.kind(), BackendErrorKind::SessionLost, "{error:?}");
+    for new in [mine, new_attempt()] {
+        assert_fails(client.try_enqueue(entry(new, Mode::Exclusive)).await, BackendErrorKind::SessionLost);
     }
     assert_eq!(other.attempts().await, [theirs]);
     assert!(other.session.liveness().is_alive(), "the other session is not affected");
 }
 
-pub(super) async fn waits_fail_when_the_session_ends(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [theirs, mine] = [fixture.attempt(), fixture.attempt()];
-    other.enqueue_exclusive(theirs).await;
-    client.enqueue_exclusive(mine).await;
+    let theirs = other.enqueue_new().await;
+    client.enqueue_new().await;
     let revision = client.contenders().await.revision();
     let ends_with_the_session = async |interest| {
         // A wait may end early, but must eventually fail.
@@ -70,10 +64,9 @@ pub(super) async fn waits_fail_when_the_session_ends(service: Arc<dyn TestServic
     other.wait_for_attempts("only the other session's entry remains", &[theirs]).await;
 }
 
-pub(super) async fn a_session_outlives_its_ttl(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn a_session_outlives_its_ttl(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let attempt = fixture.attempt();
+    let attempt = new_attempt();
     let order = client.enqueue_exclusive(attempt).await;
     assert!(client.session.ttl() >= fixture.service.ttl());
     let end = Instant::now() + client.session.ttl() * 2;
@@ -86,15 +79,14 @@ pub(super) async fn a_session_outlives_its_ttl(service: Arc<dyn TestService>) {
     assert_eq!(client.enqueue_exclusive(attempt).await, order);
 }
 
-pub(super) async fn one_session_serves_many_queues(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
-    let (session, other) = (fixture.open().await, fixture.open().await);
+pub(super) async fn one_session_serves_many_queues(fixture: Fixture) {
+    let (session, other) = (fixture.session().await, fixture.session().await);
     let rows: Vec<_> = (0..100)
         .map(|row| {
             let path = fixture.path(&format!("row {row}"));
             let (client, peer) =
                 (QueueClient::new(Arc::clone(&session), &path), QueueClient::new(Arc::clone(&other), &path));
-            (client, peer, fixture.attempt(), fixture.attempt())
+            (client, peer, new_attempt(), new_attempt())
         })
         .collect();
     join_all(rows.iter().map(async |(client, peer, first, second)| {
@@ -106,10 +98,9 @@ pub(super) async fn one_session_serves_many_queues(service: Arc<dyn TestService>
     .await;
 }
 
-pub(super) async fn close_removes_everything(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn close_removes_everything(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [mine, withdrawn, elsewhere, theirs] = [(); 4].map(|()| fixture.attempt());
+    let [mine, withdrawn, elsewhere, theirs] = [(); 4].map(|()| new_attempt());
     client.enqueue_exclusive(mine).await;
     QueueClient::new(Arc::clone(&client.session), &fixture.path("elsewhere"))
         .enqueue(elsewhere, Mode::Shared)
@@ -129,11 +120,9 @@ pub(super) async fn close_removes_everything(service: Arc<dyn TestService>) {
     soon("a second close ends", client.session.close()).await;
 }
 
-pub(super) async fn a_dropped_session_ends_within_its_ttl(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_expiry();
-    let (client, other) = (fixture.client().await, fixture.direct_client().await);
-    let attempt = fixture.attempt();
-    client.enqueue_exclusive(attempt).await;
+pub(super) async fn a_dropped_session_ends_within_its_ttl(fixture: Fixture) {
+    let (client, other) = (fixture.expiring_client().await, fixture.direct_client().await);
+    let attempt = client.enqueue_new().await;
     other.wait_for_attempts("the entry exists", &[attempt]).await;
     let ttl = client.session.ttl();
     let QueueClient { session, queue } = client;
@@ -147,12 +136,9 @@ pub(super) async fn a_dropped_session_ends_within_its_ttl(service: Arc<dyn TestS
     drop(queue);
 }
 
-pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_expiry();
-    let observer = fixture.direct_client().await;
-    let client = fixture.client().await;
-    let attempt = fixture.attempt();
-    client.enqueue_exclusive(attempt).await;
+pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(fixture: Fixture) {
+    let (observer, client) = (fixture.direct_client().await, fixture.expiring_client().await);
+    let attempt = client.enqueue_new().await;
     observer.wait_for_attempts("the entry exists", &[attempt]).await;
     // Cut out of step with the renewals.
     sleep(fixture.service.ttl() * 4 / 7).await;
@@ -173,10 +159,9 @@ pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(service: Arc
     assert!(!client.session.liveness().is_alive(), "a lost session stays lost");
 }
 
-pub(super) async fn a_short_cut_is_survived(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn a_short_cut_is_survived(fixture: Fixture) {
     let (client, observer) = (fixture.client().await, fixture.direct_client().await);
-    let [attempt, next] = [fixture.attempt(), fixture.attempt()];
+    let [attempt, next] = [new_attempt(), new_attempt()];
     let order = client.enqueue_exclusive(attempt).await;
     let mut states = client.session.liveness().subscribe();
     fixture.service.cut().await;
@@ -187,16 +172,13 @@ pub(super) async fn a_short_cut_is_survived(service: Arc<dyn TestService>) {
     let settled = states.wait_for(|state| !matches!(state, Liveness::Suspect { .. }));
     let state = *soon("the session recovers", settled).await.expect("the session exists");
     assert!(matches!(state, Liveness::Live { .. }), "{state:?}");
-    let again = retry_transient("a repeated enqueue", async || {
-        client.queue.enqueue(entry(attempt, Mode::Exclusive)).await.map(|placed| order_of(&placed))
-    });
-    assert_eq!(again.await, order);
+    assert_eq!(client.enqueue_with_retries(attempt).await, order);
     client.enqueue_exclusive(next).await;
     observer.wait_for_attempts("both entries are visible", &[attempt, next]).await;
 }
 
-pub(super) async fn open_session_fails_within_the_connect_timeout(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_cuts();
+pub(super) async fn open_session_fails_within_the_connect_timeout(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let open = async || {
         let backend = fixture.service.backend();
         let connect_timeout = fixture.service.ttl();
@@ -207,8 +189,7 @@ pub(super) async fn open_session_fails_within_the_connect_timeout(service: Arc<d
     };
     fixture.service.cut().await;
     let (failed, after) = open().await;
-    let error = failed.map(drop).expect_err("the service is not reached");
-    assert_eq!(error.kind(), BackendErrorKind::Unavailable, "{error:?}");
+    assert_fails(failed, BackendErrorKind::Unavailable);
     assert!(after <= fixture.service.ttl() + SLACK, "{after:?}");
     fixture.service.heal().await;
     open().await.0.expect("the service is reached").close().await;
@@ -229,23 +210,20 @@ async fn assert_ends_in_time<T>(
     }
 }
 
-pub(super) async fn every_operation_ends_in_time(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service).with_cuts();
-    let backend = fixture.service.backend();
+pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     // Losing the session would also end the operations, so the TTL is much longer than the limit.
     let request_timeout = fixture.service.ttl() / 2;
-    let options = SessionOptions { ttl: SLACK * 2, request_timeout, ..fixture.options(&backend) };
-    let limit = options.request_timeout + SLACK;
-    let session = soon("a session is opened", backend.open_session(options)).await;
-    let client = QueueClient::new(session.expect("the service is reached"), &fixture.path("q"));
-    let attempt = fixture.attempt();
-    client.enqueue_exclusive(attempt).await;
+    let limit = request_timeout + SLACK;
+    let impatient = |options| SessionOptions { ttl: SLACK * 2, request_timeout, ..options };
+    let session = fixture.session_over(fixture.service.backend(), impatient).await;
+    let client = QueueClient::new(session, &fixture.path("q"));
+    let attempt = client.enqueue_new().await;
     fixture.service.cut().await;
     let register = fixture.register("r");
     let session: &dyn Session = &*client.session;
-    let unconditional = RegisterWrite { value: "v".into(), if_version: None, if_held: None };
     let change = UpdateEntry { attempt, mode: Mode::Shared, value: "v".into(), if_version: None };
-    let new = entry(fixture.attempt(), Mode::Exclusive);
+    let new = entry(new_attempt(), Mode::Exclusive);
     let mut look = |_: &Contenders| {};
     let withdraw = client.queue.withdraw(attempt, EnqueueStatus::Confirmed);
     futures::join!(
@@ -256,7 +234,7 @@ pub(super) async fn every_operation_ends_in_time(service: Arc<dyn TestService>) 
         assert_ends_in_time(limit, "withdraw", withdraw),
         assert_ends_in_time(limit, "queues", session.queues(Kind::Lock)),
         assert_ends_in_time(limit, "read", session.read(&register)),
-        assert_ends_in_time(limit, "write", session.write(&register, unconditional)),
+        assert_ends_in_time(limit, "write", session.write(&register, write("v", None))),
     );
     let start = Instant::now();
     soon("close", session.close()).await;

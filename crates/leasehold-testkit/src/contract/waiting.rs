@@ -8,15 +8,12 @@ use leasehold_core::{AttemptId, Contender, Contenders, Mode, WatchTarget, Withdr
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::TestService;
-use super::fixture::*;
+use super::queue_client::*;
 
-pub(super) async fn changed_reports_deleted_entries(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn changed_reports_deleted_entries(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [mine, theirs] = [fixture.attempt(), fixture.attempt()];
-    client.enqueue_exclusive(mine).await;
-    other.enqueue_exclusive(theirs).await;
+    let mine = client.enqueue_new().await;
+    let theirs = other.enqueue_new().await;
     for (attempt, leaver) in [(theirs, &other), (mine, &client)] {
         client.wait_for_entry(attempt, "the entry exists", |mode| mode.is_some()).await;
         let wait = client.wait_until_deleted(attempt);
@@ -28,11 +25,9 @@ pub(super) async fn changed_reports_deleted_entries(service: Arc<dyn TestService
     }
 }
 
-pub(super) async fn changed_reports_modes_and_versions(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn changed_reports_modes_and_versions(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let theirs = fixture.attempt();
-    other.enqueue_exclusive(theirs).await;
+    let theirs = other.enqueue_new().await;
     client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
 
     futures::join!(
@@ -55,10 +50,9 @@ pub(super) async fn changed_reports_modes_and_versions(service: Arc<dyn TestServ
     }
 }
 
-pub(super) async fn changed_reports_earlier_changes_at_once(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn changed_reports_earlier_changes_at_once(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [gone, there] = [fixture.attempt(), fixture.attempt()];
+    let [gone, there] = [new_attempt(), new_attempt()];
     let revision = client.contenders().await.revision();
     other.enqueue_exclusive(gone).await;
     let order = other.enqueue_exclusive(there).await;
@@ -68,18 +62,16 @@ pub(super) async fn changed_reports_earlier_changes_at_once(service: Arc<dyn Tes
     assert!(order > 0);
     let (attempt, mode) = (there, Mode::Exclusive);
     client.changed(deletion_of(gone)).await;
-    client.changed(deletion_of(fixture.attempt())).await;
+    client.changed(deletion_of(new_attempt())).await;
     client.changed(WatchTarget::Entry { attempt, mode: Mode::Shared, version: None }).await;
     client.changed(WatchTarget::Entry { attempt, mode, version: Some(version) }).await;
     client.changed(WatchTarget::Queue { revision }).await;
 }
 
-pub(super) async fn changed_misses_nothing(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn changed_misses_nothing(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     for round in 0..100_u32 {
-        let theirs = fixture.attempt();
-        other.enqueue_exclusive(theirs).await;
+        let theirs = other.enqueue_new().await;
         client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
         // Vary the pause, so that the withdrawal lands before, during and after the watch setup.
         let pause = std::time::Duration::from_micros(u64::from(round % 20) * 100);
@@ -87,7 +79,7 @@ pub(super) async fn changed_misses_nothing(service: Arc<dyn TestService>) {
             sleep(pause).await;
             other.withdraw(theirs).await;
         });
-        let next = fixture.attempt();
+        let next = new_attempt();
         let expected = [next];
         futures::join!(client.wait_for_attempts("the new entry appears", &expected), async {
             sleep(pause).await;
@@ -98,11 +90,10 @@ pub(super) async fn changed_misses_nothing(service: Arc<dyn TestService>) {
     }
 }
 
-pub(super) async fn a_change_wakes_only_interested_waiters(service: Arc<dyn TestService>) {
+pub(super) async fn a_change_wakes_only_interested_waiters(fixture: Fixture) {
     const WAITERS: usize = 50;
-    let fixture = ContractFixture::new(service);
     let client = fixture.client().await;
-    let attempts: Vec<_> = (0..=WAITERS).map(|_| fixture.attempt()).collect();
+    let attempts: Vec<_> = (0..=WAITERS).map(|_| new_attempt()).collect();
     for attempt in &attempts {
         client.enqueue_exclusive(*attempt).await;
     }
@@ -130,58 +121,42 @@ pub(super) async fn a_change_wakes_only_interested_waiters(service: Arc<dyn Test
     waiters.shutdown().await;
 }
 
-pub(super) async fn queue_waiter_is_woken_by_member_and_mode_changes(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn queue_waiter_is_woken_by_member_and_mode_changes(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [mine, theirs] = [fixture.attempt(), fixture.attempt()];
+    let [mine, theirs] = [new_attempt(), new_attempt()];
     client.enqueue_exclusive(mine).await;
     client.wait_for_attempts("the own entry is visible", &[mine]).await;
     let (alone, both) = ([mine], [mine, theirs]);
     futures::join!(client.wait_for_attempts("the new entry appears", &both), other.enqueue_exclusive(theirs));
-    let mode_changed = soon("the mode changes", async {
-        loop {
-            let seen = client.contenders().await;
-            if seen.get(theirs).map(|entry| entry.mode) == Some(Mode::Shared) {
-                return;
-            }
-            client.changed(WatchTarget::Queue { revision: seen.revision() }).await;
-        }
-    });
+    let is_shared = |seen: &Contenders| seen.get(theirs).is_some_and(|entry| entry.mode == Mode::Shared);
+    let mode_changed = client.wait_for_queue("the mode changes", is_shared);
     futures::join!(mode_changed, other.update_entry(theirs, Mode::Shared, "v"));
     futures::join!(client.wait_for_attempts("the entry disappears", &alone), other.withdraw(theirs));
     futures::join!(client.wait_for_attempts("the queue is empty", &[]), client.withdraw(mine));
     // Adding and removing an entry between two reads also counts as a change.
     let revision = client.contenders().await.revision();
-    let again = fixture.attempt();
-    client.enqueue_exclusive(again).await;
+    let again = client.enqueue_new().await;
     client.withdraw(again).await;
     client.changed(WatchTarget::Queue { revision }).await;
 }
 
-pub(super) async fn deleting_an_entry_wakes_all_its_waiters(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn deleting_an_entry_wakes_all_its_waiters(fixture: Fixture) {
     let (a, b, other) = (fixture.client().await, fixture.client().await, fixture.client().await);
-    let theirs = fixture.attempt();
-    other.enqueue_exclusive(theirs).await;
+    let theirs = other.enqueue_new().await;
     for client in [&a, &b] {
         client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
     }
-    let waits =
-        (0..20).map(
-            |place| if place % 2 == 0 { a.wait_until_deleted(theirs) } else { b.wait_until_deleted(theirs) },
-        );
+    let waits = [&a, &b].into_iter().cycle().take(20).map(|client| client.wait_until_deleted(theirs));
     futures::join!(join_all(waits), async {
         sleep(QUIET_PERIOD / 2).await;
         other.withdraw(theirs).await;
     });
 }
 
-pub(super) async fn a_dropped_wait_does_not_affect_other_waits(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn a_dropped_wait_does_not_affect_other_waits(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     for _ in 0..10 {
-        let theirs = fixture.attempt();
-        other.enqueue_exclusive(theirs).await;
+        let theirs = other.enqueue_new().await;
         client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
         let stays = client.wait_until_deleted(theirs);
         futures::join!(stays, async {
@@ -190,8 +165,7 @@ pub(super) async fn a_dropped_wait_does_not_affect_other_waits(service: Arc<dyn 
             other.withdraw(theirs).await;
         });
         // Also drop and restart the only wait on the queue.
-        let next = fixture.attempt();
-        other.enqueue_exclusive(next).await;
+        let next = other.enqueue_new().await;
         client.wait_for_entry(next, "the entry exists", |mode| mode.is_some()).await;
         assert!(timeout(QUIET_PERIOD / 50, client.wait_until_deleted(next)).await.is_err());
         futures::join!(client.wait_until_deleted(next), other.withdraw(next));
@@ -199,12 +173,11 @@ pub(super) async fn a_dropped_wait_does_not_affect_other_waits(service: Arc<dyn 
 }
 
 /// Uses a long queue in which some entries are withdrawn before they reach the head.
-pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(service: Arc<dyn TestService>) {
+pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fixture) {
     const CLIENTS: usize = 14;
-    let fixture = ContractFixture::new(service);
     let mut waiters = Vec::new();
     for _ in 0..CLIENTS {
-        let (client, attempt) = (fixture.client().await, fixture.attempt());
+        let (client, attempt) = (fixture.client().await, new_attempt());
         client.enqueue_exclusive(attempt).await;
         waiters.push((client, attempt));
     }

@@ -1,37 +1,29 @@
 //! Cases for `withdraw`: own entries, entries of other sessions, and tombstones.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::{BackendErrorKind, EnqueueStatus, Mode, NewEntry, WithdrawOutcome};
 use tokio::time::sleep;
 
-use super::TestService;
-use super::fixture::*;
+use super::queue_client::*;
 use crate::polls::poll_times;
 
-pub(super) async fn a_withdrawal_removes_exactly_one_entry(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn a_withdrawal_removes_exactly_one_entry(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [a, b, c] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
-    for attempt in [a, b, c] {
-        client.enqueue_exclusive(attempt).await;
-    }
+    let [a, b, c] = [client.enqueue_new().await, client.enqueue_new().await, client.enqueue_new().await];
     assert_eq!(client.withdraw(b).await, WithdrawOutcome::Removed);
     assert_eq!(client.attempts().await, [a, c]);
     assert_eq!(client.withdraw(b).await, WithdrawOutcome::NotFound);
     assert_eq!(other.withdraw(b).await, WithdrawOutcome::NotFound);
-    assert_eq!(client.withdraw(fixture.attempt()).await, WithdrawOutcome::NotFound);
+    assert_eq!(client.withdraw(new_attempt()).await, WithdrawOutcome::NotFound);
     other.wait_for_attempts("the other session sees the withdrawal", &[a, c]).await;
     fixture.wait_until_no_keys_of(b).await;
 }
 
-pub(super) async fn entry_of_another_session_can_be_withdrawn(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn entry_of_another_session_can_be_withdrawn(fixture: Fixture) {
     let (owner, breaker) = (fixture.client().await, fixture.client().await);
-    let [broken, behind] = [fixture.attempt(), fixture.attempt()];
-    owner.enqueue_exclusive(broken).await;
-    owner.enqueue_exclusive(behind).await;
+    let broken = owner.enqueue_new().await;
+    let behind = owner.enqueue_new().await;
     owner.wait_for_attempts("both entries are visible", &[broken, behind]).await;
     let (withdrawn, ()) = futures::join!(breaker.withdraw(broken), owner.wait_until_deleted(broken));
     assert_eq!(withdrawn, WithdrawOutcome::Removed);
@@ -40,10 +32,9 @@ pub(super) async fn entry_of_another_session_can_be_withdrawn(service: Arc<dyn T
     assert!(owner.session.liveness().is_alive(), "the owner's session is not affected");
 }
 
-pub(super) async fn withdrawn_is_final(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn withdrawn_is_final(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    let [never_there, was_there, bystander] = [fixture.attempt(), fixture.attempt(), fixture.attempt()];
+    let [never_there, was_there, bystander] = [new_attempt(), new_attempt(), new_attempt()];
     client.enqueue_exclusive(was_there).await;
     client.enqueue_exclusive(bystander).await;
     assert_eq!(client.withdraw_as(never_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
@@ -53,8 +44,7 @@ pub(super) async fn withdrawn_is_final(service: Arc<dyn TestService>) {
         for only_if_free in [false, true] {
             // Simulate a delayed request that arrives after the withdrawal.
             let late = NewEntry { only_if_free, ..entry(attempt, Mode::Exclusive) };
-            let error = client.try_enqueue(late).await.expect_err("the attempt is withdrawn");
-            assert_eq!(error.kind(), BackendErrorKind::Withdrawn, "{error:?}");
+            assert_fails(client.try_enqueue(late).await, BackendErrorKind::Withdrawn);
         }
     }
     for client in [&client, &other] {
@@ -67,21 +57,19 @@ pub(super) async fn withdrawn_is_final(service: Arc<dyn TestService>) {
     }
 }
 
-pub(super) async fn a_tombstone_does_not_block_other_attempts(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn a_tombstone_does_not_block_other_attempts(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
-    client.withdraw_as(fixture.attempt(), EnqueueStatus::Unknown).await;
+    client.withdraw_as(new_attempt(), EnqueueStatus::Unknown).await;
     assert_eq!(client.session.queues(leasehold_core::Kind::Lock).await.expect("listed"), []);
-    assert!(client.enqueue_if_free(fixture.attempt(), Mode::Exclusive).await.is_some(), "the queue is free");
-    assert!(other.enqueue_exclusive(fixture.attempt()).await > 0);
+    assert!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await.is_some(), "the queue is free");
+    assert!(other.enqueue_exclusive(new_attempt()).await > 0);
 }
 
-pub(super) async fn a_dropped_enqueue_can_be_withdrawn(service: Arc<dyn TestService>) {
-    let fixture = ContractFixture::new(service);
+pub(super) async fn a_dropped_enqueue_can_be_withdrawn(fixture: Fixture) {
     let (client, other) = (fixture.client().await, fixture.client().await);
     let mut dropped = Vec::new();
     for polls in 0..64 {
-        let attempt = fixture.attempt();
+        let attempt = new_attempt();
         let new = NewEntry { only_if_free: polls % 2 == 1, ..entry(attempt, Mode::Exclusive) };
         let finished = poll_times(client.queue.enqueue(new), polls, QUIET_PERIOD / 10).await;
         dropped.push(attempt);

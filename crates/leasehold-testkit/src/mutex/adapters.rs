@@ -1,234 +1,179 @@
 //! Adapters that let the mutex suite test every exclusive recipe.
 
-use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use leasehold_core::sync::Mutex as SyncMutex;
-use leasehold_core::{Cohort, Coordinator, Error, Held, Kind, ReleaseError};
+use leasehold_core::{Cohort, Coordinator, Error, Guard, Held, Kind, ReleaseError};
+
+use self::MutexAdapter::{AsCohort, AsElection, AsMutex, AsSemaphore, AsWriteLock};
+use crate::fixture::Release;
 
 /// A recipe that grants a name to one holder at a time, in FIFO order. The mutex suite runs with
 /// each adapter.
-///
-/// # Errors
-/// Each method returns the errors of the recipe.
-///
-/// # Cancel safety
-/// Each method has the cancel safety of the recipe.
-pub trait MutexAdapter: Send + Sync + 'static {
-    /// Returns the name of the adapter in case names, such as `mutex` or `semaphore`.
-    fn name(&self) -> &'static str;
-
-    /// Returns the kind of the recipe's queues.
-    fn kind(&self) -> Kind;
-
-    /// Waits until the lock is acquired.
-    fn lock(&self, coordinator: &Coordinator, name: &str) -> BoxFuture<'static, Result<AdapterGuard, Error>>;
-
-    /// Acquires the lock if it is free.
-    fn try_lock(
-        &self,
-        coordinator: &Coordinator,
-        name: &str,
-    ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>>;
-
-    /// Waits for the lock for at most `acquire_timeout`.
-    fn try_lock_for(
-        &self,
-        coordinator: &Coordinator,
-        name: &str,
-        acquire_timeout: Duration,
-    ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>>;
-
-    /// Runs `work` while holding the lock.
-    fn with(
-        &self,
-        coordinator: &Coordinator,
-        name: &str,
-        work: Work,
-    ) -> BoxFuture<'static, Result<(), Error>>;
-}
-
-/// Work to run while holding a lock.
-pub type Work = Box<dyn FnOnce(Held) -> BoxFuture<'static, ()> + Send>;
-
-/// The adapters with their own kind of queue, the mutex first. [`AsCohort`] uses the mutex's queue.
-pub static ADAPTERS: [&dyn MutexAdapter; 4] = [&AsMutex, &AsSemaphore, &AsWriteLock, &AsElection];
-
-macro_rules! exclusive {
-    ($(#[$doc:meta])* $adapter:ident $name:literal $kind:ident of $recipe:expr; $lock:ident $try_lock:ident $try_lock_for:ident($($value:expr)?); $with:expr) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy)]
-        pub struct $adapter;
-
-        impl MutexAdapter for $adapter {
-            fn name(&self) -> &'static str {
-                $name
-            }
-
-            fn kind(&self) -> Kind {
-                Kind::$kind
-            }
-
-            fn lock(&self, coordinator: &Coordinator, name: &str) -> BoxFuture<'static, Result<AdapterGuard, Error>> {
-                let recipe = $recipe(coordinator, name);
-                Box::pin(async move { recipe.$lock($($value)?).await.map(AdapterGuard::new) })
-            }
-
-            fn try_lock(
-                &self,
-                coordinator: &Coordinator,
-                name: &str,
-            ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>> {
-                let recipe = $recipe(coordinator, name);
-                Box::pin(async move { Ok(recipe.$try_lock($($value)?).await?.map(AdapterGuard::new)) })
-            }
-
-            fn try_lock_for(
-                &self,
-                coordinator: &Coordinator,
-                name: &str,
-                timeout: Duration,
-            ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>> {
-                let recipe = $recipe(coordinator, name);
-                Box::pin(async move { Ok(recipe.$try_lock_for($($value,)? timeout).await?.map(AdapterGuard::new)) })
-            }
-
-            fn with(
-                &self,
-                coordinator: &Coordinator,
-                name: &str,
-                work: Work,
-            ) -> BoxFuture<'static, Result<(), Error>> {
-                let recipe = $recipe(coordinator, name);
-                Box::pin(async move { ($with)(recipe, work).await })
-            }
-        }
-    };
-}
-
-exclusive! {
+#[derive(Debug, Clone, Copy)]
+pub enum MutexAdapter {
     /// The mutex itself.
-    AsMutex "mutex" Lock of Coordinator::mutex;
-    lock try_lock try_lock_for();
-    async |mutex: leasehold_core::Mutex, work| mutex.with(work).await
-}
-
-exclusive! {
+    AsMutex,
     /// A semaphore of one permit.
-    AsSemaphore "semaphore" Semaphore of |coordinator: &Coordinator, name| coordinator.semaphore(name, 1);
-    acquire try_acquire try_acquire_for();
-    async |semaphore: leasehold_core::Semaphore, work| semaphore.with(work).await
-}
-
-exclusive! {
+    AsSemaphore,
     /// The write lock of a read/write lock without readers.
-    AsWriteLock "write_lock" RwLock of Coordinator::rw_lock;
-    write try_write try_write_for();
-    async |lock: leasehold_core::RwLock, work| lock.with_write(work).await
-}
-
-exclusive! {
+    AsWriteLock,
     /// An election, in which campaigning locks and resigning releases. Elections have no `with`, so
     /// the adapter uses `while_held`.
-    AsElection "election" Election of Coordinator::election;
-    campaign try_campaign try_campaign_for(&b"candidate"[..]);
-    async |election: leasehold_core::Election, work: Work| {
-        let leadership = election.campaign(&b"candidate"[..]).await?;
-        leadership.while_held(work(leadership.held())).await?;
-        // Ignore errors like `Mutex::with`: the work is done, and the entry is withdrawn in the
-        // background.
-        let _ = leadership.resign().await;
-        Ok(())
+    AsElection,
+    /// A new cohort for each call. There are no handovers, so this tests only how the cohort
+    /// acquires on behalf of the caller.
+    AsCohort,
+}
+
+/// The adapters with their own kind of queue, the mutex first. [`AsCohort`] uses the mutex's queue.
+pub const ADAPTERS: [MutexAdapter; 4] = [AsMutex, AsSemaphore, AsWriteLock, AsElection];
+
+impl MutexAdapter {
+    /// Returns the name of the adapter in case names, such as `mutex` or `semaphore`.
+    pub fn name(self) -> &'static str {
+        match self {
+            AsMutex => "mutex",
+            AsSemaphore => "semaphore",
+            AsWriteLock => "write_lock",
+            AsElection => "election",
+            AsCohort => "cohort",
+        }
+    }
+
+    /// Returns the kind of the recipe's queues.
+    pub fn kind(self) -> Kind {
+        match self {
+            AsMutex | AsCohort => Kind::Lock,
+            AsSemaphore => Kind::Semaphore,
+            AsWriteLock => Kind::RwLock,
+            AsElection => Kind::Election,
+        }
     }
 }
 
-exclusive! {
-    /// A new cohort for each call. There are no handovers, so this tests only how the cohort
-    /// acquires on behalf of the caller.
-    AsCohort "cohort" Lock of |coordinator: &Coordinator, name| coordinator.mutex(name).cohort(Cohort::new());
-    lock try_lock try_lock_for();
-    async |mutex: leasehold_core::CohortMutex, work| mutex.with(work).await
+/// A coordinator that creates its mutexes through the adapter.
+#[derive(Clone)]
+pub(super) struct MutexNode {
+    pub(super) coordinator: Coordinator,
+    pub(super) adapter: MutexAdapter,
+}
+
+impl MutexNode {
+    pub(super) fn mutex(&self, name: &str) -> Lock {
+        Lock { adapter: self.adapter, node: self.coordinator.clone(), name: name.to_owned() }
+    }
+}
+
+impl Deref for MutexNode {
+    type Target = Coordinator;
+
+    fn deref(&self) -> &Coordinator {
+        &self.coordinator
+    }
 }
 
 /// A named lock of a coordinator, used through an adapter.
 #[derive(Clone)]
 pub(super) struct Lock {
-    adapter: &'static dyn MutexAdapter,
-    coordinator: Coordinator,
+    adapter: MutexAdapter,
+    node: Coordinator,
     name: String,
 }
 
+/// An acquisition that borrows nothing, so that a case can spawn it.
+type Acquisition<T> = BoxFuture<'static, Result<T, Error>>;
+
 impl Lock {
-    pub(super) fn new(adapter: &'static dyn MutexAdapter, coordinator: &Coordinator, name: &str) -> Self {
-        Self { adapter, coordinator: coordinator.clone(), name: name.to_owned() }
+    pub(super) fn lock(&self) -> Acquisition<AdapterGuard> {
+        let Self { adapter, node, name } = self.clone();
+        Box::pin(async move {
+            match adapter {
+                AsMutex => node.mutex(&name).lock().await.map(erase),
+                AsSemaphore => node.semaphore(&name, 1).acquire().await.map(erase),
+                AsWriteLock => node.rw_lock(&name).write().await.map(erase),
+                AsElection => node.election(&name).campaign("candidate").await.map(erase),
+                AsCohort => node.mutex(&name).cohort(Cohort::new()).lock().await.map(erase),
+            }
+        })
     }
 
-    pub(super) fn lock(&self) -> BoxFuture<'static, Result<AdapterGuard, Error>> {
-        self.adapter.lock(&self.coordinator, &self.name)
+    pub(super) fn try_lock(&self) -> Acquisition<Option<AdapterGuard>> {
+        let Self { adapter, node, name } = self.clone();
+        Box::pin(async move {
+            Ok(match adapter {
+                AsMutex => node.mutex(&name).try_lock().await?.map(erase),
+                AsSemaphore => node.semaphore(&name, 1).try_acquire().await?.map(erase),
+                AsWriteLock => node.rw_lock(&name).try_write().await?.map(erase),
+                AsElection => node.election(&name).try_campaign("candidate").await?.map(erase),
+                AsCohort => node.mutex(&name).cohort(Cohort::new()).try_lock().await?.map(erase),
+            })
+        })
     }
 
-    pub(super) fn try_lock(&self) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>> {
-        self.adapter.try_lock(&self.coordinator, &self.name)
-    }
-
-    pub(super) fn try_lock_for(
-        &self,
-        acquire_timeout: Duration,
-    ) -> BoxFuture<'static, Result<Option<AdapterGuard>, Error>> {
-        self.adapter.try_lock_for(&self.coordinator, &self.name, acquire_timeout)
+    pub(super) fn try_lock_for(&self, timeout: Duration) -> Acquisition<Option<AdapterGuard>> {
+        let Self { adapter, node, name } = self.clone();
+        Box::pin(async move {
+            Ok(match adapter {
+                AsMutex => node.mutex(&name).try_lock_for(timeout).await?.map(erase),
+                AsSemaphore => node.semaphore(&name, 1).try_acquire_for(timeout).await?.map(erase),
+                AsWriteLock => node.rw_lock(&name).try_write_for(timeout).await?.map(erase),
+                AsElection => node.election(&name).try_campaign_for("candidate", timeout).await?.map(erase),
+                AsCohort => node.mutex(&name).cohort(Cohort::new()).try_lock_for(timeout).await?.map(erase),
+            })
+        })
     }
 
     /// Runs `work` while holding the lock, and returns its output.
-    pub(super) async fn with<W>(
-        &self,
-        work: impl FnOnce(Held) -> W + Send + 'static,
-    ) -> Result<W::Output, Error>
+    pub(super) fn with<W>(&self, work: impl FnOnce(Held) -> W + Send + 'static) -> Acquisition<W::Output>
     where
-        W: Future<Output: Send + 'static> + Send + 'static,
+        W: Future<Output: Send> + Send + 'static,
     {
-        let done = Arc::new(SyncMutex::new(None));
-        let kept = done.clone();
-        let work: Work = Box::new(move |held| {
-            let work = work(held);
-            Box::pin(async move {
-                let output = work.await;
-                *kept.lock() = Some(output);
-            })
-        });
-        self.adapter.with(&self.coordinator, &self.name, work).await?;
-        Ok(done.lock().take().expect("the work was done"))
+        let Self { adapter, node, name } = self.clone();
+        Box::pin(async move {
+            match adapter {
+                AsMutex => node.mutex(&name).with(work).await,
+                AsSemaphore => node.semaphore(&name, 1).with(work).await,
+                AsWriteLock => node.rw_lock(&name).with_write(work).await,
+                AsElection => {
+                    let leadership = node.election(&name).campaign("candidate").await?;
+                    let output = leadership.while_held(work(leadership.held())).await?;
+                    // Ignore errors like `Mutex::with`: the work is done, and the entry is
+                    // withdrawn in the background.
+                    let _ = leadership.resign().await;
+                    Ok(output)
+                }
+                AsCohort => node.mutex(&name).cohort(Cohort::new()).with(work).await,
+            }
+        })
     }
 }
 
 /// A type-erased guard of any recipe. Dropping the guard releases the lock.
-pub struct AdapterGuard(Box<dyn AnyGuard>);
+pub(super) struct AdapterGuard {
+    held: Held,
+    /// The release, not yet polled. This future owns the recipe's guard.
+    release: BoxFuture<'static, Result<(), ReleaseError>>,
+}
+
+fn erase(guard: impl Guard<ReleaseError = ReleaseError, Target = Held>) -> AdapterGuard {
+    AdapterGuard { held: Held::clone(&guard), release: Box::pin(async { guard.release().await }) }
+}
 
 impl AdapterGuard {
-    /// Wraps the guard of a recipe.
-    pub fn new<G>(guard: G) -> Self
-    where
-        G: leasehold_core::Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
-    {
-        Self(Box::new(guard))
+    pub(super) fn held(&self) -> Held {
+        self.held.clone()
     }
 
-    /// Returns a handle for observing the hold.
-    pub fn held(&self) -> Held {
-        Held::clone(self)
+    pub(super) fn release(self) -> BoxFuture<'static, Result<(), ReleaseError>> {
+        self.release
     }
+}
 
-    /// Releases the lock.
-    ///
-    /// # Errors
-    /// Returns the errors of the recipe's release.
-    ///
-    /// # Cancel safety
-    /// The same as for the recipe's release.
-    pub fn release(self) -> BoxFuture<'static, Result<(), ReleaseError>> {
-        self.0.release()
+impl Release for AdapterGuard {
+    async fn expect_released(self) {
+        self.release().await.expect("released");
     }
 }
 
@@ -236,30 +181,12 @@ impl Deref for AdapterGuard {
     type Target = Held;
 
     fn deref(&self) -> &Held {
-        self.0.held()
+        &self.held
     }
 }
 
-impl fmt::Debug for AdapterGuard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("AdapterGuard").field(&**self).finish()
-    }
-}
-
-trait AnyGuard: Send + Sync {
-    fn held(&self) -> &Held;
-    fn release(self: Box<Self>) -> BoxFuture<'static, Result<(), ReleaseError>>;
-}
-
-impl<G> AnyGuard for G
-where
-    G: leasehold_core::Guard<ReleaseError = ReleaseError> + Deref<Target = Held>,
-{
-    fn held(&self) -> &Held {
-        self
-    }
-
-    fn release(self: Box<Self>) -> BoxFuture<'static, Result<(), ReleaseError>> {
-        Box::pin(leasehold_core::Guard::release(*self))
+impl std::fmt::Debug for AdapterGuard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.held.fmt(f)
     }
 }

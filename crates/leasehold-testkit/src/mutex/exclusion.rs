@@ -6,11 +6,10 @@ use leasehold_core::{FencingToken, LossReason};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::fixture::{MutexFixture, MutexTestService};
-use crate::fixture::{ExclusionChecker, WATCH_SETUP_TIME, soon, spawn};
+use super::MutexFixture;
+use crate::fixture::{ExclusionChecker, WATCH_SETUP_TIME, release_when_granted, soon, spawn, wait_until};
 
-pub(super) async fn many_contenders_one_holder(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn many_contenders_one_holder(fixture: MutexFixture) {
     let checker = ExclusionChecker::default();
     let mut workers = JoinSet::new();
     for _ in 0..4 {
@@ -31,36 +30,29 @@ pub(super) async fn many_contenders_one_holder(service: MutexTestService) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiter_waits_for_all_ahead(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn a_waiter_waits_for_all_ahead(fixture: MutexFixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let (other, counts) = fixture.counting_node().await;
     let mutex = node.mutex("one");
     let first = mutex.lock().await.expect("locked");
-    let second = spawn(async move { mutex.lock().await });
+    let second = spawn(mutex.lock());
     observer.wait_for_len("one", 2).await;
-    let mut third = spawn(async move { other.mutex("one").lock().await });
-    let waits_again_after = async |woken| {
-        while counts.wake_ups() < woken || counts.waiting() == 0 {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    soon("the third waits behind both", waits_again_after(0)).await;
+    let mut third = spawn(other.mutex("one").lock());
+    let waits_after = |woken| counts.wake_ups() >= woken && counts.waiting() > 0;
+    wait_until("the third waits behind both", async || waits_after(0)).await;
     sleep(WATCH_SETUP_TIME).await;
     let woken = counts.wake_ups();
     // The predecessor of the third contender leaves, but the holder stays.
     second.abort();
-    soon("the third is woken, and waits again", waits_again_after(woken + 1)).await;
+    wait_until("the third is woken, and waits again", async || waits_after(woken + 1)).await;
     let early = tokio::time::timeout(Duration::from_millis(300), &mut third).await;
     assert!(early.is_err(), "granted while another holds: {early:?}");
     first.release().await.expect("released");
-    let third = soon("the third is granted", third).await.expect("no panic").expect("locked");
-    third.release().await.expect("released");
+    release_when_granted("the third is granted", third).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn first_come_first_served(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn first_come_first_served(fixture: MutexFixture) {
     let observer = fixture.observer().await;
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let held = nodes[0].mutex("one").lock().await.expect("locked");
@@ -81,23 +73,19 @@ pub(super) async fn first_come_first_served(service: MutexTestService) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn tasks_of_one_session_exclude_each_other(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn tasks_of_one_session_exclude_each_other(fixture: MutexFixture) {
     let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked");
     assert!(node.mutex("one").try_lock().await.expect("answered").is_none());
-    let other = node.clone();
-    let second = spawn(async move { other.mutex("one").lock().await });
+    let second = spawn(node.clone().mutex("one").lock());
     fixture.observer().await.wait_for_len("one", 2).await;
     assert!(!second.is_finished());
     first.release().await.expect("released");
-    let second = soon("the second is granted", second).await.expect("no panic").expect("locked");
-    second.release().await.expect("released");
+    release_when_granted("the second is granted", second).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_hundred_tasks(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn a_hundred_tasks(fixture: MutexFixture) {
     let ((node, _), checker) = (fixture.counting_node().await, ExclusionChecker::default());
     let mut workers = JoinSet::new();
     for _ in 0..100 {
@@ -112,18 +100,13 @@ pub(super) async fn a_hundred_tasks(service: MutexTestService) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn try_lock_from_several_nodes(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn try_lock_from_several_nodes(fixture: MutexFixture) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     for round in 0..10 {
         let name = format!("round {round}");
-        let tries = nodes.iter().map(|node| {
-            let mutex = node.mutex(&name);
-            spawn(async move { mutex.try_lock().await.expect("answered") })
-        });
         let mut guards = Vec::new();
-        for tried in tries.collect::<Vec<_>>() {
-            guards.extend(tried.await.expect("no panic"));
+        for tried in nodes.each_ref().map(|node| spawn(node.mutex(&name).try_lock())) {
+            guards.extend(tried.await.expect("no panic").expect("answered"));
         }
         assert_eq!(guards.len(), 1, "exactly one node gets the lock");
         // Compare only the count, because a pending grant announcement may rename a key.
@@ -141,30 +124,25 @@ pub(super) async fn try_lock_from_several_nodes(service: MutexTestService) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn try_lock_does_not_overtake(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn try_lock_does_not_overtake(fixture: MutexFixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     for round in 0..20 {
         // Use a new name, so that a stale view of the observer cannot show the previous round.
         let name = format!("round {round}");
         let mutex = node.mutex(&name);
         let first = mutex.lock().await.expect("locked");
-        let waiting = spawn({
-            let mutex = mutex.clone();
-            async move { mutex.lock().await.expect("locked") }
-        });
+        let waiting = spawn(mutex.lock());
         observer.wait_for_len(&name, 2).await;
         // `try_lock` must not succeed at any moment of the handover.
         let (released, tried) = tokio::join!(first.release(), mutex.try_lock());
         released.expect("released");
         assert!(tried.expect("answered").is_none(), "the try overtook the waiter");
-        soon("the waiter is granted", waiting).await.expect("no panic").release().await.expect("released");
+        release_when_granted("the waiter is granted", waiting).await;
     }
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_release_is_reported_and_final(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn a_release_is_reported_and_final(fixture: MutexFixture) {
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
@@ -179,8 +157,8 @@ pub(super) async fn a_release_is_reported_and_final(service: MutexTestService) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn tokens_rise_over_every_handover(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_cuts();
+pub(super) async fn tokens_rise_over_every_handover(fixture: MutexFixture) {
+    let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let mut last: Option<FencingToken> = None;
     let mut rises = |token: FencingToken, over: &str| {
@@ -206,26 +184,25 @@ pub(super) async fn tokens_rise_over_every_handover(service: MutexTestService) {
     guard.release().await.expect("released");
 
     // Simulate the cleanup of an idle queue's parent.
-    service.remove_queue(&fixture.path("one")).await;
+    fixture.service.remove_queue(&fixture.path("one")).await;
     let guard = soon("granted in a new session", mutex.lock()).await.expect("locked");
     rises(guard.fencing_token(), "the removal of the queue");
-    service.remove_queue(&fixture.path("one")).await;
+    fixture.service.remove_queue(&fixture.path("one")).await;
     assert_eq!(soon("the loss is reported", guard.lost()).await, LossReason::EntryRemoved);
 
     let guard = soon("granted", other.mutex("one").lock()).await.expect("locked");
     rises(guard.fencing_token(), "the removal of a holder");
     guard.release().await.expect("released");
 
-    service.restart().await;
+    fixture.service.restart().await;
     let guard = soon("granted after the restart", mutex.lock()).await.expect("locked");
     rises(guard.fencing_token(), "a restart of the service");
     guard.release().await.expect("released");
     fixture.shut_down_and_wait_until_empty(&node).await;
 }
 
-pub(super) async fn a_release_wakes_one_waiter(service: MutexTestService) {
+pub(super) async fn a_release_wakes_one_waiter(fixture: MutexFixture) {
     const WAITERS: usize = 50;
-    let fixture = MutexFixture::new(&service);
     let (node, counts) = fixture.counting_node().await;
     let held = node.mutex("one").lock().await.expect("locked");
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();

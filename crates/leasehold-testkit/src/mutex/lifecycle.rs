@@ -4,50 +4,41 @@ use std::time::Duration;
 
 use leasehold_core::{ErrorKind, LossReason, SessionState};
 
-use super::fixture::{MutexFixture, MutexTestService};
-use crate::fixture::{soon, spawn};
+use super::MutexFixture;
+use crate::fixture::{assert_fails, granted, join_thread, release_when_granted, soon, spawn};
 
-pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(fixture: MutexFixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let (begun, beginning) = tokio::sync::oneshot::channel();
-    let mutex = node.mutex("one");
-    let working = spawn(async move {
-        let work = |held: leasehold_core::Held| async move {
-            begun.send(()).expect("the case listens");
-            held.cancellation_token().cancelled().await;
-            // After the request to stop, the work may still finish under the lock.
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            held.is_held()
-        };
-        mutex.with(work).await
-    });
+    let working = spawn(node.mutex("one").with(|held| async move {
+        begun.send(()).expect("the case listens");
+        held.cancellation_token().cancelled().await;
+        // After the request to stop, the work may still finish under the lock.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        held.is_held()
+    }));
     soon("the work begins", beginning).await.expect("begun");
-    let waiting = spawn({
-        let mutex = node.mutex("one");
-        async move { mutex.lock().await }
-    });
+    let waiting = spawn(node.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
-    let next = spawn(async move { other.mutex("one").lock().await });
+    let next = spawn(other.mutex("one").lock());
     observer.wait_for_len("one", 3).await;
     soon("the shutdown ends", node.shutdown(Duration::from_secs(20)))
         .await
         .expect("everything ended in time");
-    let next =
-        soon("handed over without waiting for the TTL", next).await.expect("no panic").expect("locked");
+    let next = granted("handed over without waiting for the TTL", next).await;
     assert!(working.await.expect("no panic").expect("not lost"), "held to the end of the work");
-    assert_eq!(waiting.await.expect("no panic").expect_err("shut down").kind(), ErrorKind::Closed);
+    assert_fails(waiting.await.expect("no panic"), ErrorKind::Closed);
     let refused = node.mutex("two").lock().await.expect_err("shut down");
     assert_eq!((refused.kind(), refused.name()), (ErrorKind::Closed, Some("two")));
-    assert_eq!(node.mutex("two").try_lock().await.expect_err("shut down").kind(), ErrorKind::Closed);
+    assert_fails(node.mutex("two").try_lock().await, ErrorKind::Closed);
     assert_eq!(node.status().borrow().state, SessionState::Closed);
     node.shutdown(Duration::ZERO).await.expect("a second shutdown succeeds");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn timed_out_shutdown_frees_locks_only_after_the_ttl(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn timed_out_shutdown_frees_locks_only_after_the_ttl(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let stubborn = node.mutex("one").lock().await.expect("locked");
     let error = node.shutdown(Duration::from_millis(50)).await.expect_err("the guard is not given up");
@@ -61,8 +52,7 @@ pub(super) async fn timed_out_shutdown_frees_locks_only_after_the_ttl(service: M
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_last_handle_closes_the_session(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn the_last_handle_closes_the_session(fixture: MutexFixture) {
     let node = fixture.node().await;
     let mut status = node.status();
     let guard = node.mutex("one").lock().await.expect("locked");
@@ -76,14 +66,10 @@ pub(super) async fn the_last_handle_closes_the_session(service: MutexTestService
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn dropped_outside_a_runtime(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn dropped_outside_a_runtime(fixture: MutexFixture) {
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
-    let mut waiting = Box::pin({
-        let mutex = node.mutex("one");
-        async move { mutex.lock().await }
-    });
+    let mut waiting = node.mutex("one").lock();
     assert!(futures::poll!(&mut waiting).is_pending(), "the lock is held");
     std::thread::spawn(move || {
         assert!(tokio::runtime::Handle::try_current().is_err());
@@ -96,8 +82,7 @@ pub(super) async fn dropped_outside_a_runtime(service: MutexTestService) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn one_coordinator_serves_several_runtimes(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn one_coordinator_serves_several_runtimes(fixture: MutexFixture) {
     let node = fixture.node().await;
     for _ in 0..3 {
         let mutex = node.mutex("one");
@@ -106,30 +91,24 @@ pub(super) async fn one_coordinator_serves_several_runtimes(service: MutexTestSe
                 tokio::runtime::Builder::new_current_thread().build().expect("a runtime without drivers");
             runtime.block_on(mutex.with(|_held| async {}))
         });
-        let worked =
-            tokio::task::spawn_blocking(move || worked.join()).await.expect("joined").expect("no panic");
-        worked.expect("locked, worked and released");
+        join_thread(worked).await.expect("locked, worked and released");
     }
     // The caller needs no tokio runtime at all.
     let mutex = node.mutex("one");
     let worked = std::thread::spawn(move || futures::executor::block_on(mutex.with(|_held| async {})));
-    tokio::task::spawn_blocking(move || worked.join())
-        .await
-        .expect("joined")
-        .expect("no panic")
-        .expect("worked");
+    join_thread(worked).await.expect("worked");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_status_follows_the_session(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_expiry();
+pub(super) async fn the_status_follows_the_session(fixture: MutexFixture) {
+    let fixture = fixture.with_expiry();
     let node = fixture.node().await;
     let mut status = node.status();
     {
         let now = status.borrow_and_update();
-        assert!(now.is_healthy() && now.backend == service.name() && now.ttl.is_some(), "{now:?}");
+        assert!(now.is_healthy() && now.backend == fixture.service.name() && now.ttl.is_some(), "{now:?}");
     }
-    service.cut().await;
+    fixture.service.cut().await;
     // On a busy machine, the state may already have changed from `Suspect` to `Connecting`.
     soon("suspect", status.wait_for(|s| matches!(s.state, SessionState::Suspect | SessionState::Connecting)))
         .await
@@ -137,42 +116,30 @@ pub(super) async fn the_status_follows_the_session(service: MutexTestService) {
     soon("lost", status.wait_for(|s| s.state == SessionState::Connecting && s.session.is_none()))
         .await
         .expect("reported");
-    service.heal().await;
+    fixture.service.heal().await;
     soon("live again", status.wait_for(|s| s.is_healthy())).await.expect("reported");
     node.shutdown(Duration::from_secs(5)).await.expect("nothing is held");
     assert_eq!(status.borrow().state, SessionState::Closed);
 }
 
-pub(super) async fn a_lazy_coordinator_waits_for_its_service(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_cuts();
-    service.cut().await;
-    let error = soon("an answer", fixture.builder().connect_timeout(Duration::from_secs(1)).connect()).await;
-    let error = error.expect_err("no reply");
-    assert_eq!((error.kind(), error.backend()), (ErrorKind::Unavailable, Some(service.name())));
-    let lazy = fixture
-        .builder()
-        .connect_timeout(Duration::from_secs(1))
-        .connect_lazy()
-        .expect("a valid configuration");
-    let lazy = fixture.as_node(lazy);
-    let tried = lazy.mutex("one").try_lock_for(Duration::from_millis(200)).await.expect_err("no reply");
-    assert_eq!(tried.kind(), ErrorKind::Unavailable);
-    let waiting = spawn({
-        let mutex = lazy.mutex("one");
-        async move { mutex.lock().await }
-    });
-    service.heal().await;
-    let guard =
-        soon("granted as soon as there is a service", waiting).await.expect("no panic").expect("locked");
-    guard.release().await.expect("released");
+pub(super) async fn a_lazy_coordinator_waits_for_its_service(fixture: MutexFixture) {
+    let fixture = fixture.with_cuts();
+    fixture.service.cut().await;
+    let impatient = || fixture.builder().connect_timeout(Duration::from_secs(1));
+    let error = soon("an answer", impatient().connect()).await.expect_err("no reply");
+    assert_eq!((error.kind(), error.backend()), (ErrorKind::Unavailable, Some(fixture.service.name())));
+    let lazy = (fixture.make_node)(impatient().connect_lazy().expect("a valid configuration"));
+    assert_fails(lazy.mutex("one").try_lock_for(Duration::from_millis(200)).await, ErrorKind::Unavailable);
+    let waiting = spawn(lazy.mutex("one").lock());
+    fixture.service.heal().await;
+    release_when_granted("granted as soon as there is a service", waiting).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn another_ttl_is_another_session(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn another_ttl_is_another_session(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
-    let longer = node.session().ttl(service.ttl() * 4).connect().await.expect("the service is reached");
-    let longer = fixture.as_node(longer);
+    let longer = fixture.connect(node.session().ttl(fixture.service.ttl() * 4)).await;
     let (first, second) = (node.status().borrow().clone(), longer.status().borrow().clone());
     assert_ne!(first.session, second.session);
     assert!(second.ttl > first.ttl, "{:?} > {:?}", second.ttl, first.ttl);

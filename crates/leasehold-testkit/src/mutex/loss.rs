@@ -5,29 +5,30 @@ use std::time::{Duration, Instant};
 use leasehold_core::{ErrorKind, LossReason, ReleaseError};
 use tokio::time::sleep;
 
-use super::fixture::{MutexFixture, MutexNode, MutexTestService};
-use crate::fixture::{soon, spawn};
+use super::MutexFixture;
+use crate::fixture::{
+    acquire_and_release, assert_fails, assert_lost_with_session, granted, join_thread, joined,
+    release_when_granted, soon, spawn,
+};
 
-pub(super) async fn a_lost_session_is_reported_and_hands_over(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
     let stop = guard.cancellation_token();
-    let waiting = spawn(async move { other.mutex("one").lock().await });
+    let waiting = spawn(other.mutex("one").lock());
     fixture.observer().await.wait_for_len("one", 2).await;
     fixture.expire(&node).await;
-    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    let next = granted("the next is granted", waiting).await;
     let reason = soon("the loss is reported", guard.lost()).await;
-    // The holder may first notice either the end of the session or the deletion of its entry.
-    let reasons = [LossReason::SessionEnded, LossReason::EntryRemoved, LossReason::DeadlinePassed];
-    assert!(reasons.contains(&reason), "{reason:?}");
+    assert_lost_with_session(reason);
     assert!(!guard.is_held() && stop.is_cancelled());
     assert!(next.fencing_token() > guard.fencing_token());
     assert!(next.is_held());
 }
 
-pub(super) async fn a_lost_guard_stays_lost(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn a_lost_guard_stays_lost(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     fixture.expire(&node).await;
@@ -36,15 +37,15 @@ pub(super) async fn a_lost_guard_stays_lost(service: MutexTestService) {
     drop(soon("a new session opens", node.mutex("two").lock()).await.expect("locked"));
     assert!(!guard.is_held());
     let worked = guard.while_held(async { panic!("no work is begun under a lost lock") }).await;
-    assert_eq!(worked.expect_err("lost").kind(), ErrorKind::Lost);
+    assert_fails(worked, ErrorKind::Lost);
     soon("the loss is reported again", guard.lost()).await;
     let error = guard.release().await.expect_err("lost");
     assert!(error.is_lost(), "{error}");
-    assert_eq!((error.error().name(), error.error().backend()), (Some("one"), Some(service.name())));
+    assert_eq!((error.error().name(), error.error().backend()), (Some("one"), Some(fixture.service.name())));
 }
 
-pub(super) async fn a_stale_release_does_not_affect_the_next_holder(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn a_stale_release_does_not_affect_the_next_holder(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let stale = node.mutex("one").lock().await.expect("locked");
     fixture.expire(&node).await;
@@ -59,15 +60,15 @@ pub(super) async fn a_stale_release_does_not_affect_the_next_holder(service: Mut
     fresh.release().await.expect("the lock is still held");
 }
 
-pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let work = spawn(async move { (guard.while_held(std::future::pending::<()>()).await, guard) });
     fixture.observer().await.wait_for_len("one", 1).await;
-    service.remove_queue(&fixture.path("one")).await;
+    fixture.service.remove_queue(&fixture.path("one")).await;
     let removed = Instant::now();
-    let (outcome, guard) = soon("the work is ended", work).await.expect("no panic");
+    let (outcome, guard) = joined("the work is ended", work).await;
     let error = outcome.expect_err("lost");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
     // A watch reports the removal. If the service sends no notification, a renewal detects it.
@@ -77,48 +78,39 @@ pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(service: MutexT
         removed.elapsed()
     );
     assert!(guard.release().await.expect_err("lost").is_lost());
-    let again = soon("the session lives", node.mutex("one").lock()).await.expect("locked");
-    again.release().await.expect("released");
+    acquire_and_release("the session lives", node.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiters_lost_session_is_no_grant(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn a_waiters_lost_session_is_no_grant(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
     let (holder, loser, later) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let held = holder.mutex("one").lock().await.expect("locked");
-    let losing = spawn({
-        let mutex = loser.mutex("one");
-        async move { mutex.lock().await }
-    });
+    let losing = spawn(loser.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
-    let behind = spawn(async move { later.mutex("one").lock().await });
+    let behind = spawn(later.mutex("one").lock());
     observer.wait_for_len("one", 3).await;
-    let mut sessions = loser.status();
-    let lost = sessions.borrow_and_update().session.clone();
-    fixture.expire(&loser).await;
     // The waiter enqueues again at the end of the queue, in a new session.
-    soon("the next session", sessions.wait_for(|s| s.session.is_some() && s.session != lost))
-        .await
-        .expect("open");
+    fixture.expire_and_wait_for_new_session(&loser).await;
     observer.wait_for_len("one", 3).await;
     assert!(!losing.is_finished() && !behind.is_finished(), "no waiter is granted while the lock is held");
     held.release().await.expect("released");
-    let second = soon("the next waiter is granted", behind).await.expect("no panic").expect("locked");
+    let second = granted("the next waiter is granted", behind).await;
     assert!(!losing.is_finished(), "the waiter lost its position");
     second.release().await.expect("released");
-    let last = soon("the wait went on", losing).await.expect("no panic").expect("locked");
+    let last = granted("the wait went on", losing).await;
     assert!(last.is_held());
     last.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_expiry();
+pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(fixture: MutexFixture) {
+    let fixture = fixture.with_expiry();
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
-    service.cut().await;
+    fixture.service.cut().await;
     let cut = Instant::now();
     // The entry must exist as long as the holder considers the lock held. Only the local deadline
     // notifies the holder, and it must not be later than the service's deadline.
@@ -136,23 +128,21 @@ pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(service: M
     let told = async { (held.lost().await, cut.elapsed()) };
     let ((reason, after), ()) = soon("the local deadline", async { tokio::join!(told, looks) }).await;
     assert_eq!(reason, LossReason::DeadlinePassed);
-    assert!(after < service.ttl() * 3, "the loss is reported within the TTL plus slack: {after:?}");
+    assert!(after < fixture.service.ttl() * 3, "the loss is reported within the TTL plus slack: {after:?}");
     assert!(guard.release().await.expect_err("lost").is_lost());
-    service.heal().await;
-    let again = soon("the next session", node.mutex("one").lock()).await.expect("locked");
-    again.release().await.expect("released");
+    fixture.service.heal().await;
+    acquire_and_release("the next session", node.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_holder_frees_its_lock(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn a_dead_holder_frees_its_lock(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let mut killable = fixture.killable_node().await;
     let guard = killable.coordinator.mutex("one").lock().await.expect("locked");
     killable.kill();
     assert_eq!(soon("the loss is reported", guard.lost()).await, LossReason::DriverGone);
     assert!(!guard.is_held());
-    let error = killable.coordinator.mutex("two").lock().await.expect_err("the driver has stopped");
-    assert_eq!(error.kind(), ErrorKind::DriverGone);
+    assert_fails(killable.coordinator.mutex("two").lock().await, ErrorKind::DriverGone);
     let node = fixture.node().await;
     let next = soon("the service frees the lock", node.mutex("one").lock()).await.expect("locked");
     assert!(next.fencing_token() > guard.fencing_token());
@@ -163,30 +153,24 @@ pub(super) async fn a_dead_holder_frees_its_lock(service: MutexTestService) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_waiter_does_not_stall_the_queue(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn a_dead_waiter_does_not_stall_the_queue(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let mut killable = fixture.killable_node().await;
     let held = node.mutex("one").lock().await.expect("locked");
-    let dead = spawn({
-        let mutex = killable.coordinator.mutex("one");
-        async move { mutex.lock().await }
-    });
+    let dead = spawn(killable.coordinator.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
-    let mutex = node.mutex("one");
-    let behind = spawn(async move { mutex.lock().await });
+    let behind = spawn(node.mutex("one").lock());
     observer.wait_for_len("one", 3).await;
     killable.kill();
-    assert_eq!(dead.await.expect("no panic").expect_err("its driver is gone").kind(), ErrorKind::DriverGone);
+    assert_fails(dead.await.expect("no panic"), ErrorKind::DriverGone);
     held.release().await.expect("released");
-    let next =
-        soon("granted after the dead waiter expires", behind).await.expect("no panic").expect("locked");
-    next.release().await.expect("released");
+    release_when_granted("granted after the dead waiter expires", behind).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_holder_outlives_its_ttl(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
+pub(super) async fn a_holder_outlives_its_ttl(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let lost = tokio::time::timeout(fixture.longer_than_the_ttl(), guard.lost()).await;
@@ -195,16 +179,16 @@ pub(super) async fn a_holder_outlives_its_ttl(service: MutexTestService) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_blocked_application_keeps_its_locks(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service).with_session_kills();
-    let (builder, blocked, adapter) = (fixture.builder(), fixture.longer_than_the_ttl(), fixture.adapter());
+pub(super) async fn a_blocked_application_keeps_its_locks(fixture: MutexFixture) {
+    let fixture = fixture.with_session_kills();
+    let (builder, blocked) = (fixture.builder(), fixture.longer_than_the_ttl());
+    let make_node = fixture.make_node.clone();
     let other = fixture.node().await;
     // An application that blocks the only thread of its runtime.
     let application = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
-            let node = builder.connect().await.expect("the service is reached");
-            let node = MutexNode::new(node, adapter);
+            let node = make_node(builder.connect().await.expect("the service is reached"));
             let guard = node.mutex("one").lock().await.expect("locked");
             std::thread::sleep(blocked);
             let held = guard.is_held();
@@ -215,9 +199,7 @@ pub(super) async fn a_blocked_application_keeps_its_locks(service: MutexTestServ
     let observer = fixture.observer().await;
     observer.wait_for_len("one", 1).await;
     let next = soon("granted after the release", other.mutex("one").lock()).await.expect("locked");
-    let held =
-        tokio::task::spawn_blocking(move || application.join()).await.expect("joined").expect("no panic");
-    assert!(held, "the lock was lost while the application was blocked");
+    assert!(join_thread(application).await, "the lock was lost while the application was blocked");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

@@ -14,7 +14,6 @@ pub mod adapters;
 mod cancel;
 mod exclusion;
 mod faults;
-mod fixture;
 mod lifecycle;
 mod loss;
 mod names;
@@ -24,8 +23,11 @@ use std::sync::Arc;
 use futures::future::LocalBoxFuture;
 
 use crate::contract::TestService;
-use adapters::MutexAdapter;
-use fixture::MutexTestService;
+use crate::fixture::Fixture;
+use adapters::{MutexAdapter, MutexNode};
+
+/// A fixture with nodes that lock through the adapter.
+type MutexFixture = Fixture<MutexNode>;
 
 /// A case of the mutex suite.
 pub struct MutexCase {
@@ -33,7 +35,7 @@ pub struct MutexCase {
     pub name: &'static str,
     /// The numbers of the behaviours that the case proves.
     pub behaviours: &'static [u32],
-    run: fn(MutexTestService) -> LocalBoxFuture<'static, ()>,
+    run: fn(MutexFixture) -> LocalBoxFuture<'static, ()>,
 }
 
 impl MutexCase {
@@ -41,16 +43,13 @@ impl MutexCase {
     ///
     /// # Cancel safety
     /// Cancelling drops the coordinators and guards of the case.
-    pub fn run(
-        &self,
-        service: Arc<dyn TestService>,
-        adapter: &'static dyn MutexAdapter,
-    ) -> LocalBoxFuture<'static, ()> {
-        (self.run)(MutexTestService::new(service, adapter))
+    pub fn run(&self, service: Arc<dyn TestService>, adapter: MutexAdapter) -> LocalBoxFuture<'static, ()> {
+        let make_node = move |coordinator| MutexNode { coordinator, adapter };
+        (self.run)(Fixture::of_kind(&service, adapter.kind(), make_node))
     }
 
     /// Returns the reason to skip the case for this adapter, or `None` if the case applies.
-    pub fn skip_reason(&self, exclusive: &dyn MutexAdapter) -> Option<&'static str> {
+    pub fn skip_reason(&self, exclusive: MutexAdapter) -> Option<&'static str> {
         let is_it = |(case, adapter, _): &&(&str, &str, &str)| {
             *case == self.name
                 && (*adapter == exclusive.name() || *adapter == "*" && exclusive.name() != "mutex")
@@ -75,7 +74,7 @@ macro_rules! table {
         pub static CASES: &[MutexCase] = &[$(MutexCase {
             name: concat!(stringify!($module), "::", stringify!($name)),
             behaviours: &[$($($behaviour),*)?],
-            run: $crate::conformance::body!($module::$name),
+            run: $crate::conformance::body!($module::$name, std::convert::identity),
         }),*];
     };
 }

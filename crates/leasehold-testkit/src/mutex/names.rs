@@ -2,10 +2,9 @@
 
 use leasehold_core::ErrorKind;
 
-use super::fixture::{MutexFixture, MutexTestService};
+use super::MutexFixture;
 
-pub(super) async fn bad_names_are_refused(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn bad_names_are_refused(fixture: MutexFixture) {
     let node = fixture.node().await;
     let too_long = "n".repeat(256);
     for bad in ["", &too_long, "a\0b", "a\nb", "\u{7f}", "\u{85}"] {
@@ -16,15 +15,14 @@ pub(super) async fn bad_names_are_refused(service: MutexTestService) {
             mutex.with(|_held| async {}).await.expect_err(bad),
         ] {
             assert_eq!(error.kind(), ErrorKind::InvalidName);
-            assert_eq!((error.name(), error.backend()), (Some(bad), Some(service.name())));
+            assert_eq!((error.name(), error.backend()), (Some(bad), Some(fixture.service.name())));
             assert!(std::error::Error::source(&error).is_some(), "the error has the reason as its source");
         }
     }
     assert_eq!(fixture.list_keys().await, Vec::<String>::new());
 }
 
-pub(super) async fn hostile_names_are_kept_apart(service: MutexTestService) {
-    let fixture = MutexFixture::new(&service);
+pub(super) async fn hostile_names_are_kept_apart(fixture: MutexFixture) {
     let node = fixture.node().await;
     let longest = "é".repeat(127);
     let names = [

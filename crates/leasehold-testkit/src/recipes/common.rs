@@ -1,21 +1,82 @@
-//! Helpers for locks with several holders: a holder counter, foreign entries, a cancel safety test.
+//! Helpers that the suites of several recipes share.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::join_all;
 use leasehold_core::sync::Mutex;
 use leasehold_core::{
-    AttemptId, AttemptIds, Contenders, EnqueueOutcome, EnqueueStatus, Held, Mode, NewEntry, Queue,
-    WatchTarget, WithdrawOutcome,
+    AttemptId, Contenders, EnqueueOutcome, EnqueueStatus, Error, ErrorKind, Held, Mode, MutexGuard, NewEntry,
+    Queue, RwLock, RwLockReadGuard, RwLockWriteGuard, WatchTarget, WithdrawOutcome,
 };
 use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
-use crate::fixture::{Fixture, soon};
-use crate::polls::{poll_counts, poll_times};
+use crate::fixture::{Fixture, QUIET_PERIOD, new_attempt, soon, spawn};
+use crate::polls::poll_times;
 
-pub(super) use crate::fixture::QUIET_PERIOD;
+pub(super) fn spawn_lock(mutex: leasehold_core::Mutex) -> JoinHandle<Result<MutexGuard, Error>> {
+    spawn(async move { mutex.lock().await })
+}
+
+pub(super) fn spawn_read(lock: RwLock) -> JoinHandle<Result<RwLockReadGuard, Error>> {
+    spawn(async move { lock.read().await })
+}
+
+pub(super) fn spawn_write(lock: RwLock) -> JoinHandle<Result<RwLockWriteGuard, Error>> {
+    spawn(async move { lock.write().await })
+}
+
+/// The numbers of confirmed and of indeterminate updates.
+#[derive(Debug, Default)]
+pub(super) struct UpdateTally {
+    pub(super) applied: i64,
+    doubtful: i64,
+}
+
+impl UpdateTally {
+    /// Updates through all `handles` in concurrent loops, until a short loss of replies has ended.
+    pub(super) async fn run_over_lost_replies<H, T>(
+        &mut self,
+        fixture: &Fixture,
+        cut_after: Duration,
+        handles: &[H],
+        update: impl AsyncFn(&H) -> Result<T, Error>,
+    ) {
+        let healed = Cell::new(false);
+        let updating = join_all(handles.iter().map(async |handle| {
+            let mut outcomes = Vec::new();
+            while !healed.get() {
+                outcomes.push(update(handle).await);
+                sleep(Duration::from_millis(2)).await;
+            }
+            outcomes
+        }));
+        let disturbance = async {
+            sleep(cut_after).await;
+            fixture.service.cut_replies().await;
+            sleep(fixture.service.ttl() / 20).await;
+            fixture.service.heal().await;
+            healed.set(true);
+        };
+        let (outcomes, ()) = soon("all are answered", async { tokio::join!(updating, disturbance) }).await;
+        for outcome in outcomes.into_iter().flatten() {
+            match outcome {
+                Ok(_) => self.applied += 1,
+                Err(error) if error.kind() == ErrorKind::Indeterminate => self.doubtful += 1,
+                Err(error) => assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}"),
+            }
+        }
+    }
+
+    /// Asserts that `total` counts each confirmed update once, and each other update at most once.
+    #[track_caller]
+    pub(super) fn assert_explains(&self, total: i64) {
+        assert!((self.applied..=self.applied + self.doubtful).contains(&total), "{total} after {self:?}");
+    }
+}
 
 /// A counter of the total weight of holders, which panics above the limit. A writer's weight is the
 /// whole limit.
@@ -66,7 +127,7 @@ pub(super) struct ForeignEntry {
 
 impl ForeignEntry {
     pub(super) async fn enqueue(queue: Arc<dyn Queue>, mode: Mode) -> Self {
-        let attempt = AttemptIds::new().expect("randomness").next();
+        let attempt = new_attempt();
         let value = Bytes::from_static(b"\xff not a holder's");
         let entry = NewEntry { attempt, mode, value, only_if_free: false };
         let enqueued = queue.enqueue(entry).await.expect("the service is reached");
@@ -105,29 +166,17 @@ pub(super) async fn assert_still_waiting<T>(what: &str, waiting: &mut JoinHandle
     assert!(ended.is_err(), "{what}");
 }
 
-/// Drops an acquisition after each of the [`poll_counts`], first on a free lock and then on a held
+/// Drops an acquisition after a growing number of polls, first on a free lock and then on a held
 /// lock. The short poll interval reaches every stage. After each drop, `probe` must be able to
 /// acquire the whole lock.
 pub(super) async fn dropped_at_every_poll<G, B>(
     fixture: &Fixture,
-    acquire: impl Fn() -> BoxFuture<'static, G>,
-    probe: impl Fn() -> BoxFuture<'static, ()>,
-    block: impl Fn() -> BoxFuture<'static, B>,
+    acquire: impl AsyncFn() -> G,
+    probe: impl AsyncFn(),
+    block: impl AsyncFn() -> B,
 ) {
     let pace = Duration::from_micros(150);
-    for polls in poll_counts() {
-        let granted = poll_times(acquire(), polls, pace).await;
-        let finished = granted.is_some();
-        drop(granted);
-        soon("the lock is available", probe()).await;
-        if finished {
-            break;
-        }
-        if polls % 16 == 1 {
-            fixture.wait_until_empty().await;
-        }
-    }
-    fixture.wait_until_empty().await;
+    fixture.drop_acquisition_at_every_poll(pace, &acquire, &probe).await;
     // Raise the count until all watches are set up.
     for polls in (1..40).chain([80, 160, 320, 640]) {
         let blocking = block().await;

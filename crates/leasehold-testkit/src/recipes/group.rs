@@ -12,19 +12,19 @@
 //! * A cancelled join leaves no entry. A cancelled change or release continues.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::{
-    AttemptIds, ErrorKind, Group, GroupEvent, Kind, LossReason, Member, MemberEvents, MemberId, MemberStream,
-    Mode, NewEntry,
+    ErrorKind, Group, GroupEvent, Kind, LossReason, Member, MemberEvents, MemberId, MemberStream, Mode,
+    NewEntry,
 };
 use tokio::time::{sleep, timeout};
 
 use super::table;
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
-use crate::polls::{poll_counts, poll_times};
+use crate::fixture::{
+    Fixture, TEST_TIMEOUT, assert_fails, assert_fails_for, joined, new_attempt, next_matching, soon, spawn,
+};
+use crate::polls::poll_times;
 
 table! {
     all_watchers_see_joins_changes_and_leaves
@@ -44,19 +44,11 @@ fn values(members: &[Member]) -> Vec<String> {
 
 /// Waits until the stream shows members with these values, in this order.
 async fn wait_for_members(stream: &mut MemberStream, expected: &[&str]) -> Vec<Member> {
-    soon(&format!("the members are {expected:?}"), async {
-        loop {
-            let members = stream.next().await.expect("the coordinator is not shut down");
-            if values(&members) == expected {
-                return members;
-            }
-        }
-    })
-    .await
+    let what = format!("the members are {expected:?}");
+    next_matching(stream, &what, |members| values(members) == expected).await
 }
 
-async fn all_watchers_see_joins_changes_and_leaves(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
     let (node, other, outsider) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let mut streams = [&node, &other, &outsider].map(|node| node.group("one").watch().expect("a valid name"));
     for stream in &mut streams {
@@ -91,8 +83,8 @@ async fn all_watchers_see_joins_changes_and_leaves(service: Arc<dyn TestService>
     fixture.wait_until_empty().await;
 }
 
-async fn a_dead_member_causes_a_left_event(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn a_dead_member_causes_a_left_event(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let mut killable = fixture.killable_node().await;
     let dead = killable.coordinator.group("one").join("dead").await.expect("joined");
@@ -172,8 +164,7 @@ impl ReplayedMembers {
     }
 }
 
-async fn replaying_the_events_gives_the_member_list(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let early = nodes[0].group("one").join("early").await.expect("joined");
     let mut followers: Vec<_> = nodes
@@ -201,28 +192,21 @@ async fn replaying_the_events_gives_the_member_list(service: Arc<dyn TestService
         });
         let mut there = Vec::new();
         for busy in busy.collect::<Vec<_>>() {
-            there.extend(soon("all have worked", busy).await.expect("no panic"));
+            there.extend(joined("all have worked", busy).await);
         }
         early.set_value(format!("early, round {round}")).await.expect("changed");
         // The session that wrote last has seen all earlier writes once it sees all members.
         let mut watch = nodes[0].group("one").watch().expect("a valid name");
-        let state = soon("all members are visible", async {
-            loop {
-                let state = watch.next().await.expect("the coordinator is not shut down");
-                let complete = state.len() == there.len() + 1
-                    && state.iter().filter(|member| member.value.ends_with(b"!")).count() == 6
-                    && state[0].value == format!("early, round {round}");
-                if complete {
-                    return state;
-                }
-            }
+        let mut state = next_matching(&mut watch, "all members are visible", |state| {
+            state.len() == there.len() + 1
+                && state.iter().filter(|member| member.value.ends_with(b"!")).count() == 6
+                && state[0].value == format!("early, round {round}")
         })
         .await;
         for (events, replayed) in &mut followers {
             replayed.replay_until(events, &state).await;
         }
         drop(there);
-        let mut state = state;
         state.truncate(1);
         for (events, replayed) in &mut followers {
             replayed.replay_until(events, &state).await;
@@ -232,16 +216,16 @@ async fn replaying_the_events_gives_the_member_list(service: Arc<dyn TestService
     fixture.wait_until_empty().await;
 }
 
-async fn foreign_entries_are_not_members(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn foreign_entries_are_not_members(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, path) = (fixture.node().await, fixture.path_of(Kind::Group, "one"));
-    service.insert_foreign_data(&path).await;
+    fixture.service.insert_foreign_data(&path).await;
     let foreign = fixture.list_keys().await;
     let mut events = node.group("one").events().expect("a valid name");
     let member = node.group("one").join("a").await.expect("foreign data does not block joining");
     // Add a well-formed entry with a value that is not a member's value.
-    let session = fixture.raw_session().await;
-    let attempt = AttemptIds::new().expect("randomness").next();
+    let session = fixture.direct_session().await;
+    let attempt = new_attempt();
     let value = b"\xff\0 nothing of ours"[..].into();
     let entry = NewEntry { attempt, mode: Mode::Shared, value, only_if_free: false };
     session.queue(&path).enqueue(entry).await.expect("placed");
@@ -264,8 +248,8 @@ async fn foreign_entries_are_not_members(service: Arc<dyn TestService>) {
     assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
 }
 
-async fn a_lost_membership_is_reported_and_stays_lost(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn a_lost_membership_is_reported_and_stays_lost(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let member = node.group("one").join("a").await.expect("joined");
     let mut watch = other.group("one").watch().expect("a valid name");
@@ -273,8 +257,7 @@ async fn a_lost_membership_is_reported_and_stays_lost(service: Arc<dyn TestServi
     fixture.expire(&node).await;
     soon("the loss is reported", member.lost()).await;
     wait_for_members(&mut watch, &[]).await;
-    let error = member.set_value("b").await.expect_err("the membership is lost");
-    assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
+    assert_fails(member.set_value("b").await, ErrorKind::Lost);
     let next = soon("the next session", node.group("one").join("c")).await.expect("joined");
     assert!(!member.is_held() && next.id() != member.id());
     assert!(next.fencing_token() > member.fencing_token());
@@ -284,8 +267,8 @@ async fn a_lost_membership_is_reported_and_stays_lost(service: Arc<dyn TestServi
     fixture.wait_until_empty().await;
 }
 
-async fn a_persistent_member_rejoins_after_session_loss(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let mut watch = other.group("one").watch().expect("a valid name");
     let persistent = node.group("one").join_persistent("a").await.expect("joined");
@@ -299,16 +282,8 @@ async fn a_persistent_member_rejoins_after_session_loss(service: Arc<dyn TestSer
     persistent.set_value("b");
     wait_for_members(&mut watch, &["b"]).await;
     fixture.expire(&node).await;
-    let second = soon("the member rejoins", async {
-        loop {
-            let members = watch.next().await.expect("the coordinator is not shut down");
-            match members.first() {
-                Some(member) if member.id != first => return member.clone(),
-                _ => {}
-            }
-        }
-    })
-    .await;
+    let has_rejoined = |members: &Vec<Member>| members.first().is_some_and(|member| member.id != first);
+    let second = next_matching(&mut watch, "the member rejoins", has_rejoined).await.remove(0);
     assert_eq!(second.value, "b", "the newest value");
     persistent.set_value("c");
     wait_for_members(&mut watch, &["c"]).await;
@@ -329,8 +304,8 @@ async fn a_persistent_member_rejoins_after_session_loss(service: Arc<dyn TestSer
     fixture.wait_until_empty().await;
 }
 
-async fn streams_continue_across_cuts_and_restarts(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_expiry();
+async fn streams_continue_across_cuts_and_restarts(fixture: Fixture) {
+    let fixture = fixture.with_expiry();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let mut events = other.group("one").events().expect("a valid name");
     let mut watch = other.group("one").watch().expect("a valid name");
@@ -340,12 +315,12 @@ async fn streams_continue_across_cuts_and_restarts(service: Arc<dyn TestService>
     replayed.catch_up(&mut events, &group, |members| members.len() == 1).await;
     let before = persistent.id();
     // Cut until the sessions have expired.
-    service.cut().await;
+    fixture.service.cut().await;
     sleep(fixture.longer_than_the_ttl()).await;
-    service.heal().await;
+    fixture.service.heal().await;
     let is_another = |members: &[Member]| members.len() == 1 && Some(members[0].id) != before;
     replayed.catch_up(&mut events, &group, is_another).await;
-    service.restart().await;
+    fixture.service.restart().await;
     persistent.set_value("b");
     replayed.catch_up(&mut events, &group, |members| members.len() == 1 && members[0].value == "b").await;
     wait_for_members(&mut watch, &["b"]).await;
@@ -354,24 +329,20 @@ async fn streams_continue_across_cuts_and_restarts(service: Arc<dyn TestService>
     fixture.wait_until_empty().await;
 }
 
-async fn bad_names_large_values_and_calls_after_shutdown_fail(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn bad_names_large_values_and_calls_after_shutdown_fail(fixture: Fixture) {
     let node = fixture.node().await;
     for name in ["", "a\nb", &"x".repeat(256)] {
         let group = node.group(name);
-        assert_eq!(group.join("a").await.expect_err("a bad name").kind(), ErrorKind::InvalidName);
-        assert_eq!(group.join_persistent("a").await.expect_err("a bad name").kind(), ErrorKind::InvalidName);
-        assert_eq!(group.members().await.expect_err("a bad name").kind(), ErrorKind::InvalidName);
-        assert_eq!(group.watch().expect_err("a bad name").kind(), ErrorKind::InvalidName);
-        let error = group.events().expect_err("a bad name");
-        assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(name)));
+        assert_fails(group.join("a").await, ErrorKind::InvalidName);
+        assert_fails(group.join_persistent("a").await, ErrorKind::InvalidName);
+        assert_fails(group.members().await, ErrorKind::InvalidName);
+        assert_fails(group.watch(), ErrorKind::InvalidName);
+        assert_fails_for(group.events(), ErrorKind::InvalidName, name);
     }
     let huge = vec![0xff_u8; 1_000_000];
-    let error = node.group("one").join(huge.clone()).await.expect_err("too large");
-    assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
+    assert_fails(node.group("one").join(huge.clone()).await, ErrorKind::TooLarge);
     let member = node.group("one").join("a").await.expect("joined");
-    let error = member.set_value(huge).await.expect_err("too large");
-    assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
+    assert_fails(member.set_value(huge).await, ErrorKind::TooLarge);
     assert_eq!(
         values(&node.group("one").members().await.expect("answered")),
         ["a"],
@@ -382,26 +353,18 @@ async fn bad_names_large_values_and_calls_after_shutdown_fail(service: Arc<dyn T
     let mut watch = node.group("one").watch().expect("a valid name");
     node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     soon("the stream ends", async { while watch.next().await.is_some() {} }).await;
-    assert_eq!(node.group("one").join("a").await.expect_err("shut down").kind(), ErrorKind::Closed);
-    assert_eq!(node.group("one").members().await.expect_err("shut down").kind(), ErrorKind::Closed);
+    assert_fails(node.group("one").join("a").await, ErrorKind::Closed);
+    assert_fails(node.group("one").members().await, ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }
 
-async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn dropped_at_every_poll(fixture: Fixture) {
     let node = fixture.node().await;
     let group = node.group("one");
     let pace = Duration::from_micros(150);
-    for polls in poll_counts() {
-        if let Some(joined) = poll_times(group.join("a"), polls, pace).await {
-            drop(joined.expect("joined"));
-            break;
-        }
-        if polls % 16 == 1 {
-            fixture.wait_until_empty().await;
-        }
-    }
-    fixture.wait_until_empty().await;
+    let join = async || group.join("a").await.expect("joined");
+    // A member blocks no other member, so there is nothing to probe.
+    fixture.drop_acquisition_at_every_poll(pace, join, async || ()).await;
     for polls in 1..12 {
         if let Some(persistent) = poll_times(group.join_persistent("a"), polls, pace).await {
             let leaving = persistent.expect("joined").leave();

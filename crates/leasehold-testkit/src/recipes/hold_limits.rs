@@ -9,14 +9,13 @@
 //! * A minimum hold does not extend the grace period of a shutdown. The entry expires with the
 //!   session.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_core::LossReason;
 
 use super::table;
-use crate::contract::TestService;
-use crate::fixture::{Fixture, soon, spawn};
+use crate::fixture::{Fixture, acquire_and_release, granted, joined, soon, spawn};
+use crate::recipes::common::spawn_lock;
 
 table! {
     a_maximum_hold_is_lost_and_handed_over
@@ -28,29 +27,26 @@ table! {
 /// Longer than any case.
 const LONG: Duration = Duration::from_secs(3600);
 
-async fn a_maximum_hold_is_lost_and_handed_over(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn a_maximum_hold_is_lost_and_handed_over(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let mutex = node.mutex("one").max_hold(Duration::from_millis(300));
     let guard = mutex.lock().await.expect("locked");
-    let next = spawn(async move { other.mutex("one").lock().await });
+    let next = spawn_lock(other.mutex("one"));
     let worked = soon("the work is dropped", guard.while_held(std::future::pending::<()>())).await;
     assert_eq!(worked.expect_err("lost").loss_reason(), Some(LossReason::MaxHoldPassed));
-    let next = soon("the next is granted", next).await.expect("no panic").expect("locked");
+    let next = granted("the next is granted", next).await;
     assert!(next.fencing_token() > guard.fencing_token());
     let error = guard.release().await.expect_err("lost");
     assert_eq!(error.error().loss_reason(), Some(LossReason::MaxHoldPassed));
     assert!(next.is_held());
     next.release().await.expect("released");
     // The session is still alive, so the same node can lock again.
-    let again = soon("free", mutex.lock()).await.expect("locked");
-    again.release().await.expect("released");
+    acquire_and_release("free", mutex.lock()).await;
     fixture.wait_until_empty().await;
 }
 
-async fn a_minimum_hold_outlives_its_guard(service: Arc<dyn TestService>) {
+async fn a_minimum_hold_outlives_its_guard(fixture: Fixture) {
     const MIN: Duration = Duration::from_millis(700);
-    let fixture = Fixture::new(&service);
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (mutex, others) = (node.mutex("one").min_hold(MIN), other.mutex("one"));
     for dropped in [true, false] {
@@ -66,28 +62,28 @@ async fn a_minimum_hold_outlives_its_guard(service: Arc<dyn TestService>) {
         let next = soon("granted in the end", others.lock()).await.expect("locked");
         assert!(before.elapsed() >= MIN, "given away after {:?}", before.elapsed());
         if let Some(releasing) = releasing {
-            soon("the release returns", releasing).await.expect("no panic").expect("released");
+            joined("the release returns", releasing).await.expect("released");
         }
         next.release().await.expect("released");
     }
     fixture.wait_until_empty().await;
 }
 
-async fn a_minimum_hold_dies_with_its_session(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn a_minimum_hold_dies_with_its_session(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let releasing = spawn(node.mutex("one").min_hold(LONG).lock().await.expect("locked").release());
     assert!(other.mutex("one").try_lock().await.expect("answered").is_none(), "the minimum hold lasts");
     fixture.expire(&node).await;
     let next = soon("the service frees the lock", other.mutex("one").lock()).await.expect("locked");
-    let released = soon("the release is answered", releasing).await.expect("no panic");
+    let released = joined("the release is answered", releasing).await;
     assert!(released.expect_err("the minimum hold ended early").is_lost());
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-async fn a_shutdown_cuts_a_minimum_hold(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn a_shutdown_cuts_a_minimum_hold(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     drop(node.mutex("one").min_hold(LONG).lock().await.expect("locked"));
     let error =
@@ -97,7 +93,6 @@ async fn a_shutdown_cuts_a_minimum_hold(service: Arc<dyn TestService>) {
         other.mutex("one").try_lock().await.expect("answered").is_none(),
         "the lock is held until the session expires"
     );
-    let next = soon("the entry expires with the session", other.mutex("one").lock()).await.expect("locked");
-    next.release().await.expect("released");
+    acquire_and_release("the entry expires with the session", other.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }

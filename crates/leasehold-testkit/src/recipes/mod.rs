@@ -1,6 +1,6 @@
 //! The conformance suites of all recipes except the mutex. They run on any backend.
 //!
-//! Each recipe has a module that describes its cases. A case is an async function that takes a
+//! Each recipe has a module that describes its cases. A case is an async function that uses a
 //! [`TestService`](crate::contract::TestService) and panics on failure.
 //! [`conformance`](crate::conformance) runs the cases.
 //!
@@ -43,8 +43,12 @@ pub static SUITES: [(&str, &[Case]); 14] = [
 ];
 
 /// Defines a recipe's `CASES`. Each name may be followed by the proven behaviours in brackets and a
-/// required capability in braces.
+/// required capability in braces. A module in front of the name is not part of the case's name.
 macro_rules! table {
+    ($($module:ident::$case:ident $([$($behaviour:literal),*])? $({$($requirement:tt)*})?)+) => {
+        $(use $module::$case;)+
+        table! { $($case $([$($behaviour),*])? $({$($requirement)*})?)+ }
+    };
     ($($case:ident $([$($behaviour:literal),*])? $({$($requirement:tt)*})?)*) => {
         /// All cases.
         pub const CASES: &[$crate::conformance::Case] = &[$($crate::conformance::Case {
@@ -52,7 +56,7 @@ macro_rules! table {
             clauses: "",
             behaviours: &[$($($behaviour),*)?],
             requires: $crate::conformance::requirement!($($($requirement)*)?),
-            run: $crate::conformance::body!($case),
+            run: $crate::conformance::body!($case, Into::into),
         }),*];
     };
 }

@@ -14,15 +14,17 @@
 //! * The shutdown of any member's coordinator triggers the cancellation token.
 //! * Empty sets, duplicate members and invalid names are refused before any request.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_core::{Coordinator, ErrorKind, FencingToken, LossReason, MultiHeld, MultiLock, Namespace};
+use leasehold_core::{Coordinator, ErrorKind, LossReason, MultiHeld, MultiLock, Namespace};
 
 use super::table;
-use crate::contract::TestService;
-use crate::fixture::{ExclusionChecker, Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_timed_out, soon, spawn};
+use crate::fixture::{
+    ExclusionChecker, Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, acquire_and_release, assert_fails,
+    assert_lost_with_session, assert_timed_out, granted, joined, soon, spawn,
+};
 use crate::polls::{poll_counts, poll_times};
+use crate::recipes::common::spawn_lock;
 
 table! {
     opposite_orders_do_not_deadlock
@@ -44,13 +46,8 @@ fn multi_lock_of(node: &Coordinator, names: &[&str]) -> MultiLock {
     names.iter().fold(MultiLock::new(), |multi, name| multi.member("service", node.mutex(name)))
 }
 
-fn token(held: &MultiHeld, name: &str) -> FencingToken {
-    held.token("service", name).expect("a member")
-}
-
-async fn opposite_orders_do_not_deadlock(service: Arc<dyn TestService>) {
+async fn opposite_orders_do_not_deadlock(fixture: Fixture) {
     const ROUNDS: usize = 20;
-    let fixture = Fixture::new(&service);
     let (one, two) = (fixture.node().await, fixture.node().await);
     let checkers = [ExclusionChecker::default(), ExclusionChecker::default()];
     let rounds = |multi: MultiLock| {
@@ -71,16 +68,15 @@ async fn opposite_orders_do_not_deadlock(service: Arc<dyn TestService>) {
     let tasks =
         [rounds(multi_lock_of(&one, &["left", "right"])), rounds(multi_lock_of(&two, &["right", "left"]))];
     for task in tasks {
-        soon("no deadlock", task).await.expect("no panic");
+        joined("no deadlock", task).await;
     }
     assert_eq!(checkers.map(|checker| checker.hold_count()), [2 * ROUNDS; 2]);
     fixture.wait_until_empty().await;
 }
 
-async fn a_ring_of_overlapping_sets_does_not_deadlock(service: Arc<dyn TestService>) {
+async fn a_ring_of_overlapping_sets_does_not_deadlock(fixture: Fixture) {
     const ROUNDS: usize = 20;
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
-    let fixture = Fixture::new(&service);
     let checkers: [ExclusionChecker; 4] = Default::default();
     let mut tasks = Vec::new();
     for (left, name) in NAMES.into_iter().enumerate() {
@@ -102,7 +98,7 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(service: Arc<dyn TestServi
         }));
     }
     for task in tasks {
-        soon("no deadlock", task).await.expect("no panic");
+        joined("no deadlock", task).await;
     }
     for checker in checkers {
         assert_eq!(checker.hold_count(), 2 * ROUNDS);
@@ -110,12 +106,10 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(service: Arc<dyn TestServi
     fixture.wait_until_empty().await;
 }
 
-async fn members_are_identified_by_label_namespace_and_name(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
     let node = fixture.node().await;
     let beside = Namespace::parse(&format!("{}-2", node.namespace().as_str())).expect("valid");
-    let beside = node.session().namespace(beside).connect();
-    let beside = soon("a session is opened", beside).await.expect("the service is reached");
+    let beside = fixture.connect(node.session().namespace(beside)).await;
     let multi = MultiLock::new()
         .member("b", node.mutex("x"))
         .member("a", beside.mutex("y"))
@@ -142,8 +136,7 @@ async fn members_are_identified_by_label_namespace_and_name(service: Arc<dyn Tes
     fixture.wait_until_empty().await;
 }
 
-async fn all_or_nothing(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn all_or_nothing(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let multi = multi_lock_of(&node, &["a", "b", "c"]);
     for busy in ["a", "b", "c"] {
@@ -166,29 +159,24 @@ async fn all_or_nothing(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_failed_member_gives_back_the_others(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn a_failed_member_gives_back_the_others(fixture: Fixture) {
     let (node, closed) = (fixture.node().await, fixture.node().await);
     closed.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     let multi = MultiLock::new()
         .member("1", node.mutex("one"))
         .member("2", closed.mutex("two"))
         .member("3", node.mutex("three"));
-    for error in
-        [multi.lock().await, multi.try_lock().await.map(|_| unreachable!("the coordinator is closed"))]
-    {
+    for error in [multi.lock().await.map(drop), multi.try_lock().await.map(drop)] {
         let error = error.expect_err("a member's coordinator is closed");
         assert_eq!((error.kind(), error.name()), (ErrorKind::Closed, Some("two")), "{error}");
         assert!(error.to_string().contains("member \"2\""), "{error}");
         assert!(fixture.list_keys().await.is_empty(), "all members are released before the call returns");
     }
-    let error = multi.try_lock_for(TEST_TIMEOUT).await.expect_err("closed");
-    assert_eq!(error.kind(), ErrorKind::Closed);
+    assert_fails(multi.try_lock_for(TEST_TIMEOUT).await, ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }
 
-async fn one_timeout_covers_all_members(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn one_timeout_covers_all_members(fixture: Fixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let first = other.mutex("a").lock().await.expect("locked");
     let second = other.mutex("b").lock().await.expect("locked");
@@ -197,7 +185,7 @@ async fn one_timeout_covers_all_members(service: Arc<dyn TestService>) {
     let waiting = spawn(async move { multi.try_lock_for(SHORT_TIMEOUT).await });
     observer.wait_for_len("a", 2).await;
     first.release().await.expect("released");
-    assert_timed_out(soon("the time runs out", waiting).await.expect("no panic"));
+    assert_timed_out(joined("the time runs out", waiting).await);
     assert!(start.elapsed() >= SHORT_TIMEOUT, "{:?}", start.elapsed());
     observer.wait_for_len("a", 0).await;
     observer.wait_for_len("b", 1).await;
@@ -209,34 +197,19 @@ async fn one_timeout_covers_all_members(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn dropped_at_every_poll(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (multi, same) = (multi_lock_of(&node, &["a", "b", "c"]), multi_lock_of(&other, &["c", "b", "a"]));
     let pace = Duration::from_micros(200);
-    // All members are free: raise the count until the future completes.
-    for polls in poll_counts() {
-        let granted = poll_times(multi.lock(), polls, pace).await;
-        let finished = granted.is_some();
-        drop(granted.map(|guard| guard.expect("locked")));
-        let next = soon("the next is granted", same.lock()).await.expect("locked");
-        next.release().await.expect("released");
-        if finished {
-            break;
-        }
-        if polls % 16 == 1 {
-            fixture.wait_until_empty().await;
-        }
-    }
-    fixture.wait_until_empty().await;
+    let probe = || acquire_and_release("the next is granted", same.lock());
+    fixture.drop_acquisition_at_every_poll(pace, async || multi.lock().await.expect("locked"), probe).await;
     // Another node holds the last member.
     for polls in (1..30).chain([60, 120, 240, 480]) {
         let held = other.mutex("c").lock().await.expect("locked");
         assert!(poll_times(multi.lock(), polls, pace).await.is_none(), "granted while another holds");
         assert!(poll_times(multi.try_lock_for(TEST_TIMEOUT), polls, pace).await.is_none());
         held.release().await.expect("released");
-        let next = soon("the next is granted", same.lock()).await.expect("locked");
-        next.release().await.expect("released");
+        probe().await;
     }
     fixture.wait_until_empty().await;
     // `try_lock` finds the last member busy. Also drop it while it releases the earlier members.
@@ -259,8 +232,7 @@ async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
         if let Some(released) = poll_times(guard.release(), polls, pace).await {
             released.expect("released");
         }
-        let next = soon("the next is granted", same.lock()).await.expect("locked");
-        next.release().await.expect("released");
+        probe().await;
     }
     fixture.wait_until_empty().await;
 }
@@ -270,8 +242,8 @@ fn two_node_lock(one: &Coordinator, two: &Coordinator) -> MultiLock {
     MultiLock::new().member("one", one.mutex("a")).member("two", two.mutex("b"))
 }
 
-async fn losing_one_member_loses_the_multi_lock(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (one, two, other) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = two_node_lock(&one, &two).lock().await.expect("locked");
     let (held, lost, stop) = (guard.held(), guard.lost(), guard.cancellation_token());
@@ -279,9 +251,7 @@ async fn losing_one_member_loses_the_multi_lock(service: Arc<dyn TestService>) {
     fixture.expire(&two).await;
     let loss = soon("the loss is reported", lost).await;
     assert_eq!((&*loss.label, &*loss.name, &loss.namespace), ("two", "b", two.namespace()));
-    // The holder may first notice either the end of the session or the deletion of its entry.
-    let reasons = [LossReason::SessionEnded, LossReason::EntryRemoved, LossReason::DeadlinePassed];
-    assert!(reasons.contains(&loss.reason), "{loss}");
+    assert_lost_with_session(loss.reason);
     assert!(!guard.is_held() && !held.is_held() && guard.loss() == Some(&loss));
     soon("the work is asked to stop", stop.cancelled()).await;
     assert!(held.member("one", "a").expect("a member").is_held(), "the remaining member is still held");
@@ -309,8 +279,8 @@ async fn losing_one_member_loses_the_multi_lock(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn work_is_dropped_with_the_first_loss(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn work_is_dropped_with_the_first_loss(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (one, two) = (fixture.node().await, fixture.node().await);
     let multi = two_node_lock(&one, &two);
     let (begun, beginning) = tokio::sync::oneshot::channel();
@@ -324,7 +294,7 @@ async fn work_is_dropped_with_the_first_loss(service: Arc<dyn TestService>) {
     let held: MultiHeld = soon("the work begins", beginning).await.expect("begun");
     assert!(held.is_held());
     fixture.expire(&one).await;
-    let error = soon("the work is dropped", working).await.expect("no panic").expect_err("lost");
+    let error = joined("the work is dropped", working).await.expect_err("lost");
     assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("a")), "{error}");
     assert!(error.to_string().contains("member \"one\""), "{error}");
     fixture.wait_until_empty().await;
@@ -334,8 +304,8 @@ async fn work_is_dropped_with_the_first_loss(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_member_lost_while_waiting_is_locked_anew(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn a_member_lost_while_waiting_is_locked_anew(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (loser, node, other) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let observer = fixture.observer().await;
     let last = other.mutex("c").lock().await.expect("locked");
@@ -346,34 +316,27 @@ async fn a_member_lost_while_waiting_is_locked_anew(service: Arc<dyn TestService
         .member("service", node.mutex("c"));
     let waiting = spawn(async move { multi.lock().await });
     observer.wait_for_len("c", 2).await;
-    let behind = spawn({
-        let mutex = other.mutex("b");
-        async move { mutex.lock().await }
-    });
+    let behind = spawn_lock(other.mutex("b"));
     observer.wait_for_len("b", 2).await;
     fixture.expire(&loser).await;
-    let between = soon("the lost member is granted to the next waiter", behind)
-        .await
-        .expect("no panic")
-        .expect("locked");
+    let between = granted("the lost member is granted to the next waiter", behind).await;
     observer.wait_for_len("b", 2).await;
     // Members before the lost member stay held. Later members were released.
     observer.wait_for_len("a", 1).await;
     observer.wait_for_len("c", 1).await;
-    soon("free", other.mutex("b2").lock()).await.expect("locked").release().await.expect("released");
+    acquire_and_release("free", other.mutex("b2").lock()).await;
     last.release().await.expect("released");
     assert!(!waiting.is_finished(), "no guard without the lost member");
     let between_token = between.fencing_token();
     between.release().await.expect("released");
-    let guard = soon("all are held", waiting).await.expect("no panic").expect("locked");
+    let guard = granted("all are held", waiting).await;
     assert!(guard.is_held());
-    assert!(token(&guard, "b") > between_token, "the lost member was acquired again");
+    assert!(guard.token("service", "b") > Some(between_token), "the lost member was acquired again");
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-async fn shutdown_of_one_member_cancels_the_token(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn shutdown_of_one_member_cancels_the_token(fixture: Fixture) {
     let (one, two) = (fixture.node().await, fixture.node().await);
     let guard = two_node_lock(&one, &two).lock().await.expect("locked");
     let stop = guard.cancellation_token();
@@ -381,15 +344,13 @@ async fn shutdown_of_one_member_cancels_the_token(service: Arc<dyn TestService>)
     soon("the work is asked to stop", stop.cancelled()).await;
     assert!(guard.is_held(), "the holder may finish its work");
     guard.release().await.expect("released");
-    soon("the shutdown has waited", shutdown).await.expect("no panic").expect("nothing is held");
+    joined("the shutdown has waited", shutdown).await.expect("nothing is held");
     fixture.wait_until_empty().await;
 }
 
-async fn bad_sets_are_refused(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn bad_sets_are_refused(fixture: Fixture) {
     let node = fixture.node().await;
-    let (again, sibling) =
-        (fixture.node().await, soon("a session", node.session().connect()).await.expect("open"));
+    let (again, sibling) = (fixture.node().await, fixture.connect(node.session()).await);
     let twice = |label, mutex| multi_lock_of(&node, &["a", "one"]).member(label, mutex);
     let bad = [
         (MultiLock::new(), ErrorKind::InvalidArgument, "no members"),

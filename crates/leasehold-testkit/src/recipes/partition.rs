@@ -12,17 +12,15 @@
 //! * Shutting down the coordinator or dropping the run leaves no entries.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use leasehold_core::{Coordinator, Error, ErrorKind, FencingToken, Kind, OwnedItem};
+use leasehold_core::{Coordinator, Error, ErrorKind, FencingToken, Kind, OwnedItem, Partition};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::table;
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 
 table! {
     every_item_has_one_owner [63]
@@ -37,8 +35,8 @@ table! {
 
 /// The owners of all items, as reported by the work. Detects items with two owners and fencing
 /// tokens that do not increase.
-#[derive(Clone)]
-struct OwnershipTracker(Arc<watch::Sender<Owners>>);
+#[derive(Clone, Default)]
+struct OwnershipTracker(watch::Sender<Owners>);
 
 #[derive(Default)]
 struct Owners {
@@ -55,10 +53,6 @@ struct Owners {
 struct OwnershipGuard(OwnershipTracker, String);
 
 impl OwnershipTracker {
-    fn new() -> Self {
-        Self(Arc::new(watch::Sender::new(Owners::default())))
-    }
-
     fn record_owner(&self, owner: &'static str, item: &OwnedItem) -> OwnershipGuard {
         let (name, token) = (item.item().to_owned(), item.held().fencing_token());
         self.0.send_modify(|owners| {
@@ -119,13 +113,12 @@ impl OwnershipTracker {
     /// Waits until each lost item has an owner with a new fencing token. `record_owner` checks that
     /// the tokens increase.
     async fn wait_until_reacquired(&self, lost: &BTreeMap<String, FencingToken>) {
-        let mut owners = self.0.subscribe();
-        let anew = owners.wait_for(|owners| {
+        self.wait_for_state("the lost items are acquired again", |owners| {
             lost.iter().all(|(item, token)| {
                 owners.current.contains_key(item) && owners.tokens.get(item).is_some_and(|now| now != token)
             })
-        });
-        soon("the lost items are acquired again", anew).await.expect("the tracker has the sender");
+        })
+        .await;
     }
 
     fn acquisitions(&self) -> usize {
@@ -144,17 +137,14 @@ impl Drop for OwnershipGuard {
 
 /// A spawned run of a partition.
 struct PartitionTask {
-    stop: Option<oneshot::Sender<()>>,
+    stop: CancellationToken,
     task: JoinHandle<Result<(), Error>>,
 }
 
 impl PartitionTask {
-    async fn stop(mut self) -> Result<(), Error> {
-        if let Some(stop) = self.stop.take() {
-            // The run may already have ended.
-            let _ = stop.send(());
-        }
-        soon("the run ends", self.task).await.expect("no panic")
+    async fn stop(self) -> Result<(), Error> {
+        self.stop.cancel();
+        joined("the run ends", self.task).await
     }
 }
 
@@ -164,27 +154,20 @@ fn items(count: usize) -> Vec<String> {
 
 /// Spawns a run that keeps each item until asked to give the item up.
 fn run(node: &Coordinator, name: &'static str, count: usize, tracker: &OwnershipTracker) -> PartitionTask {
-    run_until(node, name, count, tracker, watch::channel(true).1)
+    let partition = node.group("one").partition(items(count)).expect("valid names").value(name);
+    run_until(partition, name, tracker, watch::channel(true).1)
 }
 
 /// Like `run`, but gives an item up only once `allowed` is `true`.
 fn run_until(
-    node: &Coordinator,
+    partition: Partition,
     name: &'static str,
-    count: usize,
     tracker: &OwnershipTracker,
     allowed: watch::Receiver<bool>,
 ) -> PartitionTask {
-    let partition = node.group("one").partition(items(count)).expect("valid names").value(name);
-    let (stop, stopped) = oneshot::channel::<()>();
-    let tracker = tracker.clone();
+    let stop = CancellationToken::new();
+    let (shutdown, tracker) = (stop.clone().cancelled_owned(), tracker.clone());
     let task = spawn(async move {
-        let shutdown = async {
-            // Dropping the sender does not stop the run.
-            if stopped.await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        };
         let work = |item: OwnedItem| {
             let (tracker, mut allowed) = (tracker.clone(), allowed.clone());
             async move {
@@ -196,14 +179,14 @@ fn run_until(
         };
         partition.run(shutdown, work).await
     });
-    PartitionTask { stop: Some(stop), task }
+    PartitionTask { stop, task }
 }
 
-async fn every_item_has_one_owner(service: Arc<dyn TestService>) {
+async fn every_item_has_one_owner(fixture: Fixture) {
     const ITEMS: usize = 24;
-    let fixture = Fixture::new(&service).with_session_kills();
+    let fixture = fixture.with_session_kills();
     let (first, second, third) = (fixture.node().await, fixture.node().await, fixture.node().await);
-    let tracker = OwnershipTracker::new();
+    let tracker = OwnershipTracker::default();
     let a = run(&first, "a", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     let b = run(&second, "b", ITEMS, &tracker);
@@ -215,10 +198,7 @@ async fn every_item_has_one_owner(service: Arc<dyn TestService>) {
     a.stop().await.expect("stopped");
     tracker.wait_until_divided(ITEMS, &["b", "c", "dying"]).await;
     killable.kill();
-    assert_eq!(
-        soon("the run fails", dying.task).await.expect("no panic").map_err(|e| e.kind()),
-        Err(ErrorKind::DriverGone)
-    );
+    assert_fails(joined("the run fails", dying.task).await, ErrorKind::DriverGone);
     tracker.wait_until_divided(ITEMS, &["b", "c"]).await;
     // Two runs of one process are two members.
     let d = run(&third, "d", ITEMS, &tracker);
@@ -230,11 +210,10 @@ async fn every_item_has_one_owner(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn only_the_share_of_the_newcomer_moves(service: Arc<dyn TestService>) {
+async fn only_the_share_of_the_newcomer_moves(fixture: Fixture) {
     const ITEMS: usize = 60;
-    let fixture = Fixture::new(&service);
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
-    let tracker = OwnershipTracker::new();
+    let tracker = OwnershipTracker::default();
     let _a = run(&nodes[0], "a", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     let _b = run(&nodes[1], "b", ITEMS, &tracker);
@@ -259,18 +238,19 @@ async fn only_the_share_of_the_newcomer_moves(service: Arc<dyn TestService>) {
     tracker.wait_for_owners("the items return to their previous owners", |now| *now == before).await;
 }
 
-async fn a_handover_waits_for_the_work(service: Arc<dyn TestService>) {
+async fn a_handover_waits_for_the_work(fixture: Fixture) {
     const ITEMS: usize = 12;
-    let fixture = Fixture::new(&service).with_session_kills();
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
-    let (tracker, (allow, allowed)) = (OwnershipTracker::new(), watch::channel(false));
-    let slow = run_until(&node, "slow", ITEMS, &tracker, allowed);
+    let (tracker, (allow, allowed)) = (OwnershipTracker::default(), watch::channel(false));
+    let partition = node.group("one").partition(items(ITEMS)).expect("valid names").value("slow");
+    let slow = run_until(partition, "slow", &tracker, allowed);
     tracker.wait_until_divided(ITEMS, &["slow"]).await;
     let before = tracker.current_owners();
     let quick = run(&other, "quick", ITEMS, &tracker);
     // The new member waits for its share of the items.
     let waited_for = wait_for_contended_item(&fixture, ITEMS).await;
-    sleep(service.ttl() / 4).await;
+    sleep(fixture.service.ttl() / 4).await;
     assert_eq!(tracker.current_owners(), before, "{waited_for} does not move while its work runs");
     allow.send_replace(true);
     tracker.wait_until_divided(ITEMS, &["slow", "quick"]).await;
@@ -285,54 +265,28 @@ async fn a_handover_waits_for_the_work(service: Arc<dyn TestService>) {
 /// Waits until an item has both an owner and a waiter, and returns the item.
 async fn wait_for_contended_item(fixture: &Fixture, count: usize) -> String {
     let observer = fixture.observer().await;
-    let waits: Vec<_> = items(count)
-        .into_iter()
-        .map(|item| {
-            let observer = &observer;
-            Box::pin(async move {
-                observer.wait_for_len_of(Kind::Partition, &format!("one/{item}"), 2).await;
-                item
-            })
-        })
-        .collect();
-    futures::future::select_all(waits).await.0
+    let waits = items(count).into_iter().map(async |item| {
+        observer.wait_for_len_of(Kind::Partition, &format!("one/{item}"), 2).await;
+        item
+    });
+    futures::future::select_all(waits.map(Box::pin)).await.0
 }
 
-async fn items_can_be_added_and_removed_during_a_run(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn items_can_be_added_and_removed_during_a_run(fixture: Fixture) {
     let node = fixture.node().await;
-    let tracker = OwnershipTracker::new();
+    let tracker = OwnershipTracker::default();
     let partition = node.group("one").partition(["a", "b/c", ""]).expect("valid names");
-    let running = spawn({
-        let (partition, tracker) = (partition.clone(), tracker.clone());
-        async move {
-            let work = |item: OwnedItem| {
-                let tracker = tracker.clone();
-                async move {
-                    let _tenure = tracker.record_owner("it", &item);
-                    item.cancellation_token().cancelled().await;
-                }
-            };
-            partition.run(std::future::pending(), work).await
-        }
-    });
-    let are = |expected: &'static [&'static str]| {
-        let tracker = tracker.clone();
-        async move {
-            let what = format!("the items are {expected:?}");
-            tracker
-                .wait_for_owners(&what, |now| now.keys().map(String::as_str).eq(expected.iter().copied()))
-                .await;
-        }
+    let running = run_until(partition.clone(), "it", &tracker, watch::channel(true).1).task;
+    let are = async |expected: &[&str]| {
+        let what = format!("the items are {expected:?}");
+        tracker.wait_for_owners(&what, |now| now.keys().eq(expected)).await;
     };
     are(&["", "a", "b/c"]).await;
     partition.set_items(["a", "d", "d"]).expect("valid names");
     are(&["a", "d"]).await;
     for bad in ["\n", &"x".repeat(253)] {
-        let error = partition.set_items(["e", bad]).expect_err("a bad name");
-        assert_eq!(error.kind(), ErrorKind::InvalidName, "{error}");
-        let error = node.group("one").partition([bad]).expect_err("a bad name");
-        assert_eq!(error.kind(), ErrorKind::InvalidName, "{error}");
+        assert_fails(partition.set_items(["e", bad]), ErrorKind::InvalidName);
+        assert_fails(node.group("one").partition([bad]), ErrorKind::InvalidName);
     }
     are(&["a", "d"]).await;
     let nothing: [&str; 0] = [];
@@ -344,15 +298,14 @@ async fn items_can_be_added_and_removed_during_a_run(service: Arc<dyn TestServic
     are(&[]).await;
     fixture.wait_until_empty().await;
     let bad = node.group("\n").partition(nothing).expect("no item is refused");
-    let error = bad.run(std::future::pending(), |_| async {}).await.expect_err("a bad name");
-    assert_eq!(error.kind(), ErrorKind::InvalidName);
+    assert_fails(bad.run(std::future::pending(), |_| async {}).await, ErrorKind::InvalidName);
 }
 
-async fn lost_items_are_acquired_again(service: Arc<dyn TestService>) {
+async fn lost_items_are_acquired_again(fixture: Fixture) {
     const ITEMS: usize = 6;
-    let fixture = Fixture::new(&service).with_session_kills();
+    let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
-    let tracker = OwnershipTracker::new();
+    let tracker = OwnershipTracker::default();
     let a = run(&node, "a", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     let lost = tracker.tokens();
@@ -361,15 +314,14 @@ async fn lost_items_are_acquired_again(service: Arc<dyn TestService>) {
     // An administrator removes the entry of a single item.
     let mut lost = tracker.tokens();
     lost.retain(|item, _| item == "item 0");
-    service.remove_queue(&fixture.path_of(Kind::Partition, "one/item 0")).await;
+    fixture.service.remove_queue(&fixture.path_of(Kind::Partition, "one/item 0")).await;
     tracker.wait_until_reacquired(&lost).await;
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     a.stop().await.expect("stopped");
     fixture.wait_until_empty().await;
 }
 
-async fn work_that_ends_is_not_begun_again(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn work_that_ends_is_not_begun_again(fixture: Fixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let (begun, mut times) = watch::channel(0);
     let (stop, stopped) = oneshot::channel::<()>();
@@ -392,19 +344,18 @@ async fn work_that_ends_is_not_begun_again(service: Arc<dyn TestService>) {
     observer.wait_for_len_of(Kind::Partition, "one/a", 1).await;
     assert_eq!(*times.borrow(), 1);
     stop.send(()).expect("the run is alive");
-    soon("the run ends", running).await.expect("no panic").expect("stopped");
+    joined("the run ends", running).await.expect("stopped");
     fixture.wait_until_empty().await;
 }
 
-async fn plain_members_get_nothing(service: Arc<dyn TestService>) {
+async fn plain_members_get_nothing(fixture: Fixture) {
     const ITEMS: usize = 8;
-    let fixture = Fixture::new(&service);
     let node = fixture.node().await;
     let mut plain = Vec::new();
     for _ in 0..4 {
         plain.push(node.group("one").join("plain").await.expect("joined"));
     }
-    let tracker = OwnershipTracker::new();
+    let tracker = OwnershipTracker::default();
     let a = run(&node, "a", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     let members = node.group("one").members().await.expect("answered");
@@ -414,17 +365,15 @@ async fn plain_members_get_nothing(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_shutdown_ends_the_run(service: Arc<dyn TestService>) {
+async fn a_shutdown_ends_the_run(fixture: Fixture) {
     const ITEMS: usize = 4;
-    let fixture = Fixture::new(&service);
     let (node, other) = (fixture.node().await, fixture.node().await);
-    let tracker = OwnershipTracker::new();
+    let tracker = OwnershipTracker::default();
     let a = run(&node, "a", ITEMS, &tracker);
     let b = run(&other, "b", ITEMS, &tracker);
     tracker.wait_for_owners("all are owned", |now| now.len() == ITEMS).await;
     node.shutdown(TEST_TIMEOUT).await.expect("the work ends when asked to stop");
-    let error = soon("the run ends", a.task).await.expect("no panic").expect_err("shut down");
-    assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
+    assert_fails(joined("the run ends", a.task).await, ErrorKind::Closed);
     tracker.wait_until_divided(ITEMS, &["b"]).await;
     // Drop the run together with its work.
     b.task.abort();

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use leasehold_core::{Guard, MultiLock, MutexGuard, SharedGuard};
 
 use super::table;
-use crate::contract::TestService;
 use crate::fixture::{Fixture, soon, spawn};
 
 table! {
@@ -27,8 +26,7 @@ table! {
     guards_of_all_kinds_are_shared
 }
 
-async fn the_last_share_releases(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn the_last_share_releases(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let first = node.mutex("one").lock().await.expect("locked").share();
     let (second, third) = (first.clone(), first.clone());
@@ -47,8 +45,7 @@ async fn the_last_share_releases(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn dropped_shares_release_with_the_last(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn dropped_shares_release_with_the_last(fixture: Fixture) {
     let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
@@ -63,9 +60,8 @@ async fn dropped_shares_release_with_the_last(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn exactly_one_concurrent_share_release_is_the_last(service: Arc<dyn TestService>) {
+async fn exactly_one_concurrent_share_release_is_the_last(fixture: Fixture) {
     const SHARES: usize = 8;
-    let fixture = Fixture::new(&service);
     let mutex = fixture.node().await.mutex("one");
     for _ in 0..20 {
         let shared = soon("the round before has ended", mutex.lock()).await.expect("locked").share();
@@ -91,8 +87,7 @@ async fn exactly_one_concurrent_share_release_is_the_last(service: Arc<dyn TestS
     }
 }
 
-async fn a_share_is_unwrapped_when_it_is_alone(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn a_share_is_unwrapped_when_it_is_alone(fixture: Fixture) {
     let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
@@ -103,8 +98,8 @@ async fn a_share_is_unwrapped_when_it_is_alone(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_loss_concerns_all_shares(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+async fn a_loss_concerns_all_shares(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let first = node.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
@@ -116,8 +111,7 @@ async fn a_loss_concerns_all_shares(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_share_does_not_make_the_lock_reentrant(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+async fn a_share_does_not_make_the_lock_reentrant(fixture: Fixture) {
     let mutex = fixture.node().await.mutex("one");
     let shared = mutex.lock().await.expect("locked").share();
     let share = shared.clone();
@@ -126,7 +120,7 @@ async fn a_share_does_not_make_the_lock_reentrant(service: Arc<dyn TestService>)
     fixture.wait_until_empty().await;
 }
 
-async fn guards_of_all_kinds_are_shared(service: Arc<dyn TestService>) {
+async fn guards_of_all_kinds_are_shared(fixture: Fixture) {
     /// Clones, unwraps and releases a share of any guard type.
     async fn pass_around<G: Guard<ReleaseError: std::fmt::Debug>>(shared: SharedGuard<G>) {
         let passed = shared.clone();
@@ -135,7 +129,6 @@ async fn guards_of_all_kinds_are_shared(service: Arc<dyn TestService>) {
         let Ok(guard) = shared.try_unwrap() else { panic!("alone") };
         guard.release().await.expect("released");
     }
-    let fixture = Fixture::new(&service);
     let node = fixture.node().await;
     let lock = node.rw_lock("one");
     pass_around(lock.read().await.expect("locked").share()).await;

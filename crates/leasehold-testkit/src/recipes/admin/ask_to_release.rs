@@ -1,21 +1,17 @@
 //! Cases for asking a holder to release.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use leasehold_core::{
-    AttemptIds, EntryId, ErrorKind, MAX_NAME_BYTES, Recipe, Released, UpdateEntry, UpdateEntryOutcome,
-};
+use leasehold_core::{EntryId, ErrorKind, MAX_NAME_BYTES, Recipe, Released, UpdateEntry, UpdateEntryOutcome};
 
 use super::ids;
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, granted, new_attempt, soon};
+use crate::recipes::common::spawn_lock;
 
-pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(fixture: Fixture) {
     let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
-    let waiting = spawn(async move { other.mutex("one").lock().await });
+    let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     assert!(!guard.is_asked_to_release());
     let who = "ops: deployment & more = %\n";
@@ -29,14 +25,13 @@ pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(service:
     assert_eq!(guard.while_held(async { 7 }).await.expect("the holder may continue"), 7);
     assert!(!waiting.is_finished());
     guard.release().await.expect("released");
-    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    let next = granted("the next is granted", waiting).await;
     assert!(next.is_held() && !next.is_asked_to_release(), "the next holder was not asked");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn release_request_right_after_the_grant_is_delivered(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: Fixture) {
     let (node, admin) = (fixture.node().await, fixture.node().await);
     for round in 0..5 {
         let guard = node.mutex("one").lock().await.expect("locked");
@@ -57,18 +52,17 @@ pub(super) async fn release_request_right_after_the_grant_is_delivered(service: 
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(fixture: Fixture) {
     let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
-    let waiting = spawn(async move { other.mutex("one").lock().await });
+    let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     let waiter = ids(&admin, "one").await[1];
     let asked = admin.admin().ask_entry_to_release(Recipe::Mutex, "one", waiter, "a test").await;
     assert!(asked.expect("asked"));
     assert!(!guard.is_asked_to_release(), "only the waiter was asked");
     guard.release().await.expect("released");
-    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    let next = granted("the next is granted", waiting).await;
     assert_eq!(soon("the new holder receives the request", next.asked_to_release()).await, "a test");
     assert!(next.is_held());
     next.release().await.expect("released");
@@ -76,10 +70,9 @@ pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(ser
 }
 
 /// Another client keeps updating the entry by compare-and-set, as a holder does.
-pub(super) async fn release_request_merges_with_concurrent_entry_updates(service: Arc<dyn TestService>) {
+pub(super) async fn release_request_merges_with_concurrent_entry_updates(fixture: Fixture) {
     const ROUNDS: usize = 6;
     const WRITES: usize = 8;
-    let fixture = Fixture::new(&service);
     let (node, admin, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let queue = observer.queue("one");
     for round in 0..ROUNDS {
@@ -120,8 +113,8 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(service
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
     assert!(admin.mutex("one").ask_to_release("a test").await.expect("asked"));
@@ -132,22 +125,18 @@ pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(servic
     let lost = tokio::time::timeout(fixture.longer_than_the_ttl(), guard.lost()).await;
     assert!(lost.is_err(), "{lost:?}");
     fixture.expire(&node).await;
-    let next = soon("the entry is deleted with its owner's session", other.mutex("one").lock())
-        .await
-        .expect("locked");
-    next.release().await.expect("released");
+    acquire_and_release("the entry is deleted with its owner's session", other.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(fixture: Fixture) {
     let node = fixture.node().await;
     let admin = node.admin();
     let mutex = node.mutex("free");
     assert_eq!(mutex.contenders().await.expect("listed"), []);
     assert!(!mutex.ask_to_release("a test").await.expect("answered"));
     assert_eq!(mutex.force_release("a test").await.expect("answered"), Released::WasFree);
-    let gone: EntryId = AttemptIds::new().expect("randomness").next().to_string().parse().expect("an id");
+    let gone: EntryId = new_attempt().to_string().parse().expect("an id");
     let asked = admin.ask_entry_to_release(Recipe::Mutex, "free", gone, "a test").await;
     assert!(!asked.expect("answered"));
     let released = admin.force_release_entry(Recipe::Mutex, "free", gone, "a test").await;

@@ -1,22 +1,23 @@
 //! Cases for releasing a lock by force.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::{LossReason, Recipe, ReleaseError, Released};
 
 use super::ids;
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+use crate::fixture::{
+    Fixture, TEST_TIMEOUT, acquire_and_release, granted, joined, release_when_granted, soon, spawn,
+    wait_until,
+};
+use crate::recipes::common::spawn_lock;
 
-pub(super) async fn an_asked_holder_ends_its_work(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn an_asked_holder_ends_its_work(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     // Allow enough time for a busy machine.
     let admin = fixture.node().await.admin().grace(TEST_TIMEOUT);
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
-    let waiting = spawn(async move { other.mutex("one").lock().await });
+    let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     let working = async {
         assert_eq!(guard.asked_to_release().await, "a test");
@@ -28,8 +29,7 @@ pub(super) async fn an_asked_holder_ends_its_work(service: Arc<dyn TestService>)
     let (released, ()) = soon("the lock is released", async { futures::join!(asking, working) }).await;
     assert_eq!(released.expect("released"), Released::ByHolder);
     assert_eq!(held.lost().await, LossReason::Released);
-    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
-    next.release().await.expect("released");
+    release_when_granted("the next is granted", waiting).await;
     fixture.wait_until_empty().await;
 }
 
@@ -39,23 +39,22 @@ fn is_forced_loss(reason: LossReason) -> bool {
     matches!(reason, LossReason::ForceReleased | LossReason::EntryRemoved)
 }
 
-pub(super) async fn a_live_holder_is_released_by_force(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_live_holder_is_released_by_force(fixture: Fixture) {
     let (node, other, admin) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
-    let waiting = spawn(async move { other.mutex("one").lock().await });
+    let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     let working = spawn(async move { (guard.while_held(std::future::pending::<()>()).await, guard) });
     let admin = admin.admin().grace(Duration::ZERO);
     let broken = admin.force_release(Recipe::Mutex, "one", "a test").await;
     assert_eq!(broken.expect("broken"), Released::ByForce);
-    let (worked, guard) = soon("the work is dropped", working).await.expect("no panic");
+    let (worked, guard) = joined("the work is dropped", working).await;
     let reason = soon("the loss is reported", held.lost()).await;
     assert!(is_forced_loss(reason), "{reason}");
     assert_eq!(worked.expect_err("lost").loss_reason(), Some(reason));
     assert!(!held.is_held());
-    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    let next = granted("the next is granted", waiting).await;
     assert!(next.fencing_token() > held.fencing_token());
     let error = guard.release().await.expect_err("lost");
     assert_eq!(error.error().loss_reason(), Some(reason));
@@ -67,12 +66,12 @@ pub(super) async fn a_live_holder_is_released_by_force(service: Arc<dyn TestServ
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_holder_is_released_by_force(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn a_dead_holder_is_released_by_force(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (node, admin) = (fixture.node().await, fixture.node().await);
     let mut killable = fixture.killable_node().await;
     let guard = killable.coordinator.mutex("one").lock().await.expect("locked");
-    let waiting = spawn(async move { node.mutex("one").lock().await });
+    let waiting = spawn_lock(node.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     let entry = ids(&admin, "one").await[0];
     killable.kill();
@@ -80,7 +79,7 @@ pub(super) async fn a_dead_holder_is_released_by_force(service: Arc<dyn TestServ
     let admin = admin.admin().grace(Duration::from_millis(50));
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
-    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    let next = granted("the next is granted", waiting).await;
     assert!(next.fencing_token() > guard.fencing_token());
     let again = admin.force_release_entry(Recipe::Mutex, "one", entry, "a test").await.expect("answered");
     assert_eq!(again, Released::WasFree, "only the dead holder's entry is targeted");
@@ -89,40 +88,35 @@ pub(super) async fn a_dead_holder_is_released_by_force(service: Arc<dyn TestServ
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_cut_holder_is_released_by_force(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn a_cut_holder_is_released_by_force(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let cut = fixture.node().await;
     let (node, admin) = (fixture.direct_node().await, fixture.direct_node().await);
     let guard = cut.mutex("one").lock().await.expect("locked");
-    service.cut().await;
+    fixture.service.cut().await;
     let admin = admin.admin().grace(Duration::from_millis(50));
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
     let next = soon("the next is granted", node.mutex("one").lock()).await.expect("locked");
     assert!(next.fencing_token() > guard.fencing_token(), "the higher token fences off the old holder");
-    service.heal().await;
+    fixture.service.heal().await;
     let reason = soon("the loss is reported", guard.lost()).await;
     assert_ne!(reason, LossReason::Released);
     assert!(guard.release().await.expect_err("lost").is_lost());
     assert!(next.is_held(), "the stale release does not affect the new holder");
     next.release().await.expect("released");
-    let again = soon("the old holder can lock again", cut.mutex("one").lock()).await.expect("locked");
-    again.release().await.expect("released");
+    acquire_and_release("the old holder can lock again", cut.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn force_races_the_release(service: Arc<dyn TestService>) {
+pub(super) async fn force_races_the_release(fixture: Fixture) {
     const ROUNDS: usize = 20;
-    let fixture = Fixture::new(&service);
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let admin = fixture.node().await.admin();
     for round in 0..ROUNDS {
         let guard = node.mutex("one").lock().await.expect("locked");
         let token = guard.fencing_token();
-        let waiting = spawn({
-            let mutex = other.mutex("one");
-            async move { mutex.lock().await }
-        });
+        let waiting = spawn_lock(other.mutex("one"));
         observer.wait_for_len("one", 2).await;
         let entry = ids(&node, "one").await[0];
         // The release and the forced release take turns in starting first.
@@ -152,7 +146,7 @@ pub(super) async fn force_races_the_release(service: Arc<dyn TestService>) {
             }
             Err(error) => panic!("round {round}: {error}"),
         }
-        let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+        let next = granted("the next is granted", waiting).await;
         assert!(next.fencing_token() > token);
         let listed = other.mutex("one").contenders().await.expect("listed");
         let details = listed[0].details.as_ref().expect("created by leasehold");
@@ -163,40 +157,27 @@ pub(super) async fn force_races_the_release(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiter_is_removed_and_queues_again(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_waiter_is_removed_and_queues_again(fixture: Fixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
-    let nodes = [fixture.node().await, fixture.node().await];
+    let (one, other) = (fixture.node().await, fixture.node().await);
     let held = node.mutex("one").lock().await.expect("locked");
-    let mut waiting = Vec::new();
-    for (place, node) in nodes.iter().enumerate() {
-        let mutex = node.mutex("one");
-        waiting.push(spawn(async move { mutex.lock().await }));
-        observer.wait_for_len("one", place + 2).await;
-    }
+    let first = spawn_lock(one.mutex("one"));
+    observer.wait_for_len("one", 2).await;
+    let second = spawn_lock(other.mutex("one"));
+    observer.wait_for_len("one", 3).await;
     let before = ids(&node, "one").await;
     let removed = before[1];
     let released = node.admin().force_release_entry(Recipe::Mutex, "one", removed, "a test").await;
     assert_eq!(released.expect("removed"), Released::ByForce);
-    let after = soon("the waiter enqueues again", async {
-        loop {
-            let now = ids(&node, "one").await;
-            if now.len() == 3 {
-                return now;
-            }
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
+    wait_until("the waiter enqueues again", async || ids(&node, "one").await.len() == 3).await;
+    let after = ids(&node, "one").await;
     assert_eq!(after[..2], [before[0], before[2]], "the others stay in their places");
     assert!(!before.contains(&after[2]), "the waiter has a new entry at the end");
     assert!(held.is_held());
     held.release().await.expect("released");
-    let [first, second] = <[_; 2]>::try_from(waiting).expect("two");
-    let next = soon("the second waiter is granted", second).await.expect("no panic").expect("locked");
+    let next = granted("the second waiter is granted", second).await;
     assert!(!first.is_finished());
     next.release().await.expect("released");
-    let last = soon("the removed waiter is granted last", first).await.expect("no panic").expect("locked");
-    last.release().await.expect("released");
+    release_when_granted("the removed waiter is granted last", first).await;
     fixture.wait_until_empty().await;
 }

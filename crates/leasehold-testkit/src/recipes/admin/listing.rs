@@ -1,28 +1,28 @@
 //! Cases for listing and observing locks.
 
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptIds, ContenderInfo, ContenderState, ErrorKind, HolderInfo, Kind, LossReason, Mode, NewEntry,
-    QueueStream, Recipe, Released,
+    ContenderInfo, ContenderState, ErrorKind, HolderInfo, Kind, LossReason, Mode, NewEntry, Recipe, Released,
 };
 
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+use crate::fixture::{
+    Fixture, TEST_TIMEOUT, assert_fails, assert_fails_for, granted, new_attempt, next_matching,
+    release_when_granted, soon,
+};
+use crate::recipes::common::{spawn_lock, spawn_read, spawn_write};
 
-pub(super) async fn contenders_are_listed_with_their_details(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
     let observer = fixture.observer().await;
     let named = async |purpose: &str| {
         let holder = HolderInfo::this_process().with_purpose(purpose);
-        fixture.builder().holder(holder).connect().await.expect("the service is reached")
+        fixture.connect(fixture.builder().holder(holder)).await
     };
     let (holder, waiter, admin) = (named("first & = %").await, named("").await, fixture.node().await);
     let begin = SystemTime::now() - Duration::from_secs(1);
     let guard = holder.mutex("one").lock().await.expect("locked");
-    let waiting = spawn(async move { waiter.mutex("one").lock().await });
+    let waiting = spawn_lock(waiter.mutex("one"));
     observer.wait_for_len("one", 2).await;
 
     let listed = admin.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
@@ -46,7 +46,7 @@ pub(super) async fn contenders_are_listed_with_their_details(service: Arc<dyn Te
     );
 
     guard.release().await.expect("released");
-    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
+    let next = granted("the next is granted", waiting).await;
     let listed = admin.mutex("one").contenders().await.expect("listed");
     assert_eq!((listed.len(), listed[0].entry, listed[0].state), (1, second.entry, ContenderState::Holding));
     assert_eq!(listed[0].token, next.fencing_token(), "the grant does not change the token");
@@ -55,20 +55,13 @@ pub(super) async fn contenders_are_listed_with_their_details(service: Arc<dyn Te
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn admin_treats_all_granted_readers_as_holders(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let lock = node.rw_lock("one");
     let readers = [lock.read().await.expect("locked"), lock.read().await.expect("locked")];
-    let writing = spawn({
-        let lock = lock.clone();
-        async move { lock.write().await }
-    });
+    let writing = spawn_write(lock.clone());
     observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
-    let reading = spawn({
-        let lock = lock.clone();
-        async move { lock.read().await }
-    });
+    let reading = spawn_read(lock.clone());
     observer.wait_for_len_of(Kind::RwLock, "one", 4).await;
     let admin = node.admin();
     let listed = admin.contenders(Recipe::RwLock, "one").await.expect("listed");
@@ -91,73 +84,50 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(service: Arc<dyn
     for reader in &readers {
         assert_ne!(soon("the loss is reported to both readers", reader.lost()).await, LossReason::Released);
     }
-    let writer = soon("the writer is next", writing).await.expect("no panic").expect("locked");
+    let writer = granted("the writer is next", writing).await;
     assert!(writer.is_held() && !writer.is_asked_to_release() && !reading.is_finished());
     writer.release().await.expect("released");
-    let last = soon("the last reader is granted", reading).await.expect("no panic").expect("locked");
-    last.release().await.expect("released");
+    release_when_granted("the last reader is granted", reading).await;
     fixture.wait_until_empty().await;
 }
 
-/// Waits until the stream yields a queue that satisfies `predicate`.
-async fn wait_for_queue(
-    stream: &mut QueueStream,
-    what: &str,
-    predicate: impl Fn(&[ContenderInfo]) -> bool + Sync,
-) -> Vec<ContenderInfo> {
-    soon(what, async {
-        loop {
-            let seen = stream.next().await.expect("the coordinator runs");
-            if predicate(&seen) {
-                return seen;
-            }
-        }
-    })
-    .await
-}
-
-pub(super) async fn observe_streams_queue_changes(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn observe_streams_queue_changes(fixture: Fixture) {
     let (node, other, looking) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let admin = looking.admin();
-    let refused = admin.observe(Recipe::Mutex, "").expect_err("a bad name");
-    assert_eq!(refused.kind(), ErrorKind::InvalidName);
+    assert_fails(admin.observe(Recipe::Mutex, ""), ErrorKind::InvalidName);
     let mut stream = admin.observe(Recipe::Mutex, "one").expect("a good name");
     assert_eq!(stream.name(), "one");
-    wait_for_queue(&mut stream, "the queue is empty", <[_]>::is_empty).await;
+    next_matching(&mut stream, "the queue is empty", Vec::is_empty).await;
 
     let guard = node.mutex("one").lock().await.expect("locked");
-    let waiting = spawn({
-        let mutex = other.mutex("one");
-        async move { mutex.lock().await }
-    });
-    let seen =
-        wait_for_queue(&mut stream, "a holder and a waiter are listed", |queue| queue.len() == 2).await;
+    let waiting = spawn_lock(other.mutex("one"));
+    let seen = next_matching(&mut stream, "a holder and a waiter are listed", |queue| queue.len() == 2).await;
     assert_eq!((seen[0].state, seen[1].state), (ContenderState::Holding, ContenderState::Waiting));
     assert_eq!(seen[0].token, guard.fencing_token());
     assert!(seen.iter().all(|contender| contender.details.is_some()), "created by leasehold");
     admin.ask_to_release(Recipe::Mutex, "one", "a test").await.expect("asked");
-    let asked = |queue: &[ContenderInfo]| {
+    let asked = |queue: &Vec<ContenderInfo>| {
         let details = queue.first().and_then(|first| first.details.as_ref());
         details.is_some_and(|details| details.asked_to_release.as_deref() == Some("a test"))
     };
-    wait_for_queue(&mut stream, "the update of the entry is visible", asked).await;
+    next_matching(&mut stream, "the update of the entry is visible", asked).await;
 
     let second = seen[1].entry;
     guard.release().await.expect("released");
-    let next = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
-    let alone = |queue: &[ContenderInfo]| matches!(queue, [one] if one.entry == second && one.state == ContenderState::Holding);
-    wait_for_queue(&mut stream, "the waiter becomes the holder", alone).await;
+    let next = granted("the next is granted", waiting).await;
+    let alone = |queue: &Vec<ContenderInfo>| {
+        queue.len() == 1 && (queue[0].entry, queue[0].state) == (second, ContenderState::Holding)
+    };
+    next_matching(&mut stream, "the waiter becomes the holder", alone).await;
     next.release().await.expect("released");
-    wait_for_queue(&mut stream, "the queue is empty again", <[_]>::is_empty).await;
+    next_matching(&mut stream, "the queue is empty again", Vec::is_empty).await;
 
     looking.shutdown(TEST_TIMEOUT).await.expect("shut down");
     soon("the stream ends", async { while stream.next().await.is_some() {} }).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn names_are_listed_by_recipe_and_prefix(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn names_are_listed_by_recipe_and_prefix(fixture: Fixture) {
     let node = fixture.node().await;
     let admin = node.admin();
     assert_eq!(admin.names(Recipe::Mutex, "").await.expect("listed"), Vec::<String>::new());
@@ -183,20 +153,16 @@ pub(super) async fn names_are_listed_by_recipe_and_prefix(service: Arc<dyn TestS
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn foreign_entries_are_listed_as_foreign(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     // Insert foreign data next to the entries, and an entry with a foreign value.
-    service.insert_foreign_data(&fixture.path("one")).await;
+    fixture.service.insert_foreign_data(&fixture.path("one")).await;
     let foreign = fixture.list_keys().await;
-    let attempt = AttemptIds::new().expect("randomness").next();
+    let attempt = new_attempt();
     let value = Bytes::from_static(b"\xff\0 not of leasehold's making");
     let entry = NewEntry { attempt, mode: Mode::Exclusive, value: value.clone(), only_if_free: false };
     observer.queue("one").enqueue(entry).await.expect("placed");
-    let waiting = spawn({
-        let mutex = node.mutex("one");
-        async move { mutex.lock().await }
-    });
+    let waiting = spawn_lock(node.mutex("one"));
     observer.wait_for_len("one", 2).await;
     let listed = node.mutex("one").contenders().await.expect("listed");
     let [foreign_client, ours] = &listed[..] else { panic!("two: {listed:?}") };
@@ -206,13 +172,10 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(service: Arc<dyn TestS
     );
     assert!(foreign_client.to_string().contains("not in leasehold's format"), "{foreign_client}");
     assert!(ours.details.is_some() && ours.state == ContenderState::Waiting);
-    let error =
-        node.mutex("one").ask_to_release("a test").await.expect_err("a foreign holder cannot be notified");
-    assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("one")), "{error}");
+    assert_fails_for(node.mutex("one").ask_to_release("a test").await, ErrorKind::Corrupt, "one");
     assert_eq!(node.mutex("one").contenders().await.expect("listed").len(), 2, "nothing was changed");
     let released = node.mutex("one").force_release("a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
-    let guard = soon("the next is granted", waiting).await.expect("no panic").expect("locked");
-    guard.release().await.expect("released");
+    release_when_granted("the next is granted", waiting).await;
     assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
 }

@@ -26,41 +26,25 @@ mod listing;
 use leasehold_core::{Coordinator, EntryId};
 
 use super::table;
-use ask_to_release::{
-    admin_reports_free_locks_and_rejects_bad_arguments, an_asked_holder_is_notified_once_and_keeps_the_lock,
-    release_request_keeps_the_entry_in_its_owners_session,
-    release_request_merges_with_concurrent_entry_updates, release_request_right_after_the_grant_is_delivered,
-    release_request_to_a_waiter_is_delivered_after_the_grant,
-};
-use force_release::{
-    a_cut_holder_is_released_by_force, a_dead_holder_is_released_by_force,
-    a_live_holder_is_released_by_force, a_waiter_is_removed_and_queues_again, an_asked_holder_ends_its_work,
-    force_races_the_release,
-};
-use listing::{
-    admin_treats_all_granted_readers_as_holders, contenders_are_listed_with_their_details,
-    foreign_entries_are_listed_as_foreign, names_are_listed_by_recipe_and_prefix,
-    observe_streams_queue_changes,
-};
 
 table! {
-    contenders_are_listed_with_their_details
-    admin_treats_all_granted_readers_as_holders
-    observe_streams_queue_changes
-    names_are_listed_by_recipe_and_prefix
-    foreign_entries_are_listed_as_foreign [13]
-    an_asked_holder_is_notified_once_and_keeps_the_lock
-    release_request_right_after_the_grant_is_delivered
-    release_request_to_a_waiter_is_delivered_after_the_grant
-    release_request_merges_with_concurrent_entry_updates
-    release_request_keeps_the_entry_in_its_owners_session
-    admin_reports_free_locks_and_rejects_bad_arguments
-    an_asked_holder_ends_its_work
-    a_live_holder_is_released_by_force
-    a_dead_holder_is_released_by_force [5]
-    a_cut_holder_is_released_by_force [5]
-    force_races_the_release
-    a_waiter_is_removed_and_queues_again
+    listing::contenders_are_listed_with_their_details
+    listing::admin_treats_all_granted_readers_as_holders
+    listing::observe_streams_queue_changes
+    listing::names_are_listed_by_recipe_and_prefix
+    listing::foreign_entries_are_listed_as_foreign [13]
+    ask_to_release::an_asked_holder_is_notified_once_and_keeps_the_lock
+    ask_to_release::release_request_right_after_the_grant_is_delivered
+    ask_to_release::release_request_to_a_waiter_is_delivered_after_the_grant
+    ask_to_release::release_request_merges_with_concurrent_entry_updates
+    ask_to_release::release_request_keeps_the_entry_in_its_owners_session
+    ask_to_release::admin_reports_free_locks_and_rejects_bad_arguments
+    force_release::an_asked_holder_ends_its_work
+    force_release::a_live_holder_is_released_by_force
+    force_release::a_dead_holder_is_released_by_force [5]
+    force_release::a_cut_holder_is_released_by_force [5]
+    force_release::force_races_the_release
+    force_release::a_waiter_is_removed_and_queues_again
 }
 
 /// Returns the entry ids of a lock, in queue order.

@@ -1,42 +1,26 @@
 //! Cases for cancellation and timeouts.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::Cohort;
 use tokio::task::JoinSet;
 
 use super::unlimited_cohort;
-use crate::contract::TestService;
-use crate::fixture::{Fixture, soon, spawn};
+use crate::fixture::{Fixture, acquire_and_release, joined, soon, spawn};
 use crate::polls::poll_times;
 use crate::recipes::common;
 
-pub(super) async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (mutex, plain) = (node.mutex("one").cohort(Cohort::new()), other.mutex("one"));
-    common::dropped_at_every_poll(
-        &fixture,
-        || {
-            let mutex = mutex.clone();
-            Box::pin(async move { mutex.lock().await.expect("locked") })
-        },
-        || {
-            let plain = plain.clone();
-            Box::pin(async move { plain.lock().await.expect("locked").release().await.expect("released") })
-        },
-        || {
-            let plain = plain.clone();
-            Box::pin(async move { plain.lock().await.expect("locked") })
-        },
-    )
-    .await;
+    let acquire = async || mutex.lock().await.expect("locked");
+    let probe = || acquire_and_release("the lock is available", plain.lock());
+    let block = async || plain.lock().await.expect("locked");
+    common::dropped_at_every_poll(&fixture, acquire, probe, block).await;
 }
 
 /// Cancels a task while the lock is handed to it, with another task waiting behind.
-pub(super) async fn handovers_dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn handovers_dropped_at_every_poll(fixture: Fixture) {
     let node = fixture.node().await;
     let mutex = node.mutex("one").cohort(unlimited_cohort());
     for round in 0..300 {
@@ -58,16 +42,15 @@ pub(super) async fn handovers_dropped_at_every_poll(service: Arc<dyn TestService
             1 => std::thread::spawn(|| drop(guard)).join().expect("no panic"),
             _ => drop(guard),
         }
-        soon("the cancelled task ends", leaving).await.expect("no panic");
-        soon("the next task gets its turn", behind).await.expect("no panic").expect("released");
+        joined("the cancelled task ends", leaving).await;
+        joined("the next task gets its turn", behind).await.expect("released");
     }
     assert_eq!(mutex.mutex().stats().acquisitions(), 1, "all turns used the same entry");
     drop(mutex);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn nothing_is_left_behind(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn nothing_is_left_behind(fixture: Fixture) {
     let mut workers = JoinSet::new();
     for node in 0..3_u64 {
         let cohort = Cohort::new().max_turns(3).linger(Duration::from_millis(node));
@@ -90,6 +73,6 @@ pub(super) async fn nothing_is_left_behind(service: Arc<dyn TestService>) {
     soon("all have ended", workers.join_all()).await;
     fixture.wait_until_empty().await;
     let mutex = fixture.node().await.mutex("one");
-    soon("the lock is free", mutex.lock()).await.expect("locked").release().await.expect("released");
+    acquire_and_release("the lock is free", mutex.lock()).await;
     fixture.wait_until_empty().await;
 }

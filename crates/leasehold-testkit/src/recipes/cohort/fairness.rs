@@ -9,16 +9,14 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
 
-use super::{LONG, unlimited_cohort};
-use crate::contract::TestService;
-use crate::fixture::{Fixture, soon, spawn};
+use super::{LONG, spawn_turn, unlimited_cohort};
+use crate::fixture::{Fixture, acquire_and_release, granted, soon};
 use crate::recipes::common::ForeignEntry;
 
 /// Counts the turns that begin after an outside contender's enqueue returns and before its entry
 /// reaches the head.
-pub(super) async fn other_contenders_wait_at_most_max_turns(service: Arc<dyn TestService>) {
+pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
     const MAX_TURNS: u32 = 5;
-    let fixture = Fixture::new(&service);
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     for linger in [Duration::ZERO, LONG] {
         let mutex =
@@ -57,8 +55,7 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(service: Arc<dyn Tes
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn lingering_ends_when_another_contender_enqueues(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn lingering_ends_when_another_contender_enqueues(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (mutex, plain) = (node.mutex("one").cohort(unlimited_cohort()), other.mutex("one"));
     let mut last = None;
@@ -76,17 +73,11 @@ pub(super) async fn lingering_ends_when_another_contender_enqueues(service: Arc<
     }
     // A task of the same process outside the cohort also ends the lingering.
     drop(mutex.lock().await.expect("locked"));
-    soon("the cohort releases", node.mutex("one").lock())
-        .await
-        .expect("locked")
-        .release()
-        .await
-        .expect("released");
+    acquire_and_release("the cohort releases", node.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn lingering_ends_on_a_release_request(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn lingering_ends_on_a_release_request(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (mutex, plain) = (node.mutex("one").cohort(unlimited_cohort()), other.mutex("one"));
     drop(mutex.lock().await.expect("locked"));
@@ -95,24 +86,20 @@ pub(super) async fn lingering_ends_on_a_release_request(service: Arc<dyn TestSer
     // The task with the turn receives the request. The hold ends with this turn, even if tasks
     // wait.
     let guard = mutex.lock().await.expect("locked");
-    let waiting = spawn({
-        let mutex = mutex.clone();
-        async move { mutex.lock().await }
-    });
+    let waiting = spawn_turn(&mutex);
     assert!(plain.ask_to_release("a test").await.expect("answered"));
     assert_eq!(soon("the holder receives the request", guard.asked_to_release()).await, "a test");
     assert!(guard.is_held() && guard.is_asked_to_release());
     let asked = guard.fencing_token();
     guard.release().await.expect("released");
-    let next = soon("the wait goes on", waiting).await.expect("no panic").expect("locked");
+    let next = granted("the wait goes on", waiting).await;
     assert!(next.fencing_token().order() > asked.order() && !next.is_asked_to_release());
     drop((next, mutex));
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(service: Arc<dyn TestService>) {
+pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(fixture: Fixture) {
     const MAX_TIME: Duration = Duration::from_millis(600);
-    let fixture = Fixture::new(&service);
     let node = fixture.node().await;
     let mutex = node.mutex("one").cohort(Cohort::new().max_time(MAX_TIME).linger(LONG));
     let lingers = async {

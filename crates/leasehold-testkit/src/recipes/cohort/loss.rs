@@ -1,43 +1,34 @@
 //! Cases in which the cohort loses or releases its entry while tasks need the lock.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::poll;
 use futures::stream::{FuturesUnordered, StreamExt};
-use leasehold_core::{CohortMutex, CohortMutexGuard, Error, ErrorKind, LossReason, Recipe};
-use tokio::task::JoinHandle;
+use leasehold_core::{ErrorKind, LossReason, Recipe};
 
-use super::unlimited_cohort;
-use crate::contract::TestService;
-use crate::fixture::{ExclusionChecker, Fixture, soon, spawn};
+use super::{spawn_turn, unlimited_cohort};
+use crate::fixture::{ExclusionChecker, Fixture, assert_fails, granted, joined, soon, spawn};
 
-fn spawn_lock(mutex: &CohortMutex) -> JoinHandle<Result<CohortMutexGuard, Error>> {
-    let mutex = mutex.clone();
-    spawn(async move { mutex.lock().await })
-}
-
-pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fixture) {
     let node = fixture.node().await;
     let mutex = node.mutex("one").cohort(unlimited_cohort());
     for by_force in [false, true] {
         let first = mutex.lock().await.expect("locked").held();
         let second = mutex.lock().await.expect("locked");
-        let waiting = spawn_lock(&mutex);
+        let waiting = spawn_turn(&mutex);
         match by_force {
             true => {
                 let admin = fixture.node().await.admin().grace(Duration::ZERO);
                 admin.force_release(Recipe::Mutex, "one", "a test").await.expect("released");
             }
-            false => service.remove_queue(&fixture.path("one")).await,
+            false => fixture.service.remove_queue(&fixture.path("one")).await,
         }
         let reason = soon("the loss is reported", second.lost()).await;
         assert!(matches!(reason, LossReason::EntryRemoved | LossReason::ForceReleased), "{reason}");
         assert_eq!(soon("the first turn ended before the loss", first.lost()).await, LossReason::Released);
         // A waiting task does not wait for the guard of a lost hold.
-        let third = soon("the wait goes on", waiting).await.expect("no panic").expect("locked");
+        let third = granted("the wait goes on", waiting).await;
         assert!(third.fencing_token().order() > second.fencing_token().order());
         // Releasing the lost guard does not affect the next hold.
         let error = second.release().await.expect_err("lost");
@@ -50,15 +41,15 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(service: Ar
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn waiting_tasks_outlive_a_lost_session(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn waiting_tasks_outlive_a_lost_session(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, checker) = (fixture.node().await, ExclusionChecker::default());
     let mutex = node.mutex("one").cohort(unlimited_cohort());
     for _ in 0..3 {
         let guard = soon("granted", mutex.lock()).await.expect("locked");
         checker.hold_briefly(&guard).await;
         // The order of the tasks depends on thread scheduling.
-        let mut waiting: FuturesUnordered<_> = (0..5).map(|_| spawn_lock(&mutex)).collect();
+        let mut waiting: FuturesUnordered<_> = (0..5).map(|_| spawn_turn(&mutex)).collect();
         fixture.expire(&node).await;
         soon("the loss is reported", guard.lost()).await;
         while !waiting.is_empty() {
@@ -71,8 +62,7 @@ pub(super) async fn waiting_tasks_outlive_a_lost_session(service: Arc<dyn TestSe
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(fixture: Fixture) {
     let node = fixture.node().await;
     let (mutex, register) = (node.mutex("one").cohort(unlimited_cohort()), node.register("one"));
     // A confirmed write does not prevent a handover within the cohort.
@@ -100,41 +90,36 @@ pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(service: Arc
         register.write_held(&next, "next").await.expect("written");
         // The pending write was applied before the write above, or never.
         let outcome = soon("the pending write ends", writing).await;
-        assert!(
-            outcome.as_ref().map_or_else(|error| error.kind() == ErrorKind::Lost, |_| true),
-            "{outcome:?}"
-        );
+        assert!(outcome.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::Lost), "{outcome:?}");
         let value = register.read().await.expect("read").expect("written").value;
         assert_eq!(value, "next", "the pending write was applied in another task's turn");
         drop(next);
     }
     let late = mutex.lock().await.expect("locked").held();
-    assert_eq!(register.write_held(&late, "late").await.expect_err("over").kind(), ErrorKind::Lost);
+    assert_fails(register.write_held(&late, "late").await, ErrorKind::Lost);
     drop(mutex);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_shutdown_ends_the_lingering(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_shutdown_ends_the_lingering(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (mutex, idle) =
         (node.mutex("one").cohort(unlimited_cohort()), node.mutex("two").cohort(unlimited_cohort()));
     drop(idle.lock().await.expect("locked"));
     let guard = mutex.lock().await.expect("locked");
-    let waiting = spawn_lock(&mutex);
+    let waiting = spawn_turn(&mutex);
     let shutdown = spawn({
         let node = node.clone();
         async move { node.shutdown(Duration::from_secs(20)).await }
     });
-    let refused = soon("the wait is ended", waiting).await.expect("no panic").expect_err("shut down");
-    assert_eq!(refused.kind(), ErrorKind::Closed);
+    assert_fails(joined("the wait is ended", waiting).await, ErrorKind::Closed);
     assert!(guard.is_held(), "the holder may finish its work");
     drop(guard);
-    soon("the shutdown ends", shutdown).await.expect("no panic").expect("nothing is left");
+    joined("the shutdown ends", shutdown).await.expect("nothing is left");
     for name in ["one", "two"] {
         let free = other.mutex(name).try_lock().await.expect("answered").expect("handed over");
         free.release().await.expect("released");
     }
-    assert_eq!(idle.try_lock().await.expect_err("shut down").kind(), ErrorKind::Closed);
+    assert_fails(idle.try_lock().await, ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }

@@ -19,38 +19,35 @@ mod turns;
 
 use std::time::Duration;
 
-use leasehold_core::Cohort;
+use leasehold_core::{Cohort, CohortMutex, CohortMutexGuard, Error};
+use tokio::task::JoinHandle;
 
 use super::table;
-use cancel::{dropped_at_every_poll, handovers_dropped_at_every_poll, nothing_is_left_behind};
-use fairness::{
-    an_uncontended_cohort_lingers_beyond_max_time, lingering_ends_on_a_release_request,
-    lingering_ends_when_another_contender_enqueues, other_contenders_wait_at_most_max_turns,
-};
-use loss::{
-    a_loss_is_reported_to_the_task_that_has_the_turn, a_pending_write_is_not_applied_in_the_next_turn,
-    a_shutdown_ends_the_lingering, waiting_tasks_outlive_a_lost_session,
-};
-use turns::{a_lock_that_lingers_takes_no_request, many_tasks_of_two_nodes_one_holder};
+use crate::fixture::spawn;
 
 table! {
-    many_tasks_of_two_nodes_one_holder [1, 34]
-    other_contenders_wait_at_most_max_turns
-    a_lock_that_lingers_takes_no_request
-    lingering_ends_when_another_contender_enqueues
-    lingering_ends_on_a_release_request
-    an_uncontended_cohort_lingers_beyond_max_time
-    a_loss_is_reported_to_the_task_that_has_the_turn [16, 24]
-    waiting_tasks_outlive_a_lost_session [3]
-    a_pending_write_is_not_applied_in_the_next_turn {if conditional_writes}
-    handovers_dropped_at_every_poll [10]
-    dropped_at_every_poll [10]
-    nothing_is_left_behind
-    a_shutdown_ends_the_lingering
+    turns::many_tasks_of_two_nodes_one_holder [1, 34]
+    fairness::other_contenders_wait_at_most_max_turns
+    turns::a_lock_that_lingers_takes_no_request
+    fairness::lingering_ends_when_another_contender_enqueues
+    fairness::lingering_ends_on_a_release_request
+    fairness::an_uncontended_cohort_lingers_beyond_max_time
+    loss::a_loss_is_reported_to_the_task_that_has_the_turn [16, 24]
+    loss::waiting_tasks_outlive_a_lost_session [3]
+    loss::a_pending_write_is_not_applied_in_the_next_turn {if conditional_writes}
+    cancel::handovers_dropped_at_every_poll [10]
+    cancel::dropped_at_every_poll [10]
+    cancel::nothing_is_left_behind
+    loss::a_shutdown_ends_the_lingering
 }
 
 /// Longer than any case.
 const LONG: Duration = Duration::from_secs(3600);
+
+fn spawn_turn(mutex: &CohortMutex) -> JoinHandle<Result<CohortMutexGuard, Error>> {
+    let mutex = mutex.clone();
+    spawn(async move { mutex.lock().await })
+}
 
 fn unlimited_cohort() -> Cohort {
     Cohort::new().max_turns(u32::MAX).max_time(LONG).linger(LONG)

@@ -1,19 +1,16 @@
 //! Cases for turns within a cohort, and the requests they need.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::Cohort;
 use tokio::task::JoinSet;
 
 use super::unlimited_cohort;
-use crate::contract::TestService;
 use crate::fixture::{ExclusionChecker, Fixture, soon};
 
-pub(super) async fn many_tasks_of_two_nodes_one_holder(service: Arc<dyn TestService>) {
+pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
     const TASKS: usize = 6;
     const ROUNDS: usize = 8;
-    let fixture = Fixture::new(&service);
     let (checker, mut workers) = (ExclusionChecker::default(), JoinSet::new());
     let cohorts = [Cohort::new().max_turns(4), Cohort::new().max_turns(7).linger(Duration::from_millis(5))];
     let mut mutexes = Vec::new();
@@ -45,8 +42,7 @@ pub(super) async fn many_tasks_of_two_nodes_one_holder(service: Arc<dyn TestServ
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_lock_that_lingers_takes_no_request(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_lock_that_lingers_takes_no_request(fixture: Fixture) {
     let (node, counts) = fixture.counting_node().await;
     let (mutex, checker) = (node.mutex("one").cohort(unlimited_cohort()), ExclusionChecker::default());
     for _ in 0..500 {

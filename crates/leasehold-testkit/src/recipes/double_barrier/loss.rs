@@ -4,46 +4,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::ErrorKind;
-use tokio::time::sleep;
 
-use super::{
-    KIND, abort_party, assert_peer_lost, enter_all, join_party, leave_all, spawn_enter, spawn_leave,
-    wait_until_empty,
-};
+use super::{KIND, abort_party, assert_peer_lost, enter_all, leave_all, spawn_enter, spawn_leave};
 use crate::call_counter::CallCounter;
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, soon};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, wait_until};
 use crate::polls::poll_times;
 
 /// Waits until each waiting party (one per coordinator) has seen `parties` entries. A party cannot
 /// report the loss of a peer that it never saw.
 async fn wait_until_parties_seen<const N: usize>(waiting: [&Arc<CallCounter>; N], parties: usize) {
-    soon("the waiting parties have seen each other", async {
-        while waiting.iter().any(|party| party.watched_queue_len() != parties) {
-            sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    let have_seen = async || waiting.iter().all(|party| party.watched_queue_len() == parties);
+    wait_until("the waiting parties have seen each other", have_seen).await;
 }
 
-pub(super) async fn a_party_that_dies_inside(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_party_that_dies_inside(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let mut killable = fixture.killable_node().await;
     let [a, b, dead] = enter_all([&node, &other, &killable.coordinator]).await;
     let early = spawn_leave(a);
     killable.kill();
-    assert_peer_lost(join_party("the leaving party is notified", early).await);
-    assert_peer_lost(join_party("the working party is notified when leaving", spawn_leave(b)).await);
+    assert_peer_lost(joined("the leaving party is notified", early).await);
+    assert_peer_lost(joined("the working party is notified when leaving", spawn_leave(b)).await);
     assert!(!dead.is_held());
     drop(dead);
     let parties = enter_all([&node, &other, &node]).await;
     leave_all(parties).await;
-    wait_until_empty(&fixture).await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_party_that_dies_while_it_waits(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_party_that_dies_while_it_waits(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let ((node, here), (other, there)) = (fixture.counting_node().await, fixture.counting_node().await);
     let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
@@ -54,14 +45,14 @@ pub(super) async fn a_party_that_dies_while_it_waits(service: Arc<dyn TestServic
     wait_until_parties_seen([&here, &there], 3).await;
     killable.kill();
     for party in waiting {
-        assert_peer_lost(join_party("the waiting parties are notified", party).await);
+        assert_peer_lost(joined("the waiting parties are notified", party).await);
     }
-    assert_eq!(dead.await.expect("no panic").expect_err("its driver is gone").kind(), ErrorKind::DriverGone);
+    assert_fails(dead.await.expect("no panic"), ErrorKind::DriverGone);
     a_party_dies_before_its_round(&fixture).await;
     // All parties enter at once, while the earlier entries may still exist.
     let parties = enter_all([&node, &other, &node, &other]).await;
     leave_all(parties).await;
-    wait_until_empty(&fixture).await;
+    fixture.wait_until_empty().await;
 }
 
 /// Kills a party that waits for the next round. Its peer must not wait for the dead party when the
@@ -81,13 +72,12 @@ async fn a_party_dies_before_its_round(fixture: &Fixture) {
     observer.wait_for_len_of(KIND, "one", 3).await;
     assert!(!waits.is_finished(), "the round before is not over");
     leave_all([a, b]).await;
-    assert_peer_lost(join_party("the waiting party is notified", waits).await);
-    assert_eq!(dead.await.expect("no panic").expect_err("its driver is gone").kind(), ErrorKind::DriverGone);
+    assert_peer_lost(joined("the waiting party is notified", waits).await);
+    assert_fails(dead.await.expect("no panic"), ErrorKind::DriverGone);
     observer.wait_for_len_of(KIND, "one", 0).await;
 }
 
-pub(super) async fn a_party_that_gives_up(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_party_that_gives_up(fixture: Fixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     for _ in 0..3 {
         // Use a new counter, which has seen no parties yet.
@@ -96,23 +86,23 @@ pub(super) async fn a_party_that_gives_up(service: Arc<dyn TestService>) {
         observer.wait_for_len_of(KIND, "one", 2).await;
         wait_until_parties_seen([&there], 2).await;
         abort_party(impatient);
-        assert_peer_lost(join_party("the waiting party is notified", waits).await);
+        assert_peer_lost(joined("the waiting party is notified", waits).await);
         observer.wait_for_len_of(KIND, "one", 0).await;
         // Drop the guard without calling `leave`.
         let [a, b] = enter_all([&node, &other]).await;
         drop(a);
-        assert_peer_lost(join_party("the leaving party is notified", spawn_leave(b)).await);
+        assert_peer_lost(joined("the leaving party is notified", spawn_leave(b)).await);
         // Call `leave`, but drop its future.
         let [a, b] = enter_all([&node, &other]).await;
         assert!(poll_times(a.leave(), 1, Duration::ZERO).await.is_none(), "leaving waits for the peer");
-        join_party("all are out", spawn_leave(b)).await.expect("the peer has left");
+        joined("all are out", spawn_leave(b)).await.expect("the peer has left");
         observer.wait_for_len_of(KIND, "one", 0).await;
     }
-    wait_until_empty(&fixture).await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_barrier_is_usable_after_all_parties_die_inside(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn the_barrier_is_usable_after_all_parties_die_inside(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let (mut first, mut second) = (fixture.killable_node().await, fixture.killable_node().await);
     let parties = enter_all([&first.coordinator, &second.coordinator]).await;
@@ -123,11 +113,11 @@ pub(super) async fn the_barrier_is_usable_after_all_parties_die_inside(service: 
     assert!(a.round() > parties[0].round());
     leave_all([a, b]).await;
     drop(parties);
-    wait_until_empty(&fixture).await;
+    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_lost_session_is_reported_to_the_party_and_its_peers(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_lost_session_is_reported_to_the_party_and_its_peers(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let ((node, here), (other, there)) = (fixture.counting_node().await, fixture.counting_node().await);
     let observer = fixture.observer().await;
     let (lost, waits) = (spawn_enter(&node, 3), spawn_enter(&other, 3));
@@ -135,25 +125,24 @@ pub(super) async fn a_lost_session_is_reported_to_the_party_and_its_peers(servic
     // A party that loses its session before this point enqueues again, like any waiter.
     wait_until_parties_seen([&here, &there], 2).await;
     fixture.expire(&node).await;
-    let error = join_party("the loss is reported", lost).await.expect_err("lost");
+    let error = joined("the loss is reported", lost).await.expect_err("lost");
     assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
     assert!(error.loss_reason().is_some());
-    assert_peer_lost(join_party("the peer is notified", waits).await);
+    assert_peer_lost(joined("the peer is notified", waits).await);
     // Wait for the old entries to disappear, because they specify three parties.
     observer.wait_for_len_of(KIND, "one", 0).await;
     let [a, b] = enter_all([&node, &other]).await;
     let held = a.held();
     fixture.expire(&node).await;
     soon("the party inside is notified", held.lost()).await;
-    let error = join_party("an answer", spawn_leave(a)).await.expect_err("lost");
-    assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
-    assert_peer_lost(join_party("the peer is notified", spawn_leave(b)).await);
+    assert_fails(joined("an answer", spawn_leave(a)).await, ErrorKind::Lost);
+    assert_peer_lost(joined("the peer is notified", spawn_leave(b)).await);
     let parties = enter_all([&node, &other]).await;
     leave_all(parties).await;
     // A shutdown ends the wait.
     let waits = spawn_enter(&node, 2);
     observer.wait_for_len_of(KIND, "one", 1).await;
     node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
-    assert_eq!(join_party("an answer", waits).await.expect_err("shut down").kind(), ErrorKind::Closed);
-    wait_until_empty(&fixture).await;
+    assert_fails(joined("an answer", waits).await, ErrorKind::Closed);
+    fixture.wait_until_empty().await;
 }

@@ -23,39 +23,28 @@ use leasehold_core::{Coordinator, DoubleBarrierGuard, Error, ErrorKind, Kind};
 use tokio::task::JoinHandle;
 
 use super::table;
-use crate::fixture::{Fixture, soon, spawn};
-use foreign_data::{
-    dropped_at_every_poll, foreign_data_and_spurious_wake_ups_let_no_party_pass,
-    foreign_round_data_is_reported_as_corrupt, invalid_or_differing_party_counts_are_refused,
-};
-use loss::{
-    a_lost_session_is_reported_to_the_party_and_its_peers, a_party_that_dies_inside,
-    a_party_that_dies_while_it_waits, a_party_that_gives_up,
-    the_barrier_is_usable_after_all_parties_die_inside,
-};
-use rounds::{
-    a_restart_while_waiting, extra_parties_wait_for_the_next_round,
-    parties_enter_and_leave_together_in_every_round,
-};
+use crate::fixture::{assert_fails_for, granted, joined, spawn};
 
 table! {
-    parties_enter_and_leave_together_in_every_round
-    a_restart_while_waiting [61]
-    extra_parties_wait_for_the_next_round [62, 65]
-    a_party_that_dies_inside [63]
-    a_party_that_dies_while_it_waits [63]
-    a_party_that_gives_up [63]
-    the_barrier_is_usable_after_all_parties_die_inside [63]
-    a_lost_session_is_reported_to_the_party_and_its_peers
-    foreign_data_and_spurious_wake_ups_let_no_party_pass [64]
-    foreign_round_data_is_reported_as_corrupt
-    invalid_or_differing_party_counts_are_refused
-    dropped_at_every_poll
+    rounds::parties_enter_and_leave_together_in_every_round
+    rounds::a_restart_while_waiting [61]
+    rounds::extra_parties_wait_for_the_next_round [62, 65]
+    loss::a_party_that_dies_inside [63]
+    loss::a_party_that_dies_while_it_waits [63]
+    loss::a_party_that_gives_up [63]
+    loss::the_barrier_is_usable_after_all_parties_die_inside [63]
+    loss::a_lost_session_is_reported_to_the_party_and_its_peers
+    foreign_data::foreign_data_and_spurious_wake_ups_let_no_party_pass [64]
+    foreign_data::foreign_round_data_is_reported_as_corrupt
+    foreign_data::invalid_or_differing_party_counts_are_refused
+    foreign_data::dropped_at_every_poll
 }
 
 const KIND: Kind = Kind::DoubleBarrier;
 
-fn spawn_enter(node: &Coordinator, parties: u32) -> JoinHandle<Result<DoubleBarrierGuard, Error>> {
+type Entering = JoinHandle<Result<DoubleBarrierGuard, Error>>;
+
+fn spawn_enter(node: &Coordinator, parties: u32) -> Entering {
     let barrier = node.double_barrier("one", parties);
     spawn(async move { barrier.enter().await })
 }
@@ -66,20 +55,20 @@ fn spawn_leave(inside: DoubleBarrierGuard) -> JoinHandle<Result<(), Error>> {
 
 /// Ends a party that is waiting or inside. Consumes the handle, because the handle of a finished
 /// task keeps the guard alive.
-fn abort_party(party: JoinHandle<Result<DoubleBarrierGuard, Error>>) {
+fn abort_party(party: Entering) {
     party.abort();
-}
-
-async fn join_party<T: Send>(what: &str, task: JoinHandle<Result<T, Error>>) -> Result<T, Error> {
-    soon(what, task).await.expect("no panic")
 }
 
 /// Enters with a party for each node, and returns the guards.
 async fn enter_all<const N: usize>(nodes: [&Coordinator; N]) -> [DoubleBarrierGuard; N] {
-    let tasks = nodes.map(|node| spawn_enter(node, N as u32));
+    expect_let_in(nodes.map(|node| spawn_enter(node, N as u32))).await
+}
+
+/// Waits until all parties are inside in the same round, and returns the guards.
+async fn expect_let_in<const N: usize>(tasks: [Entering; N]) -> [DoubleBarrierGuard; N] {
     let mut inside = Vec::new();
     for task in tasks {
-        inside.push(join_party("all are let in", task).await.expect("let in"));
+        inside.push(granted("all are let in", task).await);
     }
     assert!(inside.iter().all(|party| party.round() == inside[0].round() && party.is_held()));
     inside.try_into().expect("a guard for each party")
@@ -87,16 +76,11 @@ async fn enter_all<const N: usize>(nodes: [&Coordinator; N]) -> [DoubleBarrierGu
 
 async fn leave_all<const N: usize>(parties: [DoubleBarrierGuard; N]) {
     for task in parties.map(spawn_leave) {
-        join_party("all are out", task).await.expect("left");
+        joined("all are out", task).await.expect("left");
     }
 }
 
-/// Waits until all entries are deleted. The round register stays.
-async fn wait_until_empty(fixture: &Fixture) {
-    fixture.wait_until_empty().await;
-}
-
-fn assert_peer_lost<T: std::fmt::Debug>(outcome: Result<T, Error>) {
-    let error = outcome.expect_err("a party is gone");
-    assert_eq!((error.kind(), error.name()), (ErrorKind::PeerLost, Some("one")), "{error}");
+#[track_caller]
+fn assert_peer_lost<T>(outcome: Result<T, Error>) {
+    assert_fails_for(outcome, ErrorKind::PeerLost, "one");
 }

@@ -1,6 +1,5 @@
 //! Cases for campaigns and the end of a leadership.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::{ErrorKind, LossReason};
@@ -8,12 +7,14 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::contract::TestService;
-use crate::fixture::{SHORT_TIMEOUT, TEST_TIMEOUT, assert_timed_out, spawn};
-use crate::polls::{poll_counts, poll_times};
+use crate::fixture::{
+    Fixture, SHORT_TIMEOUT, TEST_TIMEOUT, assert_fails, assert_fails_for, assert_lost_with_session,
+    assert_timed_out, soon, spawn,
+};
+use crate::polls::poll_times;
 
-pub(super) async fn next_candidate_leads_after_crash_expiry_or_resignation(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn next_candidate_leads_after_crash_expiry_or_resignation(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
     let (second, third, fourth) = (fixture.node().await, fixture.node().await, fixture.node().await);
@@ -40,8 +41,7 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_resignation(servi
     // The session was ended externally, not by its deadline, so the notification takes some time.
     let reason = soon("the loss is reported", expires.lost()).await;
     leaders.record(&resigns);
-    let reasons = [LossReason::SessionEnded, LossReason::EntryRemoved, LossReason::DeadlinePassed];
-    assert!(reasons.contains(&reason), "{reason:?}");
+    assert_lost_with_session(reason);
     assert!(expires.resign().await.expect_err("lost").is_lost());
     resigns.resign().await.expect("resigned");
     let last = wait_until_elected(fourth_stands).await;
@@ -50,19 +50,14 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_resignation(servi
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_candidates_lost_session_grants_no_leadership(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_candidates_lost_session_grants_no_leadership(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (leader, loser) = (fixture.node().await, fixture.node().await);
     let observer = fixture.observer().await;
     let leads = become_leader(&leader, "leader").await;
     let losing = spawn_campaign(&loser, "loser");
     wait_for_candidates(&observer, 2).await;
-    let mut sessions = loser.status();
-    let lost = sessions.borrow_and_update().session.clone();
-    fixture.expire(&loser).await;
-    soon("the next session", sessions.wait_for(|s| s.session.is_some() && s.session != lost))
-        .await
-        .expect("open");
+    fixture.expire_and_wait_for_new_session(&loser).await;
     wait_for_candidates(&observer, 2).await;
     assert!(leads.is_held() && !losing.is_finished());
     leads.resign().await.expect("resigned");
@@ -72,21 +67,15 @@ pub(super) async fn a_candidates_lost_session_grants_no_leadership(service: Arc<
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_campaign_that_fails_leaves_nothing(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_campaign_that_fails_leaves_nothing(fixture: Fixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
-    for refused in [
-        election(&node).campaign(too_large.clone()).await,
-        election(&node).try_campaign(too_large.clone()).await.map(|_| unreachable!("too large")),
-    ] {
-        let error = refused.expect_err("too large");
-        assert_eq!((error.kind(), error.name()), (ErrorKind::TooLarge, Some(NAME)), "{error}");
-    }
+    assert_fails_for(election(&node).campaign(too_large.clone()).await, ErrorKind::TooLarge, NAME);
+    assert_fails_for(election(&node).try_campaign(too_large).await, ErrorKind::TooLarge, NAME);
     let unnamed = node.election("");
-    assert_eq!(unnamed.campaign("x").await.expect_err("no name").kind(), ErrorKind::InvalidName);
-    assert_eq!(unnamed.leader().await.expect_err("no name").kind(), ErrorKind::InvalidName);
-    assert_eq!(unnamed.observe().expect_err("no name").kind(), ErrorKind::InvalidName);
+    assert_fails(unnamed.campaign("x").await, ErrorKind::InvalidName);
+    assert_fails(unnamed.leader().await, ErrorKind::InvalidName);
+    assert_fails(unnamed.observe(), ErrorKind::InvalidName);
     fixture.wait_until_empty().await;
 
     let leads = become_leader(&other, "leader").await;
@@ -100,28 +89,20 @@ pub(super) async fn a_campaign_that_fails_leaves_nothing(service: Arc<dyn TestSe
     let shut_down = spawn_campaign(&node, "x");
     wait_for_candidates(&observer, 2).await;
     node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
-    assert_eq!(shut_down.await.expect("no panic").expect_err("shut down").kind(), ErrorKind::Closed);
+    assert_fails(shut_down.await.expect("no panic"), ErrorKind::Closed);
     wait_for_candidates(&observer, 1).await;
     assert!(leads.is_held());
     leads.resign().await.expect("resigned");
     fixture.wait_until_empty().await;
 }
 
-/// Drops the future after each of the [`poll_counts`]. The short poll interval reaches every stage.
-pub(super) async fn campaigns_dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+/// Drops the future after a growing number of polls. The short poll interval reaches every stage.
+pub(super) async fn campaigns_dropped_at_every_poll(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let pace = Duration::from_micros(150);
-    for polls in poll_counts() {
-        let led = poll_times(election(&node).campaign("dropped"), polls, pace).await;
-        let finished = led.is_some();
-        drop(led.map(|led| led.expect("elected")));
-        become_leader(&other, "next").await.resign().await.expect("resigned");
-        if finished {
-            break;
-        }
-    }
-    fixture.wait_until_empty().await;
+    let campaign = async || election(&node).campaign("dropped").await.expect("elected");
+    let probe = async || become_leader(&other, "next").await.resign().await.expect("resigned");
+    fixture.drop_acquisition_at_every_poll(pace, campaign, probe).await;
     for polls in (1..30).chain([60, 120, 240, 480]) {
         let leads = become_leader(&other, "leader").await;
         let dropped = poll_times(election(&node).campaign("dropped"), polls, pace).await;
@@ -133,8 +114,8 @@ pub(super) async fn campaigns_dropped_at_every_poll(service: Arc<dyn TestService
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn resign_succeeds_after_a_failed_proclamation(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn resign_succeeds_after_a_failed_proclamation(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let leads = become_leader(&node, "leader").await;
     let next = spawn_campaign(&other, "next");
@@ -144,10 +125,10 @@ pub(super) async fn resign_succeeds_after_a_failed_proclamation(service: Arc<dyn
     assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
     assert!(error.to_string().starts_with("proclaim \"one\" on "), "{error}");
     assert!(leads.is_held());
-    service.cut().await;
-    let hung = tokio::time::timeout(service.ttl() / 8, leads.proclaim("unheard")).await;
+    fixture.service.cut().await;
+    let hung = tokio::time::timeout(fixture.service.ttl() / 8, leads.proclaim("unheard")).await;
     assert!(hung.is_err(), "the proclamation stays pending during the cut: {hung:?}");
-    service.heal().await;
+    fixture.service.heal().await;
     assert!(leads.is_held(), "the cut is shorter than the TTL");
     let leader = election(&other).leader().await.expect("answered").expect("a leader exists");
     assert_eq!(leader.fencing_token(), leads.fencing_token());
@@ -156,14 +137,14 @@ pub(super) async fn resign_succeeds_after_a_failed_proclamation(service: Arc<dyn
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_leader_removed_by_hand_can_campaign_again(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let session = node.status().borrow().session.clone();
     let mut before = become_leader(&node, "leader").await;
     for _ in 0..3 {
         wait_for_candidates(&fixture.observer().await, 1).await;
-        service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
+        fixture.service.remove_queue(&fixture.path_of(Kind::Election, NAME)).await;
         assert_eq!(soon("the loss is reported", before.lost()).await, LossReason::EntryRemoved);
         assert!(!before.is_held());
         let error = before.proclaim("x").await.expect_err("lost");
@@ -183,8 +164,8 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(service: Arc<dyn
 /// at different intervals.
 ///
 /// No session is ended by an administrator, because such a leader learns of the loss only later.
-pub(super) async fn never_two_leaders_at_once_across_cuts(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_expiry();
+pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
+    let fixture = fixture.with_expiry();
     let (leaders, stop) = (LeaderHistory::default(), CancellationToken::new());
     let mut candidates = Vec::new();
     for nth in 0_u32..4 {
@@ -215,14 +196,14 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(service: Arc<dyn TestS
         }));
     }
     for _ in 0..2 {
-        service.cut().await;
-        sleep(service.ttl() / 6).await;
-        service.heal().await;
-        sleep(service.ttl() / 6).await;
-        service.cut().await;
+        fixture.service.cut().await;
+        sleep(fixture.service.ttl() / 6).await;
+        fixture.service.heal().await;
+        sleep(fixture.service.ttl() / 6).await;
+        fixture.service.cut().await;
         sleep(fixture.longer_than_the_ttl()).await;
-        service.heal().await;
-        sleep(service.ttl() / 4).await;
+        fixture.service.heal().await;
+        sleep(fixture.service.ttl() / 4).await;
     }
     stop.cancel();
     for candidate in candidates {

@@ -28,36 +28,32 @@ use leasehold_core::{Coordinator, Election, Error, Held, Kind, Leader, LeaderStr
 use tokio::task::JoinHandle;
 
 use super::table;
-use crate::fixture::{Fixture, Observer, soon, spawn};
-use campaigning::*;
-use leading::*;
-use observing::*;
-use proclaiming::*;
+use crate::fixture::{Observer, granted, next_matching, soon, spawn};
 
 table! {
-    next_candidate_leads_after_crash_expiry_or_resignation [50]
-    a_candidates_lost_session_grants_no_leadership [52]
-    a_campaign_that_fails_leaves_nothing [53]
-    campaigns_dropped_at_every_poll [53]
-    resign_succeeds_after_a_failed_proclamation [54]
-    a_leader_removed_by_hand_can_campaign_again [55]
-    never_two_leaders_at_once_across_cuts [56]
-    a_proclamation_keeps_leadership_and_token
-    proclamations_are_ordered
-    proclamations_tolerate_cuts_and_lost_replies
-    a_proclamation_does_not_keep_a_resignation_waiting
-    proclamations_and_resignations_dropped_at_every_poll
-    an_election_without_candidates_has_no_leader [59]
-    the_newest_of_a_burst_is_delivered
-    observers_tolerate_a_compaction [51]
-    observers_tolerate_the_loss_of_their_session [52]
-    observers_tolerate_a_restart_of_the_service
-    a_resignation_during_a_cut_is_not_missed [58]
-    candidates_that_vanish_while_they_are_read [57]
-    a_stream_ends_with_its_coordinator
-    lead_campaigns_again_after_a_loss
-    lead_waits_for_the_work_at_its_shutdown
-    lead_ends_with_the_work_or_an_error
+    campaigning::next_candidate_leads_after_crash_expiry_or_resignation [50]
+    campaigning::a_candidates_lost_session_grants_no_leadership [52]
+    campaigning::a_campaign_that_fails_leaves_nothing [53]
+    campaigning::campaigns_dropped_at_every_poll [53]
+    campaigning::resign_succeeds_after_a_failed_proclamation [54]
+    campaigning::a_leader_removed_by_hand_can_campaign_again [55]
+    campaigning::never_two_leaders_at_once_across_cuts [56]
+    proclaiming::a_proclamation_keeps_leadership_and_token
+    proclaiming::proclamations_are_ordered
+    proclaiming::proclamations_tolerate_cuts_and_lost_replies
+    proclaiming::a_proclamation_does_not_keep_a_resignation_waiting
+    proclaiming::proclamations_and_resignations_dropped_at_every_poll
+    observing::an_election_without_candidates_has_no_leader [59]
+    observing::the_newest_of_a_burst_is_delivered
+    observing::observers_tolerate_a_compaction [51]
+    observing::observers_tolerate_the_loss_of_their_session [52]
+    observing::observers_tolerate_a_restart_of_the_service
+    observing::a_resignation_during_a_cut_is_not_missed [58]
+    observing::candidates_that_vanish_while_they_are_read [57]
+    observing::a_stream_ends_with_its_coordinator
+    leading::lead_campaigns_again_after_a_loss
+    leading::lead_waits_for_the_work_at_its_shutdown
+    leading::lead_ends_with_the_work_or_an_error
 }
 
 /// The name of the election in all cases.
@@ -77,7 +73,7 @@ fn spawn_campaign(node: &Coordinator, value: &'static str) -> JoinHandle<Result<
 }
 
 async fn wait_until_elected(standing: JoinHandle<Result<Leadership, Error>>) -> Leadership {
-    soon("the next leads", standing).await.expect("no panic").expect("elected")
+    granted("the next leads", standing).await
 }
 
 async fn wait_for_candidates(observer: &Observer, count: usize) {
@@ -91,15 +87,8 @@ async fn next(stream: &mut LeaderStream) -> Option<Leader> {
 
 /// Waits until the stream yields a leader with `value`, or no leader if `value` is `None`.
 async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&str>) -> Option<Leader> {
-    soon(&format!("{value:?} is shown"), async {
-        loop {
-            let state = stream.next().await.expect("the stream goes on");
-            if state.as_ref().map(Leader::value) == value.map(str::as_bytes) {
-                return state;
-            }
-        }
-    })
-    .await
+    let has_value = |state: &Option<Leader>| state.as_ref().map(Leader::value) == value.map(str::as_bytes);
+    next_matching(stream, &format!("{value:?} is shown"), has_value).await
 }
 
 /// All leaderships so far, in order.

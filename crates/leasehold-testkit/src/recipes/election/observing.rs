@@ -7,18 +7,16 @@ use leasehold_core::{ErrorKind, FencingToken};
 use tokio::time::sleep;
 
 use super::*;
-use crate::contract::TestService;
-use crate::fixture::{TEST_TIMEOUT, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 use crate::polls::poll_times;
 
-pub(super) async fn an_election_without_candidates_has_no_leader(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     assert!(election(&node).leader().await.expect("answered").is_none());
     assert!(election(&node).candidates().await.expect("answered").is_empty());
     let mut stream = election(&node).observe().expect("a valid name");
     assert!(next(&mut stream).await.is_none(), "the first state has no leader");
-    let quiet = tokio::time::timeout(service.ttl() / 8, stream.next()).await;
+    let quiet = tokio::time::timeout(fixture.service.ttl() / 8, stream.next()).await;
     assert!(quiet.is_err(), "nothing has changed: {quiet:?}");
     fixture.wait_until_empty().await;
     let leads = become_leader(&other, "somebody").await;
@@ -32,9 +30,8 @@ pub(super) async fn an_election_without_candidates_has_no_leader(service: Arc<dy
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_newest_of_a_burst_is_delivered(service: Arc<dyn TestService>) {
+pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
     const BURST: usize = 30;
-    let fixture = Fixture::new(&service);
     let (node, watcher) = (fixture.node().await, fixture.node().await);
     let mut lazy = election(&watcher).observe().expect("a valid name");
     let mut eager = election(&watcher).observe().expect("a valid name");
@@ -59,7 +56,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(service: Arc<dyn TestServ
             leads.resign().await.expect("resigned");
         }
     }
-    let tokens = soon("the newest is seen", following).await.expect("no panic");
+    let tokens = joined("the newest is seen", following).await;
     assert!(tokens.is_sorted(), "no earlier leader reappears: {tokens:?}");
     let seen = wait_for_leader(&mut lazy, Some("newest")).await;
     let leads = last.expect("the last candidate leads");
@@ -69,7 +66,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(service: Arc<dyn TestServ
     let mut polls = 0;
     let seen = loop {
         polls += 1;
-        if let Some(seen) = poll_times(lazy.next(), polls, service.ttl() / 100).await {
+        if let Some(seen) = poll_times(lazy.next(), polls, fixture.service.ttl() / 100).await {
             break seen.expect("the stream goes on");
         }
     };
@@ -78,35 +75,35 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(service: Arc<dyn TestServ
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observers_tolerate_a_compaction(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn observers_tolerate_a_compaction(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
     let session = watcher.status().borrow().session.clone();
     let mut stream = election(&watcher).observe().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
     // Compact first with a connected watch, then with a watch that is cut off and lags behind.
     become_leader(&leader, "gone").await.resign().await.expect("resigned");
-    service.compact().await;
+    fixture.service.compact().await;
     let mut leads = become_leader(&leader, "first").await;
     wait_for_leader(&mut stream, Some("first")).await;
     let waits = spawn_campaign(&watcher, "waits");
     wait_for_candidates(&fixture.observer().await, 2).await;
-    service.cut().await;
+    fixture.service.cut().await;
     for value in ["a", "b", "newest"] {
         leads.proclaim(value).await.expect("proclaimed");
-        service.compact().await;
+        fixture.service.compact().await;
     }
-    service.heal().await;
+    fixture.service.heal().await;
     wait_for_leader(&mut stream, Some("newest")).await;
     assert!(!waits.is_finished());
     // Repeat with a change of leader during the cut.
     waits.abort();
     wait_for_candidates(&fixture.observer().await, 1).await;
-    service.cut().await;
+    fixture.service.cut().await;
     leads.resign().await.expect("resigned");
     leads = become_leader(&leader, "another").await;
-    service.compact().await;
-    service.heal().await;
+    fixture.service.compact().await;
+    fixture.service.heal().await;
     let seen = wait_for_leader(&mut stream, Some("another")).await.expect("a leader exists");
     assert_eq!(seen.fencing_token(), leads.fencing_token());
     assert_eq!(watcher.status().borrow().session, session, "on one session");
@@ -116,8 +113,8 @@ pub(super) async fn observers_tolerate_a_compaction(service: Arc<dyn TestService
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observers_tolerate_the_loss_of_their_session(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_expiry();
+pub(super) async fn observers_tolerate_the_loss_of_their_session(fixture: Fixture) {
+    let fixture = fixture.with_expiry();
     let (watcher, leader) = (fixture.node().await, fixture.direct_node().await);
     let mut stream = election(&watcher).observe().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
@@ -126,10 +123,10 @@ pub(super) async fn observers_tolerate_the_loss_of_their_session(service: Arc<dy
     wait_for_leader(&mut stream, Some("first")).await;
     // Cut for longer than the TTL.
     let mut status = watcher.status();
-    service.cut().await;
+    fixture.service.cut().await;
     soon("lost", status.wait_for(|s| s.session.is_none())).await.expect("reported");
     leads.proclaim("second").await.expect("proclaimed");
-    service.heal().await;
+    fixture.service.heal().await;
     wait_for_leader(&mut stream, Some("second")).await;
     // End the leader's session. There is no leader until the node campaigns again.
     fixture.expire(&leader).await;
@@ -142,13 +139,13 @@ pub(super) async fn observers_tolerate_the_loss_of_their_session(service: Arc<dy
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn observers_tolerate_a_restart_of_the_service(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn observers_tolerate_a_restart_of_the_service(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (watcher, leader) = (fixture.node().await, fixture.node().await);
     let mut stream = election(&watcher).observe().expect("a valid name");
     let leads = become_leader(&leader, "before").await;
     wait_for_leader(&mut stream, Some("before")).await;
-    service.restart().await;
+    fixture.service.restart().await;
     // The restart may end the leadership, but not the stream.
     drop(leads);
     let leads = become_leader(&leader, "after").await;
@@ -162,8 +159,8 @@ pub(super) async fn observers_tolerate_a_restart_of_the_service(service: Arc<dyn
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_resignation_during_a_cut_is_not_missed(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn a_resignation_during_a_cut_is_not_missed(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (cut_off, leader) = (fixture.node().await, fixture.direct_node().await);
     let session = cut_off.status().borrow().session.clone();
     let mut stream = election(&cut_off).observe().expect("a valid name");
@@ -174,9 +171,9 @@ pub(super) async fn a_resignation_during_a_cut_is_not_missed(service: Arc<dyn Te
         wait_for_leader(&mut stream, Some("goes")).await;
         let next = spawn_campaign(&cut_off, "next");
         wait_for_candidates(&fixture.observer().await, 2).await;
-        service.cut().await;
+        fixture.service.cut().await;
         leads.resign().await.expect("resigned");
-        service.heal().await;
+        fixture.service.heal().await;
         let next = wait_until_elected(next).await;
         leaders.record(&next);
         wait_for_leader(&mut stream, Some("next")).await;
@@ -188,9 +185,8 @@ pub(super) async fn a_resignation_during_a_cut_is_not_missed(service: Arc<dyn Te
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn candidates_that_vanish_while_they_are_read(service: Arc<dyn TestService>) {
+pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture) {
     const LEAST_ROUNDS: usize = 60;
-    let fixture = Fixture::new(&service);
     let (node, other, reader) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let (seen, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let reading = spawn({
@@ -220,15 +216,14 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(service: Arc<dyn 
     };
     tokio::join!(come_and_go(&node), come_and_go(&other));
     done.store(true, Ordering::SeqCst);
-    let tokens = soon("the reader ends", reading).await.expect("no panic");
+    let tokens = joined("the reader ends", reading).await;
     assert!(tokens.is_sorted(), "no earlier leader reappears: {tokens:?}");
     assert!(!tokens.is_empty(), "nothing was seen");
     assert!(election(&reader).leader().await.is_ok());
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_stream_ends_with_its_coordinator(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_stream_ends_with_its_coordinator(fixture: Fixture) {
     let node = fixture.node().await;
     let mut stream = election(&node).observe().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
@@ -238,14 +233,14 @@ pub(super) async fn a_stream_ends_with_its_coordinator(service: Arc<dyn TestServ
     let handle = node.clone();
     drop(node);
     let waiting = spawn(async move { (stream.next().await, stream) });
-    sleep(service.ttl() / 8).await;
+    sleep(fixture.service.ttl() / 8).await;
     assert!(status.borrow_and_update().is_healthy() && !waiting.is_finished());
     handle.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
-    let (end, mut stream) = soon("the stream ends", waiting).await.expect("no panic");
+    let (end, mut stream) = joined("the stream ends", waiting).await;
     assert!(end.is_none() && stream.next().await.is_none(), "the stream stays ended");
     soon("an unread stream ends", async { while unread.next().await.is_some() {} }).await;
     let mut late = handle.election(NAME).observe().expect("a valid name");
     assert!(soon("a stream created after the shutdown ends", late.next()).await.is_none());
-    assert_eq!(handle.election(NAME).leader().await.expect_err("shut down").kind(), ErrorKind::Closed);
+    assert_fails(handle.election(NAME).leader().await, ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }

@@ -8,8 +8,7 @@ use leasehold_core::{ErrorKind, LossReason};
 use tokio::time::sleep;
 
 use super::*;
-use crate::contract::TestService;
-use crate::fixture::spawn;
+use crate::fixture::{Fixture, assert_fails, joined, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
 
 async fn value(node: &Coordinator) -> Vec<u8> {
@@ -17,8 +16,8 @@ async fn value(node: &Coordinator) -> Vec<u8> {
     leader.expect("a leader exists").value().to_vec()
 }
 
-pub(super) async fn a_proclamation_keeps_leadership_and_token(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_proclamation_keeps_leadership_and_token(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let leads = become_leader(&node, "").await;
     let next = spawn_campaign(&other, "next");
@@ -40,7 +39,7 @@ pub(super) async fn a_proclamation_keeps_leadership_and_token(service: Arc<dyn T
     let next = wait_until_elected(next).await;
     fixture.expire(&other).await;
     soon("the loss is reported", next.lost()).await;
-    assert_eq!(next.proclaim("x").await.expect_err("lost").kind(), ErrorKind::Lost);
+    assert_fails(next.proclaim("x").await, ErrorKind::Lost);
     drop(next);
     fixture.wait_until_empty().await;
 }
@@ -49,9 +48,8 @@ async fn next_value(stream: &mut LeaderStream) -> Vec<u8> {
     next(stream).await.expect("a leader exists").value().to_vec()
 }
 
-pub(super) async fn proclamations_are_ordered(service: Arc<dyn TestService>) {
+pub(super) async fn proclamations_are_ordered(fixture: Fixture) {
     const MANY: usize = 40;
-    let fixture = Fixture::new(&service);
     let (node, other) = (fixture.node().await, fixture.node().await);
     let leads = become_leader(&node, "0").await;
     let mut stream = election(&other).observe().expect("a valid name");
@@ -69,44 +67,44 @@ pub(super) async fn proclamations_are_ordered(service: Arc<dyn TestService>) {
         outcome.expect("proclaimed");
     }
     assert_eq!(value(&node).await, MANY.to_string().as_bytes());
-    let seen = soon("the last is seen", observing).await.expect("no panic");
+    let seen = joined("the last is seen", observing).await;
     assert!(seen.is_sorted_by(|a, b| a < b), "the values arrive in order: {seen:?}");
     leads.resign().await.expect("resigned");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn proclamations_tolerate_cuts_and_lost_replies(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn proclamations_tolerate_cuts_and_lost_replies(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let leads = Arc::new(become_leader(&node, "first").await);
     let proclaim = |value: &'static str| {
         let leads = leads.clone();
         spawn(async move { leads.proclaim(value).await })
     };
-    service.cut().await;
+    fixture.service.cut().await;
     let second = proclaim("second");
-    sleep(service.ttl() / 8).await;
+    sleep(fixture.service.ttl() / 8).await;
     assert!(!second.is_finished());
-    service.heal().await;
-    soon("the value is published", second).await.expect("no panic").expect("proclaimed");
+    fixture.service.heal().await;
+    joined("the value is published", second).await.expect("proclaimed");
     assert_eq!(value(&other).await, b"second");
-    service.cut_replies().await;
+    fixture.service.cut_replies().await;
     let third = proclaim("third");
-    sleep(service.ttl() / 8).await;
+    sleep(fixture.service.ttl() / 8).await;
     assert!(!third.is_finished());
-    service.heal().await;
-    soon("the proclamation is confirmed", third).await.expect("no panic").expect("proclaimed");
+    fixture.service.heal().await;
+    joined("the proclamation is confirmed", third).await.expect("proclaimed");
     assert_eq!(value(&other).await, b"third");
     assert!(leads.is_held());
     drop(leads);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_proclamation_does_not_keep_a_resignation_waiting(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn a_proclamation_does_not_keep_a_resignation_waiting(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let leads = become_leader(&node, "first").await;
-    service.cut().await;
+    fixture.service.cut().await;
     let pace = Duration::from_millis(20);
     assert!(poll_times(leads.proclaim("unheard"), 3, pace).await.is_none(), "no reply");
     let held = leads.held();
@@ -114,15 +112,14 @@ pub(super) async fn a_proclamation_does_not_keep_a_resignation_waiting(service: 
     let error = soon("an answer", leads.resign()).await.expect_err("no reply");
     assert!(!error.is_lost(), "the leadership was held at the resignation: {error}");
     let took = begun.elapsed();
-    assert!(took < service.ttl() * 4, "resigning ends by the request timeout, not the TTL: {took:?}");
+    assert!(took < fixture.service.ttl() * 4, "resigning ends by the request timeout, not the TTL: {took:?}");
     assert_eq!(held.lost().await, LossReason::Released);
-    service.heal().await;
+    fixture.service.heal().await;
     become_leader(&other, "next").await.resign().await.expect("resigned");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn proclamations_and_resignations_dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn proclamations_and_resignations_dropped_at_every_poll(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let pace = Duration::from_micros(150);
     let leads = become_leader(&node, "start").await;

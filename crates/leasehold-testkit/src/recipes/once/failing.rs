@@ -1,7 +1,6 @@
 //! Cases for runs that fail, crash or are cancelled.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,12 +9,10 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::{Runner, expect_completed, run};
-use crate::contract::TestService;
-use crate::fixture::{Fixture, assert_pending, soon, spawn};
+use crate::fixture::{Fixture, assert_fails_for, assert_pending, joined, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
 
-pub(super) async fn the_next_waiter_runs_after_a_failure(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn the_next_waiter_runs_after_a_failure(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let (begun, beginning) = oneshot::channel();
     let (fail, failing) = oneshot::channel::<()>();
@@ -37,18 +34,15 @@ pub(super) async fn the_next_waiter_runs_after_a_failure(service: Arc<dyn TestSe
     assert_pending("the first run is in progress", node.once("billing").wait()).await;
     assert!(!second.is_finished());
     fail.send(()).expect("the work is waiting");
-    assert_eq!(
-        soon("the failure is returned", first).await.expect("no panic").expect("answered"),
-        Err("no luck")
-    );
-    let second = soon("the second runs", second).await.expect("no panic").expect("done");
+    assert_eq!(joined("the failure is returned", first).await.expect("answered"), Err("no luck"));
+    let second = joined("the second runs", second).await.expect("done");
     assert!(second.ran_here());
     assert_eq!(expect_completed(&node.once("billing")).await.result(), "second");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_next_waiter_runs_after_a_crash(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn the_next_waiter_runs_after_a_crash(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (mut killable, other) = (fixture.killable_node().await, fixture.node().await);
     let mut runner = Runner::start(&killable.coordinator);
     let held = runner.wait_until_started().await;
@@ -58,7 +52,7 @@ pub(super) async fn the_next_waiter_runs_after_a_crash(service: Arc<dyn TestServ
     });
     fixture.observer().await.wait_for_len_of(Kind::OnceRun, "billing/", 2).await;
     killable.kill();
-    let second = soon("the second runs", second).await.expect("no panic").expect("answered").expect("done");
+    let second = joined("the second runs", second).await.expect("answered").expect("done");
     assert!(second.ran_here());
     assert!(*second.result() > held.fencing_token().to_string(), "under a higher token");
     // The dead runner's work finishes, but cannot record a completion.
@@ -68,8 +62,7 @@ pub(super) async fn the_next_waiter_runs_after_a_crash(service: Arc<dyn TestServ
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_next_waiter_runs_after_a_dropped_run(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn the_next_waiter_runs_after_a_dropped_run(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let mut runner = Runner::start(&node);
     let held = runner.wait_until_started().await;
@@ -82,25 +75,21 @@ pub(super) async fn the_next_waiter_runs_after_a_dropped_run(service: Arc<dyn Te
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     for (round, by) in ["hand", "its session's end"].into_iter().enumerate() {
-        let (first, second) = (
-            node.once("billing").occurrence(round.to_string()),
-            other.once("billing").occurrence(round.to_string()),
-        );
+        let [first, second] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
         let queue = fixture.path_of(Kind::OnceRun, &format!("billing/{round}"));
         // The work ends just after the entry is deleted. The runner may not have noticed yet.
         let lost = run(&first, async {
             match by {
-                "hand" => service.remove_queue(&queue).await,
+                "hand" => fixture.service.remove_queue(&queue).await,
                 _ => fixture.expire(&node).await,
             }
             "first"
         });
-        let error = soon("the run fails", lost).await.expect_err("the entry is lost");
-        assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("billing")), "{error}");
+        assert_fails_for(soon("the run fails", lost).await, ErrorKind::Lost, "billing");
         assert_eq!(second.completion().await.expect("read"), None, "nothing is recorded");
         assert!(soon("the second runs", run(&second, async { "second" })).await.expect("done").ran_here());
         assert_eq!(expect_completed(&first).await.result(), "second");
@@ -108,15 +97,14 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(service: Arc<dy
 }
 
 /// Pauses the runner's driver for longer than the TTL, and then resumes the driver.
-pub(super) async fn a_paused_runner_cannot_complete(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_expiry();
+pub(super) async fn a_paused_runner_cannot_complete(fixture: Fixture) {
+    let fixture = fixture.with_expiry();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()
         .expect("a runtime");
-    let builder = fixture.builder().runtime(runtime.handle().clone());
-    let node = soon("a session is opened", builder.connect()).await.expect("the service is reached");
+    let node = fixture.connect(fixture.builder().runtime(runtime.handle().clone())).await;
     let other = fixture.direct_node().await;
     let mut runner = Runner::start(&node);
     let held = runner.wait_until_started().await;
@@ -145,14 +133,11 @@ pub(super) async fn a_paused_runner_cannot_complete(service: Arc<dyn TestService
     runtime.shutdown_background();
 }
 
-pub(super) async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let pace = Duration::from_micros(300);
     for polls in poll_counts() {
-        let name = polls.to_string();
-        let (mine, theirs) =
-            (node.once("billing").occurrence(&name), other.once("billing").occurrence(&name));
+        let [mine, theirs] = [&node, &other].map(|node| node.once("billing").occurrence(polls.to_string()));
         let finished = poll_times(run(&mine, async { "mine" }), polls, pace).await;
         let done = soon("the lock is available", run(&theirs, async { "theirs" })).await.expect("done");
         assert_eq!(done.result(), if done.ran_here() { "theirs" } else { "mine" });

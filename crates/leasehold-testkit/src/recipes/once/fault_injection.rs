@@ -1,18 +1,19 @@
 //! Cases with restarts, lost replies and shutdown.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 
 use leasehold_core::{Coordinator, ErrorKind, Kind};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
 use super::{Runner, expect_completed, run};
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 
-pub(super) async fn waits_outlast_a_restart(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+/// The errors of a run that a fault interrupts.
+const INTERRUPTED: [ErrorKind; 3] = [ErrorKind::Lost, ErrorKind::Unavailable, ErrorKind::Indeterminate];
+
+pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let mut runner = Runner::start(&nodes[0]);
     runner.wait_until_started().await;
@@ -23,13 +24,7 @@ pub(super) async fn waits_outlast_a_restart(service: Arc<dyn TestService>) {
             loop {
                 match run(&once, async { "another" }).await {
                     Ok(done) => return done,
-                    Err(error) => assert!(
-                        matches!(
-                            error.kind(),
-                            ErrorKind::Lost | ErrorKind::Unavailable | ErrorKind::Indeterminate
-                        ),
-                        "{error}"
-                    ),
+                    Err(error) => assert!(INTERRUPTED.contains(&error.kind()), "{error}"),
                 }
             }
         })
@@ -40,15 +35,13 @@ pub(super) async fn waits_outlast_a_restart(service: Arc<dyn TestService>) {
         async move { once.wait().await }
     });
     fixture.observer().await.wait_for_len_of(Kind::OnceRun, "billing/", 3).await;
-    service.restart().await;
+    fixture.service.restart().await;
     let first = runner.finish_with("first").await;
     let mut done = Vec::new();
     for other in others {
-        done.push(soon("every caller gets the result", other).await.expect("no panic"));
+        done.push(joined("every caller gets the result", other).await);
     }
-    done.push(
-        soon("the waiter gets the result", only_waiting).await.expect("no panic").expect("the wait succeeds"),
-    );
+    done.push(joined("the waiter gets the result", only_waiting).await.expect("the wait succeeds"));
     // If the restart outlasts the TTL, the first runner loses its entry and another runner
     // completes.
     done.extend(first);
@@ -63,8 +56,7 @@ pub(super) async fn waits_outlast_a_restart(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_shutdown_waits_for_the_run(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let once = node.once("billing");
     let (begun, beginning) = oneshot::channel();
@@ -81,26 +73,23 @@ pub(super) async fn a_shutdown_waits_for_the_run(service: Arc<dyn TestService>) 
     let done = running.await.expect("no panic").expect("recorded").expect("done");
     assert!(done.ran_here());
     assert_eq!(expect_completed(&other.once("billing")).await.result(), "brought to its end");
-    let error = run(&node.once("next"), async { "" }).await.expect_err("closed");
-    assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
+    assert_fails(run(&node.once("next"), async { "" }).await, ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_completion_over_lost_replies(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn a_completion_over_lost_replies(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     for round in 0..3 {
-        let name = round.to_string();
-        let (mine, theirs) =
-            (node.once("billing").occurrence(&name), other.once("billing").occurrence(&name));
+        let [mine, theirs] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
         let cut = Notify::new();
         let healing = async {
             cut.notified().await;
-            sleep(service.ttl() / 10).await;
-            service.heal().await;
+            sleep(fixture.service.ttl() / 10).await;
+            fixture.service.heal().await;
         };
         let running = run(&mine, async {
-            service.cut_replies().await;
+            fixture.service.cut_replies().await;
             cut.notify_one();
             "mine"
         });
@@ -109,13 +98,7 @@ pub(super) async fn a_completion_over_lost_replies(service: Arc<dyn TestService>
         match ran {
             Ok(mine) => assert!(mine.ran_here() && done.result() == "mine"),
             Err(error) => {
-                assert!(
-                    matches!(
-                        error.kind(),
-                        ErrorKind::Lost | ErrorKind::Unavailable | ErrorKind::Indeterminate
-                    ),
-                    "{error}"
-                );
+                assert!(INTERRUPTED.contains(&error.kind()), "{error}");
                 let recorded = done.result() == "mine";
                 assert!(
                     !recorded || error.kind() == ErrorKind::Indeterminate,

@@ -28,51 +28,33 @@ use leasehold_core::{Completion, Coordinator, Once};
 use tokio::sync::oneshot;
 
 use super::table;
-use crate::fixture::{soon, spawn};
-use failing::{
-    a_paused_runner_cannot_complete, a_runner_that_lost_its_entry_cannot_complete, dropped_at_every_poll,
-    the_next_waiter_runs_after_a_crash, the_next_waiter_runs_after_a_dropped_run,
-    the_next_waiter_runs_after_a_failure,
-};
-use fault_injection::{
-    a_completion_over_lost_replies, a_shutdown_waits_for_the_run, waits_outlast_a_restart,
-};
-use occurrences::{
-    occurrences_completed_together_are_all_recorded, occurrences_do_not_block_each_other,
-    old_occurrences_are_forgotten,
-};
-use running::{
-    a_late_caller_gets_the_recorded_result, a_try_does_not_wait, bad_names_and_results_are_refused,
-    one_of_many_callers_runs_the_work,
-};
+use crate::fixture::{joined, soon, spawn};
 
 table! {
-    one_of_many_callers_runs_the_work {if conditional_writes}
-    a_late_caller_gets_the_recorded_result {if conditional_writes}
-    occurrences_do_not_block_each_other {if conditional_writes}
-    occurrences_completed_together_are_all_recorded {if conditional_writes}
-    old_occurrences_are_forgotten {if conditional_writes}
-    a_try_does_not_wait {if conditional_writes}
-    the_next_waiter_runs_after_a_failure {if conditional_writes}
-    the_next_waiter_runs_after_a_crash {if conditional_writes}
-    the_next_waiter_runs_after_a_dropped_run {if conditional_writes}
-    a_runner_that_lost_its_entry_cannot_complete {if conditional_writes}
-    a_paused_runner_cannot_complete {if conditional_writes}
-    waits_outlast_a_restart {if conditional_writes}
-    dropped_at_every_poll {if conditional_writes}
-    a_shutdown_waits_for_the_run {if conditional_writes}
-    a_completion_over_lost_replies {if conditional_writes}
-    bad_names_and_results_are_refused {if conditional_writes}
+    running::one_of_many_callers_runs_the_work {if conditional_writes}
+    running::a_late_caller_gets_the_recorded_result {if conditional_writes}
+    occurrences::occurrences_do_not_block_each_other {if conditional_writes}
+    occurrences::occurrences_completed_together_are_all_recorded {if conditional_writes}
+    occurrences::old_occurrences_are_forgotten {if conditional_writes}
+    running::a_try_does_not_wait {if conditional_writes}
+    failing::the_next_waiter_runs_after_a_failure {if conditional_writes}
+    failing::the_next_waiter_runs_after_a_crash {if conditional_writes}
+    failing::the_next_waiter_runs_after_a_dropped_run {if conditional_writes}
+    failing::a_runner_that_lost_its_entry_cannot_complete {if conditional_writes}
+    failing::a_paused_runner_cannot_complete {if conditional_writes}
+    fault_injection::waits_outlast_a_restart {if conditional_writes}
+    failing::dropped_at_every_poll {if conditional_writes}
+    fault_injection::a_shutdown_waits_for_the_run {if conditional_writes}
+    fault_injection::a_completion_over_lost_replies {if conditional_writes}
+    running::bad_names_and_results_are_refused {if conditional_writes}
 }
 
 type RunResult = Result<Completion, leasehold_core::Error>;
 
 /// Runs work that cannot fail.
 async fn run<R: Into<Bytes>>(once: &Once, work: impl Future<Output = R>) -> RunResult {
-    match once.run(|_held| async { Ok::<_, Infallible>(work.await) }).await? {
-        Ok(completion) => Ok(completion),
-        Err(never) => match never {},
-    }
+    let Ok(completion) = once.run(|_held| async { Ok::<_, Infallible>(work.await) }).await?;
+    Ok(completion)
 }
 
 /// Asserts that `once` is already completed, and returns the completion.
@@ -101,10 +83,7 @@ impl Runner {
                 let _ = begun.send(held);
                 Ok::<_, Infallible>(going_on.await.expect("the case goes on"))
             });
-            ran.await.map(|ran| match ran {
-                Ok(done) => done,
-                Err(never) => match never {},
-            })
+            ran.await.map(|Ok(done)| done)
         });
         Self { begun: beginning, finish: go_on, running }
     }
@@ -116,6 +95,6 @@ impl Runner {
     /// Lets the work return `with`, and waits for the run to end.
     async fn finish_with(self, with: &'static str) -> RunResult {
         let _ = self.finish.send(with);
-        soon("the run ends", self.running).await.expect("no panic")
+        joined("the run ends", self.running).await
     }
 }

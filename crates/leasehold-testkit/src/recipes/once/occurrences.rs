@@ -1,17 +1,14 @@
 //! Cases for the occurrences of a name and their retention.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::{expect_completed, run};
-use crate::contract::TestService;
 use crate::fixture::{Fixture, soon};
 
-pub(super) async fn occurrences_do_not_block_each_other(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn occurrences_do_not_block_each_other(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let job = node.once("billing");
     let (first, second) = (job.occurrence("1"), other.once("billing").occurrence("2"));
@@ -25,20 +22,16 @@ pub(super) async fn occurrences_do_not_block_each_other(service: Arc<dyn TestSer
     assert_eq!(expect_completed(&job.occurrence("2")).await.result(), "inner");
 }
 
-pub(super) async fn occurrences_completed_together_are_all_recorded(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn occurrences_completed_together_are_all_recorded(fixture: Fixture) {
     let nodes = [fixture.node().await, fixture.direct_node().await];
     let names: Vec<_> = (0..12).map(|number| format!("occurrence/{number}")).collect();
     let barrier = tokio::sync::Barrier::new(names.len());
-    let all = names.iter().zip(nodes.iter().cycle()).map(|(name, node)| {
-        let (once, barrier) = (node.once("billing").occurrence(name), &barrier);
-        async move {
-            let work = async {
-                barrier.wait().await;
-                name.clone()
-            };
-            assert!(run(&once, work).await.expect("done").ran_here());
-        }
+    let all = names.iter().zip(nodes.iter().cycle()).map(async |(name, node)| {
+        let work = async {
+            barrier.wait().await;
+            name.clone()
+        };
+        assert!(run(&node.once("billing").occurrence(name), work).await.expect("done").ran_here());
     });
     soon("all are done", join_all(all)).await;
     for name in &names {
@@ -46,9 +39,8 @@ pub(super) async fn occurrences_completed_together_are_all_recorded(service: Arc
     }
 }
 
-pub(super) async fn old_occurrences_are_forgotten(service: Arc<dyn TestService>) {
+pub(super) async fn old_occurrences_are_forgotten(fixture: Fixture) {
     const KEPT: usize = 10;
-    let fixture = Fixture::new(&service);
     let node = fixture.node().await;
     let job = node.once("billing");
     run(&job, async { "for ever" }).await.expect("done");

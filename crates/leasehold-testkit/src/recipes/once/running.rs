@@ -1,34 +1,27 @@
 //! Cases for choosing the runner and sharing its result.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use leasehold_core::{ErrorKind, Kind, Once, RegisterWrite};
+use leasehold_core::{ErrorKind, Kind, Once};
 use tokio::time::sleep;
 
 use super::{Runner, expect_completed, run};
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails_for, joined, soon, spawn, write_raw};
 
-pub(super) async fn one_of_many_callers_runs_the_work(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn one_of_many_callers_runs_the_work(fixture: Fixture) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let runs = AtomicUsize::new(0);
-    let all = nodes.iter().cycle().take(24).map(|node| {
-        let (once, runs) = (node.once("billing"), &runs);
-        async move {
-            run(&once, async {
-                runs.fetch_add(1, Ordering::SeqCst);
-                sleep(Duration::from_millis(20)).await;
-                "42 bills\n\0"
-            })
-            .await
-            .expect("done")
-        }
+    let all = nodes.iter().cycle().take(24).map(async |node| {
+        let work = async {
+            runs.fetch_add(1, Ordering::SeqCst);
+            sleep(Duration::from_millis(20)).await;
+            "42 bills\n\0"
+        };
+        run(&node.once("billing"), work).await.expect("done")
     });
     let done = soon("every caller gets the result", join_all(all)).await;
     assert_eq!(runs.load(Ordering::SeqCst), 1);
@@ -41,8 +34,7 @@ pub(super) async fn one_of_many_callers_runs_the_work(service: Arc<dyn TestServi
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_late_caller_gets_the_recorded_result(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let today = node.once("billing").occurrence("2026-11-23");
     assert_eq!(today.completion().await.expect("read"), None);
@@ -55,8 +47,7 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(service: Arc<dyn Test
     let done = run(&today, async { every_byte.clone() }).await.expect("done");
     assert!(done.ran_here());
     assert_eq!(done.result().as_ref(), every_byte);
-    let waited =
-        soon("the waiter gets the result", waiting).await.expect("no panic").expect("the wait succeeds");
+    let waited = joined("the waiter gets the result", waiting).await.expect("the wait succeeds");
     // Simulate a node with a late clock, for which the day begins only now.
     let theirs = expect_completed(&other.once("billing").occurrence("2026-11-23")).await;
     assert_eq!((theirs.result(), theirs.completed_at()), (done.result(), done.completed_at()));
@@ -74,8 +65,7 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(service: Arc<dyn Test
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_try_does_not_wait(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_try_does_not_wait(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.node().await);
     let mut runner = Runner::start(&node);
     runner.wait_until_started().await;
@@ -99,9 +89,8 @@ pub(super) async fn a_try_does_not_wait(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn bad_names_and_results_are_refused(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
-    let (node, foreign_client) = (fixture.node().await, fixture.raw_session().await);
+pub(super) async fn bad_names_and_results_are_refused(fixture: Fixture) {
+    let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
     let long = "x".repeat(255);
     for once in [
         node.once(""),
@@ -119,8 +108,7 @@ pub(super) async fn bad_names_and_results_are_refused(service: Arc<dyn TestServi
             run::<Bytes>(&once, async { panic!("the work must not run") }).await.expect_err("refused");
         assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(once.name())), "{error}");
         // An invalid name can never complete, so waiting must fail too.
-        let error = once.wait_for(TEST_TIMEOUT).await.expect_err("refused");
-        assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(once.name())), "{error}");
+        assert_fails_for(once.wait_for(TEST_TIMEOUT).await, ErrorKind::InvalidName, once.name());
     }
     let once = node.once("large");
     let error = run(&once, async { vec![0; Once::MAX_RESULT_BYTES + 1] }).await.expect_err("too large");
@@ -129,8 +117,7 @@ pub(super) async fn bad_names_and_results_are_refused(service: Arc<dyn TestServi
     let largest = run(&once, async { vec![0; Once::MAX_RESULT_BYTES] }).await.expect("done");
     assert!(largest.ran_here());
     for foreign in [&b"x"[..], b"leasehold/1 0:1\nx"] {
-        let write = RegisterWrite { value: foreign.into(), if_version: None, if_held: None };
-        foreign_client.write(&fixture.path_of(Kind::Once, "foreign"), write).await.expect("written");
+        write_raw(&foreign_client, &fixture.path_of(Kind::Once, "foreign"), foreign).await;
         let once = node.once("foreign");
         soon("the foreign data is visible", async { while once.completion().await.is_ok() {} }).await;
         for error in [

@@ -1,16 +1,15 @@
 //! Cases for writes that require a held lock.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::{ErrorKind, VersionedValue};
 use tokio::time::sleep;
 
-use crate::contract::TestService;
-use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, soon, spawn};
+use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, assert_fails, granted, joined, soon, spawn};
+use crate::recipes::common::spawn_lock;
 
-pub(super) async fn a_write_depends_on_a_lock(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_write_depends_on_a_lock(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let register = node.register("one");
     let guard = node.mutex("one").lock().await.expect("locked");
@@ -43,11 +42,10 @@ pub(super) async fn a_write_depends_on_a_lock(service: Arc<dyn TestService>) {
     };
     // The guard belongs to another coordinator.
     let foreign = other.mutex("theirs").lock().await.expect("locked");
-    let error = register.write_held(&foreign, "foreign").await.expect_err("foreign");
-    assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
+    assert_fails(register.write_held(&foreign, "foreign").await, ErrorKind::InvalidArgument);
     assert_eq!(register.read().await.expect("read"), expected);
     // An administrator removes the entry. The holder may not have noticed yet.
-    service.remove_queue(&fixture.path("one")).await;
+    fixture.service.remove_queue(&fixture.path("one")).await;
     refused(&guard, &[]).await;
     // The lock is released.
     let guard = node.mutex("one").lock().await.expect("locked");
@@ -62,8 +60,8 @@ pub(super) async fn a_write_depends_on_a_lock(service: Arc<dyn TestService>) {
 }
 
 /// A holder writes in a loop and loses the lock. Then the next holder writes.
-pub(super) async fn a_late_holder_writes_nothing(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_late_holder_writes_nothing(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     for round in 0..5_u32 {
         let guard = node.mutex("one").lock().await.expect("locked");
@@ -75,16 +73,13 @@ pub(super) async fn a_late_holder_writes_nothing(service: Arc<dyn TestService>) 
                 }
             }
         });
-        let next = spawn({
-            let mutex = other.mutex("one");
-            async move { mutex.lock().await }
-        });
+        let next = spawn_lock(other.mutex("one"));
         fixture.observer().await.wait_for_len("one", 2).await;
         sleep(Duration::from_millis(u64::from(round) * 3)).await;
         fixture.expire(&node).await;
-        let next = soon("the next is granted", next).await.expect("no panic").expect("locked");
+        let next = granted("the next is granted", next).await;
         let version = other.register("one").write_held(&next, "second").await.expect("written");
-        let error = soon("the first is refused", writing).await.expect("no panic");
+        let error = joined("the first is refused", writing).await;
         // A reply may be lost with the session. If the write was applied, it came before the next
         // holder's write.
         assert!(matches!(error.kind(), ErrorKind::Lost | ErrorKind::Indeterminate), "{error}");
@@ -95,8 +90,7 @@ pub(super) async fn a_late_holder_writes_nothing(service: Arc<dyn TestService>) 
     }
 }
 
-pub(super) async fn a_holder_can_write_during_a_shutdown(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_holder_can_write_during_a_shutdown(fixture: Fixture) {
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn({
@@ -116,9 +110,7 @@ pub(super) async fn a_holder_can_write_during_a_shutdown(service: Arc<dyn TestSe
     soon("the shutdown waits for the work", node.shutdown(TEST_TIMEOUT)).await.expect("the work has ended");
     let seen = working.await.expect("no panic").expect("written");
     assert_eq!(seen.value, "last word");
-    let error = waiting.await.expect("no panic").expect_err("a shutdown ends the waits");
-    assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
-    let error = node.register("one").write("too late").await.expect_err("closed");
-    assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
+    assert_fails(waiting.await.expect("no panic"), ErrorKind::Closed);
+    assert_fails(node.register("one").write("too late").await, ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }

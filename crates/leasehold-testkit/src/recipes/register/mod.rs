@@ -22,35 +22,21 @@ mod watching;
 mod writing;
 
 use super::table;
-use counter::{
-    a_counter_is_exact_over_lost_replies, a_counter_is_exact_under_contention,
-    a_counter_rejects_overflow_and_non_numeric_values,
-};
-use guarded_writes::{
-    a_holder_can_write_during_a_shutdown, a_late_holder_writes_nothing, a_write_depends_on_a_lock,
-};
-use watching::watch_continues_across_cuts_restarts_and_lost_sessions;
-use writing::{
-    a_dropped_update_is_applied_at_most_once, a_lost_reply_is_indeterminate,
-    an_update_retries_on_conflict_until_its_timeout, bad_names_and_values_are_refused,
-    foreign_data_is_reported_as_corrupt, one_of_many_writers_wins, updates_under_contention_are_exact,
-    versions_and_conditions,
-};
 
 table! {
-    versions_and_conditions
-    one_of_many_writers_wins
-    updates_under_contention_are_exact
-    an_update_retries_on_conflict_until_its_timeout
-    a_write_depends_on_a_lock {if conditional_writes}
-    a_late_holder_writes_nothing {if conditional_writes}
-    a_holder_can_write_during_a_shutdown {if conditional_writes}
-    a_lost_reply_is_indeterminate
-    watch_continues_across_cuts_restarts_and_lost_sessions
-    bad_names_and_values_are_refused
-    foreign_data_is_reported_as_corrupt
-    a_dropped_update_is_applied_at_most_once
-    a_counter_is_exact_under_contention
-    a_counter_is_exact_over_lost_replies
-    a_counter_rejects_overflow_and_non_numeric_values
+    writing::versions_and_conditions
+    writing::one_of_many_writers_wins
+    writing::updates_under_contention_are_exact
+    writing::an_update_retries_on_conflict_until_its_timeout
+    guarded_writes::a_write_depends_on_a_lock {if conditional_writes}
+    guarded_writes::a_late_holder_writes_nothing {if conditional_writes}
+    guarded_writes::a_holder_can_write_during_a_shutdown {if conditional_writes}
+    writing::a_lost_reply_is_indeterminate
+    watching::watch_continues_across_cuts_restarts_and_lost_sessions
+    writing::bad_names_and_values_are_refused
+    writing::foreign_data_is_reported_as_corrupt
+    writing::a_dropped_update_is_applied_at_most_once
+    counter::a_counter_is_exact_under_contention
+    counter::a_counter_is_exact_over_lost_replies
+    counter::a_counter_rejects_overflow_and_non_numeric_values
 }

@@ -1,15 +1,12 @@
 //! Cases for watching a register.
 
-use std::sync::Arc;
-
 use futures::StreamExt;
 use leasehold_core::{ErrorKind, VersionedValue};
 
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, assert_pending, soon, spawn};
+use crate::fixture::{Fixture, TEST_TIMEOUT, assert_pending, joined, retry_on, soon, spawn};
 
-pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let (register, theirs) = (node.register("one"), other.register("one"));
     let mut watch = std::pin::pin!(register.watch());
@@ -23,27 +20,16 @@ pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(servi
             async move { register.changed(before).await }
         });
         match disturb {
-            "a cut" => service.cut().await,
-            "a restart" => service.restart().await,
+            "a cut" => fixture.service.cut().await,
+            "a restart" => fixture.service.restart().await,
             "a lost session" => fixture.expire(&node).await,
             _ => {}
         }
-        let version = soon("written", async {
-            loop {
-                match theirs.write(disturb).await {
-                    Ok(version) => return version,
-                    Err(error) => assert!(
-                        matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate),
-                        "{error}"
-                    ),
-                }
-            }
-        })
-        .await;
-        service.heal().await;
+        let transient = [ErrorKind::Unavailable, ErrorKind::Indeterminate];
+        let version = retry_on(&transient, "written", || theirs.write(disturb)).await;
+        fixture.service.heal().await;
         let expected = VersionedValue { value: disturb.into(), version };
-        let changed =
-            soon("the change is reported", changed).await.expect("no panic").expect("the wait goes on");
+        let changed = joined("the change is reported", changed).await.expect("the wait goes on");
         assert_eq!(changed.expect("written").value, disturb);
         soon("the stream delivers the new value", async {
             while watch.next().await.expect("goes on").expect("read").as_ref() != Some(&expected) {}

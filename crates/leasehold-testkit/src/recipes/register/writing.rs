@@ -1,21 +1,18 @@
 //! Cases for versioned and concurrent writes.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
-use leasehold_core::{ErrorKind, Kind, RegisterWrite, Updated, VersionedValue};
+use leasehold_core::{ErrorKind, Kind, Updated, VersionedValue};
 use tokio::time::sleep;
 
-use crate::contract::TestService;
-use crate::fixture::{Fixture, SHORT_TIMEOUT, soon};
+use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_fails, assert_fails_for, soon, write_raw};
 use crate::polls::{poll_counts, poll_times};
 
-pub(super) async fn versions_and_conditions(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn versions_and_conditions(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let (mine, theirs) = (node.register("one"), other.register("one"));
     assert_eq!(mine.read().await.expect("read"), None);
@@ -44,8 +41,7 @@ pub(super) async fn versions_and_conditions(service: Arc<dyn TestService>) {
     assert_eq!(node.register("One").read().await.expect("read"), None, "another name");
 }
 
-pub(super) async fn one_of_many_writers_wins(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let mut version = 0;
     for _ in 0..10 {
@@ -76,21 +72,18 @@ fn number(seen: Option<&VersionedValue>) -> u64 {
     })
 }
 
-pub(super) async fn updates_under_contention_are_exact(service: Arc<dyn TestService>) {
+pub(super) async fn updates_under_contention_are_exact(fixture: Fixture) {
     const UPDATES: u64 = 10;
-    let fixture = Fixture::new(&service);
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let computed = AtomicU64::new(0);
-    let tasks = nodes.iter().flat_map(|node| [node.register("one"), node.register("one")]).map(|register| {
-        let computed = &computed;
-        async move {
-            for _ in 0..UPDATES {
-                let updated = register.update(|seen| {
-                    computed.fetch_add(1, Ordering::SeqCst);
-                    plus_one(seen)
-                });
-                assert!(updated.await.expect("updated").written().is_some());
-            }
+    let registers = nodes.iter().flat_map(|node| [node.register("one"), node.register("one")]);
+    let tasks = registers.map(async |register| {
+        for _ in 0..UPDATES {
+            let updated = register.update(|seen| {
+                computed.fetch_add(1, Ordering::SeqCst);
+                plus_one(seen)
+            });
+            assert!(updated.await.expect("updated").written().is_some());
         }
     });
     soon("all have updated", join_all(tasks)).await;
@@ -102,8 +95,7 @@ pub(super) async fn updates_under_contention_are_exact(service: Arc<dyn TestServ
     assert!(computed.load(Ordering::SeqCst) >= updates);
 }
 
-pub(super) async fn an_update_retries_on_conflict_until_its_timeout(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fixture) {
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     let (register, rival) = (node.register("one"), other.register("one"));
     // A write from inside the closure always causes a conflict. The closure may block, because the
@@ -138,13 +130,13 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(service: Arc
     assert_eq!(register.read().await.expect("read"), before);
 }
 
-pub(super) async fn a_lost_reply_is_indeterminate(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn a_lost_reply_is_indeterminate(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let (node, other) = (fixture.node().await, fixture.direct_node().await);
     other.register("one").write("before").await.expect("written");
     other.register("two").write("before").await.expect("written");
     let version = node.register("two").read().await.expect("read").expect("written").version;
-    service.cut_replies().await;
+    fixture.service.cut_replies().await;
     let (blind, conditional) = (node.register("one"), node.register("two"));
     let (blind, conditional) = tokio::join!(
         soon("an answer", blind.write("after")),
@@ -159,7 +151,7 @@ pub(super) async fn a_lost_reply_is_indeterminate(service: Arc<dyn TestService>)
             (Some(*name), error.kind() == ErrorKind::Unavailable)
         );
     }
-    service.heal().await;
+    fixture.service.heal().await;
     for (name, error) in errors {
         let seen = other.register(name).read().await.expect("read").expect("written").value;
         let applied = seen == "after";
@@ -173,53 +165,38 @@ pub(super) async fn a_lost_reply_is_indeterminate(service: Arc<dyn TestService>)
     }
 }
 
-pub(super) async fn bad_names_and_values_are_refused(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn bad_names_and_values_are_refused(fixture: Fixture) {
     let node = fixture.node().await;
     for name in ["", "a\0", &"x".repeat(256)] {
         let register = node.register(name);
-        for error in [
-            register.read().await.expect_err("refused"),
-            register.write("x").await.expect_err("refused"),
-            register.update(plus_one).await.expect_err("refused"),
-            register.changed(0).await.expect_err("refused"),
-            node.counter(name).add(1).await.expect_err("refused"),
-        ] {
-            assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(name)), "{error}");
-        }
+        assert_fails_for(register.read().await, ErrorKind::InvalidName, name);
+        assert_fails_for(register.write("x").await, ErrorKind::InvalidName, name);
+        assert_fails_for(register.update(plus_one).await, ErrorKind::InvalidName, name);
+        assert_fails_for(register.changed(0).await, ErrorKind::InvalidName, name);
+        assert_fails_for(node.counter(name).add(1).await, ErrorKind::InvalidName, name);
     }
     let large = Bytes::from(vec![b'x'; node.capabilities().max_value_bytes]);
     let register = node.register("large");
-    for error in [
-        register.write(large.clone()).await.expect_err("refused"),
-        register.compare_and_set(0, large.clone()).await.expect_err("refused"),
-        register.update(|_| Some(large.clone())).await.expect_err("refused"),
-    ] {
-        assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
-    }
+    assert_fails(register.write(large.clone()).await, ErrorKind::TooLarge);
+    assert_fails(register.compare_and_set(0, large.clone()).await, ErrorKind::TooLarge);
+    assert_fails(register.update(|_| Some(large.clone())).await, ErrorKind::TooLarge);
     assert_eq!(register.read().await.expect("read"), None);
     let fits = large.slice(1024..);
     register.write(fits.clone()).await.expect("written");
     assert_eq!(register.read().await.expect("read").expect("written").value, fits);
 }
 
-pub(super) async fn foreign_data_is_reported_as_corrupt(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
-    let (node, foreign_client) = (fixture.node().await, fixture.raw_session().await);
+pub(super) async fn foreign_data_is_reported_as_corrupt(fixture: Fixture) {
+    let (node, foreign_client) = (fixture.node().await, fixture.direct_session().await);
     let path = fixture.path_of(Kind::Register, "one");
-    let write = |value: &'static [u8]| RegisterWrite { value: value.into(), if_version: None, if_held: None };
     for foreign in [&b"7"[..], b"", b"\xff\n"] {
-        foreign_client.write(&path, write(foreign)).await.expect("written");
+        write_raw(&foreign_client, &path, foreign).await;
         let register = node.register("one");
         soon("the foreign data is visible", async { while register.read().await.is_ok() {} }).await;
-        for error in [
-            register.read().await.expect_err("foreign"),
-            register.update(plus_one).await.expect_err("foreign"),
-            register.changed(0).await.expect_err("foreign"),
-            node.counter("one").get().await.expect_err("foreign"),
-        ] {
-            assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("one")), "{error}");
-        }
+        assert_fails_for(register.read().await, ErrorKind::Corrupt, "one");
+        assert_fails_for(register.update(plus_one).await, ErrorKind::Corrupt, "one");
+        assert_fails_for(register.changed(0).await, ErrorKind::Corrupt, "one");
+        assert_fails_for(node.counter("one").get().await, ErrorKind::Corrupt, "one");
         let mut watch = std::pin::pin!(register.watch());
         assert!(soon("the error is reported", watch.next()).await.expect("an item").is_err());
         assert!(soon("the end", watch.next()).await.is_none());
@@ -228,8 +205,7 @@ pub(super) async fn foreign_data_is_reported_as_corrupt(service: Arc<dyn TestSer
     }
 }
 
-pub(super) async fn a_dropped_update_is_applied_at_most_once(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_dropped_update_is_applied_at_most_once(fixture: Fixture) {
     let node = fixture.node().await;
     let counter = node.counter("one");
     let pace = Duration::from_micros(300);

@@ -1,19 +1,16 @@
 //! Cases for cancellation and timeouts.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use leasehold_core::{Kind, RwLock};
+use leasehold_core::Kind;
 
-use super::sharing::{expect_granted, spawn_read, spawn_write};
-use crate::contract::TestService;
-use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_timed_out, soon, spawn};
+use crate::fixture::{
+    Fixture, SHORT_TIMEOUT, acquire_and_release, assert_timed_out, joined, release_when_granted, spawn,
+};
 use crate::polls::{poll_counts, poll_times};
-use crate::recipes::common::dropped_at_every_poll;
+use crate::recipes::common::{dropped_at_every_poll, spawn_read, spawn_write};
 
-pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn cancelled_while_waiting(fixture: Fixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let lock = node.rw_lock("one");
     let held = lock.write().await.expect("locked");
@@ -32,63 +29,40 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn timeout_while_waiting(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn timeout_while_waiting(fixture: Fixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let held = node.rw_lock("one").write().await.expect("locked");
-    let behind = {
-        let (reader, writer) = (other.rw_lock("one"), other.rw_lock("one"));
-        let reader = spawn(async move { reader.try_read_for(SHORT_TIMEOUT).await });
-        observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
-        let writer = spawn(async move { writer.try_write_for(SHORT_TIMEOUT).await });
-        observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
-        let behind = spawn_read(node.rw_lock("one"));
-        assert_timed_out(soon("the time runs out", reader).await.expect("no panic"));
-        assert_timed_out(soon("the time runs out", writer).await.expect("no panic"));
-        behind
-    };
+    let (reader, writer) = (other.rw_lock("one"), other.rw_lock("one"));
+    let reader = spawn(async move { reader.try_read_for(SHORT_TIMEOUT).await });
+    observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
+    let writer = spawn(async move { writer.try_write_for(SHORT_TIMEOUT).await });
+    observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
+    let behind = spawn_read(node.rw_lock("one"));
+    assert_timed_out(joined("the time runs out", reader).await);
+    assert_timed_out(joined("the time runs out", writer).await);
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     held.release().await.expect("released");
-    expect_granted("the lock is available", behind).await.release().await.expect("released");
+    release_when_granted("the lock is available", behind).await;
     let free = other.rw_lock("one").try_write_for(Duration::from_secs(9)).await.expect("answered");
     free.expect("free").release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-async fn probe(lock: RwLock) {
-    lock.write().await.expect("locked").release().await.expect("released");
-}
-
-pub(super) async fn reading_dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn reading_dropped_at_every_poll(fixture: Fixture) {
     let (lock, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
-    let read = || {
-        let lock = lock.clone();
-        async move { lock.read().await.expect("locked") }.boxed()
-    };
-    let block = || {
-        let other = other.clone();
-        async move { other.write().await.expect("locked") }.boxed()
-    };
-    dropped_at_every_poll(&fixture, read, || probe(other.clone()).boxed(), block).await;
+    let read = async || lock.read().await.expect("locked");
+    let probe = || acquire_and_release("the lock is available", other.write());
+    dropped_at_every_poll(&fixture, read, probe, async || other.write().await.expect("locked")).await;
 }
 
-pub(super) async fn writing_dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn writing_dropped_at_every_poll(fixture: Fixture) {
     let (lock, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
-    let write = || {
-        let lock = lock.clone();
-        async move { lock.write().await.expect("locked") }.boxed()
-    };
-    let block = || {
-        let other = other.clone();
-        async move { other.read().await.expect("locked") }.boxed()
-    };
-    dropped_at_every_poll(&fixture, write, || probe(other.clone()).boxed(), block).await;
+    let write = async || lock.write().await.expect("locked");
+    let probe = || acquire_and_release("the lock is available", other.write());
+    dropped_at_every_poll(&fixture, write, probe, async || other.read().await.expect("locked")).await;
 }
 
-pub(super) async fn downgrading_dropped_at_every_poll(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn downgrading_dropped_at_every_poll(fixture: Fixture) {
     let (lock, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
     let pace = Duration::from_micros(150);
     for polls in poll_counts() {
@@ -98,7 +72,7 @@ pub(super) async fn downgrading_dropped_at_every_poll(service: Arc<dyn TestServi
         let finished = downgraded.is_some();
         assert_eq!(held.is_held(), finished, "a dropped downgrade has given the lock up");
         drop(downgraded.map(|reader| reader.expect("still held")));
-        soon("the lock is available", probe(other.clone())).await;
+        acquire_and_release("the lock is available", other.write()).await;
         if finished {
             break;
         }

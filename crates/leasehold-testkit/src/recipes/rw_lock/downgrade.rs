@@ -1,18 +1,14 @@
 //! Cases for downgrades, refused upgrades and fencing.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::fencing::Fence;
 use leasehold_core::{ErrorKind, Kind, LossReason};
 
-use super::sharing::{expect_granted, spawn_read, spawn_write};
-use crate::contract::TestService;
-use crate::fixture::{Fixture, soon, spawn};
-use crate::recipes::common::assert_still_waiting;
+use crate::fixture::{Fixture, acquire_and_release, granted, joined, release_when_granted, soon, spawn};
+use crate::recipes::common::{assert_still_waiting, spawn_read, spawn_write};
 
-pub(super) async fn a_downgrade_keeps_the_hold(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_downgrade_keeps_the_hold(fixture: Fixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let writer = node.rw_lock("one").write().await.expect("locked");
     let reader = spawn_read(other.rw_lock("one"));
@@ -24,7 +20,7 @@ pub(super) async fn a_downgrade_keeps_the_hold(service: Arc<dyn TestService>) {
     let (held, token) = (writer.held(), writer.fencing_token());
     let downgraded = soon("the service answers", writer.downgrade()).await.expect("still held");
     assert!(held.is_held() && downgraded.fencing_token() == token, "the downgrade keeps the hold");
-    let reader = expect_granted("the reader behind comes in", reader).await;
+    let reader = granted("the reader behind comes in", reader).await;
     assert!(downgraded.is_held());
     assert_still_waiting("a writer beside readers", &mut next_writer).await;
     assert_still_waiting("a reader that overtook a writer", &mut last_reader).await;
@@ -32,49 +28,43 @@ pub(super) async fn a_downgrade_keeps_the_hold(service: Arc<dyn TestService>) {
     assert!(!held.is_held());
     assert_still_waiting("a writer beside a reader", &mut next_writer).await;
     reader.release().await.expect("released");
-    let next_writer = expect_granted("the writer is next", next_writer).await;
+    let next_writer = granted("the writer is next", next_writer).await;
     assert_still_waiting("a reader beside a writer", &mut last_reader).await;
     next_writer.release().await.expect("released");
-    expect_granted("and the reader is last", last_reader).await.release().await.expect("released");
+    release_when_granted("and the reader is last", last_reader).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_downgrade_lets_no_writer_in_between(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_downgrade_lets_no_writer_in_between(fixture: Fixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     for round in 0..10 {
         let name = format!("round {round}");
         let writer = node.rw_lock(&name).write().await.expect("locked");
-        let next = spawn_write(other.rw_lock(&name));
+        let mut next = spawn_write(other.rw_lock(&name));
         observer.wait_for_len_of(Kind::RwLock, &name, 2).await;
         let reader = writer.downgrade().await.expect("still held");
         // Give a wrongly granted writer time to finish.
-        let early = tokio::time::timeout(Duration::from_millis(20), async {
-            while !next.is_finished() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        });
+        let early = tokio::time::timeout(Duration::from_millis(20), &mut next);
         assert!(early.await.is_err(), "a writer beside a reader");
         let token = reader.fencing_token();
         reader.release().await.expect("released");
-        let next = expect_granted("the writer is next", next).await;
+        let next = granted("the writer is next", next).await;
         assert!(next.fencing_token() > token);
         next.release().await.expect("released");
     }
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_downgrade_with_a_lost_reply(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
+pub(super) async fn a_downgrade_with_a_lost_reply(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
     let node = fixture.node().await;
     let writer = node.rw_lock("one").write().await.expect("locked");
     let held = writer.held();
-    service.cut_replies().await;
+    fixture.service.cut_replies().await;
     let downgrading = spawn(writer.downgrade());
-    tokio::time::sleep(service.ttl() / 8).await;
-    service.heal().await;
-    let reader =
-        soon("the downgrade is confirmed", downgrading).await.expect("no panic").expect("still held");
+    tokio::time::sleep(fixture.service.ttl() / 8).await;
+    fixture.service.heal().await;
+    let reader = joined("the downgrade is confirmed", downgrading).await.expect("still held");
     assert!(held.is_held());
     let other = fixture.node().await;
     let beside = soon("readers come in", other.rw_lock("one").read()).await.expect("locked");
@@ -84,8 +74,8 @@ pub(super) async fn a_downgrade_with_a_lost_reply(service: Arc<dyn TestService>)
     fixture.shut_down_and_wait_until_empty(&node).await;
 }
 
-pub(super) async fn a_downgrade_of_a_lost_hold(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_downgrade_of_a_lost_hold(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other) = (fixture.node().await, fixture.node().await);
     let writer = node.rw_lock("one").write().await.expect("locked");
     fixture.expire(&node).await;
@@ -96,18 +86,16 @@ pub(super) async fn a_downgrade_of_a_lost_hold(service: Arc<dyn TestService>) {
     // An administrator removes the entry. Either the downgrade or the watch detects the removal.
     let writer = soon("granted", other.rw_lock("one").write()).await.expect("locked");
     fixture.observer().await.wait_for_len_of(Kind::RwLock, "one", 1).await;
-    service.remove_queue(&fixture.path_of(Kind::RwLock, "one")).await;
+    fixture.service.remove_queue(&fixture.path_of(Kind::RwLock, "one")).await;
     let held = writer.held();
     let error = soon("an answer", writer.downgrade()).await.expect_err("removed");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved), "{error}");
     assert!(!held.is_held());
-    let free = soon("the lock is available", other.rw_lock("one").write()).await.expect("locked");
-    free.release().await.expect("released");
+    acquire_and_release("the lock is available", other.rw_lock("one").write()).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn an_upgrade_is_refused(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn an_upgrade_is_refused(fixture: Fixture) {
     let (one, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
     // Two upgrading readers would deadlock.
     let readers = [one.read().await.expect("locked"), other.read().await.expect("locked")];
@@ -126,23 +114,20 @@ pub(super) async fn an_upgrade_is_refused(service: Arc<dyn TestService>) {
     for reader in readers {
         reader.release().await.expect("released");
     }
-    let writer = soon("free", one.write()).await.expect("locked");
-    writer.release().await.expect("released");
+    acquire_and_release("free", one.write()).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_fence_rejects_only_stale_read_and_write_tokens(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_fence_rejects_only_stale_read_and_write_tokens(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let mut resource = Fence::new();
     let early = node.rw_lock("one").read().await.expect("locked");
     let late = other.rw_lock("one").read().await.expect("locked");
     assert!(late.fencing_token() > early.fencing_token());
     // Concurrent readers are accepted in any order.
-    assert!(
-        resource.check_shared(late.fencing_token()).is_ok()
-            && resource.check_shared(early.fencing_token()).is_ok()
-    );
+    assert!(resource.check_shared(late.fencing_token()).is_ok());
+    assert!(resource.check_shared(early.fencing_token()).is_ok());
     // Both lose their sessions, and do not notice.
     for node in [&node, &other] {
         fixture.expire(node).await;
@@ -156,11 +141,9 @@ pub(super) async fn a_fence_rejects_only_stale_read_and_write_tokens(service: Ar
     let behind = spawn_read(node.rw_lock("one"));
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     let downgraded = writer.downgrade().await.expect("still held");
-    let behind = expect_granted("the reader comes in", behind).await;
-    assert!(
-        resource.check_shared(behind.fencing_token()).is_ok()
-            && resource.check_shared(downgraded.fencing_token()).is_ok()
-    );
+    let behind = granted("the reader comes in", behind).await;
+    assert!(resource.check_shared(behind.fencing_token()).is_ok());
+    assert!(resource.check_shared(downgraded.fencing_token()).is_ok());
     assert!(resource.check_exclusive(written).is_err(), "a later reader makes the write token stale");
     behind.release().await.expect("released");
     downgraded.release().await.expect("released");

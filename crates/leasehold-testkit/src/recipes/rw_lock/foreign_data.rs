@@ -1,20 +1,15 @@
 //! Cases with foreign data and invalid names.
 
-use std::sync::Arc;
-
 use leasehold_core::{ErrorKind, Kind, Mode};
 
-use super::sharing::{expect_granted, spawn_read, spawn_write};
-use crate::contract::TestService;
-use crate::fixture::Fixture;
-use crate::recipes::common::{ForeignEntry, assert_still_waiting};
+use crate::fixture::{Fixture, assert_fails_for, granted, release_when_granted};
+use crate::recipes::common::{ForeignEntry, assert_still_waiting, spawn_read, spawn_write};
 
-pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let lock = node.rw_lock("one");
-    for granted in [false, true] {
-        let mode = Mode::Permits { count: 1, limit: 9, granted };
+    for announced in [false, true] {
+        let mode = Mode::Permits { count: 1, limit: 9, granted: announced };
         let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::RwLock, "one"), mode).await;
         assert!(lock.try_read().await.expect("answered").is_none());
         assert!(lock.try_write().await.expect("answered").is_none());
@@ -24,19 +19,18 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
         observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
         assert_still_waiting("a reader was granted behind an entry of another mode", &mut reader).await;
         foreign.remove().await;
-        let reader = expect_granted("the reader is granted after the removal", reader).await;
+        let reader = granted("the reader is granted after the removal", reader).await;
         assert_still_waiting("a writer beside a reader", &mut writer).await;
         reader.release().await.expect("released");
-        expect_granted("the writer is granted", writer).await.release().await.expect("released");
+        release_when_granted("the writer is granted", writer).await;
         observer.wait_for_len_of(Kind::RwLock, "one", 0).await;
     }
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
     let lock = fixture.node().await.rw_lock("one");
-    service.insert_foreign_data(&fixture.path_of(Kind::RwLock, "one")).await;
+    fixture.service.insert_foreign_data(&fixture.path_of(Kind::RwLock, "one")).await;
     let foreign = fixture.list_keys().await;
     let tried = lock.try_write().await.expect("answered").expect("foreign data holds no lock");
     let reader = tried.downgrade().await.expect("still held");
@@ -46,21 +40,16 @@ pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
     assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
 }
 
-pub(super) async fn bad_names_are_refused(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn bad_names_are_refused(fixture: Fixture) {
     let node = fixture.node().await;
     let too_long = "n".repeat(256);
     for bad in ["", &too_long, "a\0b", "a\nb"] {
         let lock = node.rw_lock(bad);
-        for error in [
-            lock.read().await.expect_err(bad),
-            lock.write().await.expect_err(bad),
-            lock.try_read().await.expect_err(bad),
-            lock.try_write().await.expect_err(bad),
-            lock.with_write(|_held| async {}).await.expect_err(bad),
-        ] {
-            assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidName, Some(bad)));
-        }
+        assert_fails_for(lock.read().await, ErrorKind::InvalidName, bad);
+        assert_fails_for(lock.write().await, ErrorKind::InvalidName, bad);
+        assert_fails_for(lock.try_read().await, ErrorKind::InvalidName, bad);
+        assert_fails_for(lock.try_write().await, ErrorKind::InvalidName, bad);
+        assert_fails_for(lock.with_write(|_held| async {}).await, ErrorKind::InvalidName, bad);
     }
     // Different recipes with the same name are independent.
     let lock = node.rw_lock("one").try_write().await.expect("answered").expect("free");

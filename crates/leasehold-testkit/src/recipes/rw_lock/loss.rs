@@ -1,16 +1,12 @@
 //! Cases in which readers, writers and waiters lose their sessions.
 
-use std::sync::Arc;
-
 use leasehold_core::{Kind, LossReason};
 
-use super::sharing::{expect_granted, spawn_read, spawn_write};
-use crate::contract::TestService;
-use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
-use crate::recipes::common::ConcurrencyCounter;
+use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, granted, joined, soon, spawn};
+use crate::recipes::common::{ConcurrencyCounter, spawn_read, spawn_write};
 
-pub(super) async fn a_dead_reader_is_cleaned_up(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_dead_reader_is_cleaned_up(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let mut killable = fixture.killable_node().await;
     let dead = killable.coordinator.rw_lock("one").read().await.expect("locked");
@@ -20,14 +16,14 @@ pub(super) async fn a_dead_reader_is_cleaned_up(service: Arc<dyn TestService>) {
     killable.kill();
     assert_eq!(soon("the loss is reported", dead.lost()).await, LossReason::DriverGone);
     alive.release().await.expect("released");
-    let writer = expect_granted("the dead reader's entry expires", writer).await;
+    let writer = granted("the dead reader's entry expires", writer).await;
     assert!(writer.fencing_token() > dead.fencing_token());
     writer.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn an_expired_session_is_granted_nothing(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn an_expired_session_is_granted_nothing(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
     let (holder, loser, later) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let held = holder.rw_lock("one").write().await.expect("locked");
@@ -35,34 +31,29 @@ pub(super) async fn an_expired_session_is_granted_nothing(service: Arc<dyn TestS
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     let writer = spawn_write(later.rw_lock("one"));
     observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
-    let mut sessions = loser.status();
-    let lost = sessions.borrow_and_update().session.clone();
-    fixture.expire(&loser).await;
     // The reader enqueues again at the end of the queue, in a new session.
-    soon("the next session", sessions.wait_for(|s| s.session.is_some() && s.session != lost))
-        .await
-        .expect("open");
+    fixture.expire_and_wait_for_new_session(&loser).await;
     observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
     assert!(!reader.is_finished() && !writer.is_finished());
     held.release().await.expect("released");
-    let writer = expect_granted("the writer behind the lost reader is next", writer).await;
+    let writer = granted("the writer behind the lost reader is next", writer).await;
     assert!(!reader.is_finished(), "the waiter lost its position");
     let token = writer.fencing_token();
     writer.release().await.expect("released");
-    let reader = expect_granted("the wait went on", reader).await;
+    let reader = granted("the wait went on", reader).await;
     assert!(reader.is_held() && reader.fencing_token() > token);
     reader.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_lost_session_is_reported_and_hands_over(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_session_kills();
+pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) {
+    let fixture = fixture.with_session_kills();
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let reader = node.rw_lock("one").read().await.expect("locked");
     let writer = spawn_write(other.rw_lock("one"));
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     fixture.expire(&node).await;
-    let writer = expect_granted("the writer is next", writer).await;
+    let writer = granted("the writer is next", writer).await;
     soon("the loss is reported", reader.lost()).await;
     assert!(!reader.is_held() && writer.is_held());
     assert!(reader.release().await.expect_err("lost").is_lost());
@@ -71,7 +62,7 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(service: Arc<dyn T
     let behind = spawn_read(node.rw_lock("one"));
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     fixture.expire(&other).await;
-    let behind = expect_granted("the reader is next", behind).await;
+    let behind = granted("the reader is next", behind).await;
     soon("the loss is reported", writer.lost()).await;
     assert!(behind.fencing_token() > writer.fencing_token());
     assert!(writer.release().await.expect_err("lost").is_lost());
@@ -79,9 +70,9 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(service: Arc<dyn T
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
+pub(super) async fn waiters_outlive_a_restart(fixture: Fixture) {
     const ALL: u32 = 1_000;
-    let fixture = Fixture::new(&service).with_cuts();
+    let fixture = fixture.with_cuts();
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let concurrency = ConcurrencyCounter::new(ALL);
     let held = nodes[0].rw_lock("one").write().await.expect("locked");
@@ -103,13 +94,12 @@ pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
         })
         .collect();
     fixture.observer().await.wait_for_len_of(Kind::RwLock, "one", 7).await;
-    service.restart().await;
+    fixture.service.restart().await;
     let _ = held.release().await;
     for waiter in waiting {
-        soon("every waiter is granted", waiter).await.expect("no panic");
+        joined("every waiter is granted", waiter).await;
     }
-    let last = soon("free again", nodes[0].rw_lock("one").write()).await.expect("locked");
-    last.release().await.expect("released");
+    acquire_and_release("free again", nodes[0].rw_lock("one").write()).await;
     for node in &nodes {
         node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }

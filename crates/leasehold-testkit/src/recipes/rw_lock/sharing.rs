@@ -4,31 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_core::{Kind, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use leasehold_core::Kind;
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 
-use crate::contract::TestService;
-use crate::fixture::{ExclusionChecker, Fixture, WATCH_SETUP_TIME, soon, spawn};
-use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting};
+use crate::fixture::{
+    ExclusionChecker, Fixture, WATCH_SETUP_TIME, granted, release_when_granted, soon, spawn,
+};
+use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting, spawn_read, spawn_write};
 
-pub(super) fn spawn_read(lock: RwLock) -> JoinHandle<RwLockReadGuard> {
-    spawn(async move { lock.read().await.expect("locked") })
-}
-
-pub(super) fn spawn_write(lock: RwLock) -> JoinHandle<RwLockWriteGuard> {
-    spawn(async move { lock.write().await.expect("locked") })
-}
-
-/// Waits for a spawned acquisition and returns its guard.
-pub(super) async fn expect_granted<G: Send>(what: &str, waiting: JoinHandle<G>) -> G {
-    soon(what, waiting).await.expect("no panic")
-}
-
-pub(super) async fn many_nodes_read_and_write(service: Arc<dyn TestService>) {
+pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
     const ALL: u32 = 1_000;
     const ROUNDS: usize = 6;
-    let fixture = Fixture::new(&service);
     let (concurrency, checker) = (ConcurrencyCounter::new(ALL), ExclusionChecker::default());
     let mut workers = JoinSet::new();
     for worker in 0..12 {
@@ -57,8 +44,7 @@ pub(super) async fn many_nodes_read_and_write(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn readers_share_and_writers_are_alone(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn readers_share_and_writers_are_alone(fixture: Fixture) {
     let (one, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
     // Use readers from the same session and from different sessions.
     let readers =
@@ -78,8 +64,7 @@ pub(super) async fn readers_share_and_writers_are_alone(service: Arc<dyn TestSer
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn first_come_first_served(fixture: Fixture) {
     let observer = fixture.observer().await;
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let held = nodes[0].rw_lock("one").write().await.expect("locked");
@@ -112,8 +97,7 @@ pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixture) {
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let written = Arc::new(AtomicBool::new(false));
     let mut readers = JoinSet::new();
@@ -139,7 +123,7 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(service: Arc<dy
     // The queue holds this reader, the writer, and the six readers behind the writer.
     observer.wait_for_len_of(Kind::RwLock, "one", 8).await;
     first.release().await.expect("released");
-    let writer = expect_granted("the writer is granted", writer).await;
+    let writer = granted("the writer is granted", writer).await;
     written.store(true, Ordering::SeqCst);
     let token = writer.fencing_token();
     writer.release().await.expect("released");
@@ -156,8 +140,7 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(service: Arc<dy
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
     let (one, other) = (fixture.node().await.rw_lock("one"), fixture.node().await.rw_lock("one"));
     let observer = fixture.observer().await;
     let reader = one.try_read().await.expect("answered").expect("free");
@@ -178,15 +161,14 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
     let (released, tried) = tokio::join!(reader.release(), one.try_read());
     released.expect("released");
     assert!(tried.expect("answered").is_none(), "the try overtook the writer");
-    expect_granted("the writer is granted", writer).await.release().await.expect("released");
+    release_when_granted("the writer is granted", writer).await;
     let again = other.try_write().await.expect("answered").expect("free again");
     again.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_release_wakes_only_the_granted_waiters(service: Arc<dyn TestService>) {
+pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
     const READERS: usize = 20;
-    let fixture = Fixture::new(&service);
     let (node, counts) = fixture.counting_node().await;
     let observer = fixture.observer().await;
     let lock = node.rw_lock("one");
@@ -224,7 +206,7 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(service: Arc<dyn Te
     for guard in held {
         guard.release().await.expect("released");
     }
-    let second = expect_granted("the second writer is granted", second).await;
+    let second = granted("the second writer is granted", second).await;
     assert_eq!(woken(), READERS + 1, "only its predecessor wakes the writer");
     second.release().await.expect("released");
     let held = readers().await;
@@ -236,8 +218,7 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(service: Arc<dyn Te
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn readers_do_not_wait_for_each_other(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn readers_do_not_wait_for_each_other(fixture: Fixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let writer = node.rw_lock("one").write().await.expect("locked");
     let mut waiting = Vec::new();
@@ -252,15 +233,14 @@ pub(super) async fn readers_do_not_wait_for_each_other(service: Arc<dyn TestServ
     writer.release().await.expect("released");
     let mut held = Vec::new();
     for reader in waiting {
-        held.push(expect_granted("all readers hold at once", reader).await);
+        held.push(granted("all readers hold at once", reader).await);
     }
     assert!(held.iter().all(|guard| guard.is_held()));
     drop(held);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service);
+pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fixture) {
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let lock = node.rw_lock("one");
     // Cancel a writer between two readers. Both readers then share the lock.
@@ -270,7 +250,7 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     let behind = spawn_read(lock.clone());
     observer.wait_for_len_of(Kind::RwLock, "one", 3).await;
     gives_up.abort();
-    let behind = expect_granted("the reader goes on", behind).await;
+    let behind = granted("the reader goes on", behind).await;
     assert!(reader.is_held());
     behind.release().await.expect("released");
     reader.release().await.expect("released");
@@ -291,6 +271,6 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     observer.wait_for_len_of(Kind::RwLock, "one", 2).await;
     assert_still_waiting("two writers", &mut last).await;
     writer.release().await.expect("released");
-    expect_granted("the last writer is granted", last).await.release().await.expect("released");
+    release_when_granted("the last writer is granted", last).await;
     fixture.wait_until_empty().await;
 }

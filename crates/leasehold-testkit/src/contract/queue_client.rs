@@ -1,18 +1,18 @@
-//! Fixtures of the contract cases: a new namespace, sessions, and helpers for reads and waits.
+//! The client of the contract cases, with helpers for reads and waits.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_core::{
-    AttemptId, AttemptIds, BackendError, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyPath, Kind,
-    LockBackend, Mode, Namespace, NewEntry, Queue, RegisterWrite, Session, SessionOptions, UpdateEntry,
-    UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
+    AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyPath,
+    Kind, Mode, NewEntry, Queue, RegisterWrite, Session, SessionOptions, UpdateEntry, UpdateEntryOutcome,
+    WatchTarget, WithdrawOutcome,
 };
 use tokio::time::{Instant, sleep};
 
 use super::TestService;
-pub(super) use crate::fixture::{QUIET_PERIOD, TEST_TIMEOUT, soon};
+pub(super) use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, new_attempt, soon, wait_until};
 
 /// The time by which a busy machine may exceed a limit.
 pub(super) const SLACK: Duration = Duration::from_secs(10);
@@ -34,85 +34,36 @@ pub(super) async fn retry_transient<T>(
     .await
 }
 
-/// A unique namespace on a test service.
-pub(super) struct ContractFixture {
-    pub(super) service: Arc<dyn TestService>,
-    pub(super) namespace: Namespace,
-    ids: AttemptIds,
-    ttl: Duration,
-    request_timeout: Duration,
+#[track_caller]
+pub(super) fn assert_fails<T>(outcome: Result<T, BackendError>, kind: BackendErrorKind) {
+    let Err(error) = outcome else { panic!("expected {kind:?}, but the call succeeded") };
+    assert_eq!(error.kind(), kind, "{error:?}");
 }
 
-impl ContractFixture {
-    pub(super) fn new(service: Arc<dyn TestService>) -> Self {
-        let ids = AttemptIds::new().expect("randomness");
-        let namespace = Namespace::parse(&format!("contract/{}", ids.next())).expect("a valid namespace");
-        // Use a multiple of the shortest TTL, so that sessions survive a stall of several seconds.
-        let ttl = service.ttl() * 3;
-        Self { service, namespace, ids, ttl, request_timeout: TEST_TIMEOUT }
-    }
-
-    /// Prepares for a case in which a session expires.
-    pub(super) fn with_expiry(mut self) -> Self {
-        self.ttl = self.service.ttl() * 2;
-        self
-    }
-
-    /// Prepares for a case with cuts or restarts in which no session expires. Requests time out
-    /// while the session is still alive.
-    pub(super) fn with_cuts(mut self) -> Self {
-        self.ttl = TEST_TIMEOUT / 2;
-        self.request_timeout = (self.service.ttl() * 2).min(TEST_TIMEOUT / 4);
-        self
-    }
-
-    pub(super) fn attempt(&self) -> AttemptId {
-        self.ids.next()
-    }
-
-    pub(super) fn path(&self, name: &str) -> KeyPath {
-        KeyPath::new(&self.namespace, Kind::Lock, name).expect("a valid name")
+impl Fixture {
+    /// Creates the fixture of a contract case. Any of these cases may end a session.
+    pub(super) fn for_contract(service: Arc<dyn TestService>) -> Self {
+        Self::new(&service).with_session_kills()
     }
 
     pub(super) fn register(&self, name: &str) -> KeyPath {
-        KeyPath::new(&self.namespace, Kind::Register, name).expect("a valid name")
-    }
-
-    pub(super) fn options(&self, backend: &Arc<dyn LockBackend>) -> SessionOptions {
-        SessionOptions {
-            namespace: self.namespace.clone(),
-            ttl: self.ttl,
-            connect_timeout: TEST_TIMEOUT,
-            request_timeout: self.request_timeout,
-            clock: backend.clock(),
-        }
-    }
-
-    pub(super) async fn open_over(&self, backend: Arc<dyn LockBackend>) -> Arc<dyn Session> {
-        let options = self.options(&backend);
-        soon("a session is opened", backend.open_session(options)).await.expect("the service is reached")
-    }
-
-    /// Opens a session over the network that the test service can cut.
-    pub(super) async fn open(&self) -> Arc<dyn Session> {
-        self.open_over(self.service.backend()).await
-    }
-
-    /// Opens a session that has a long TTL and is not affected by cuts.
-    pub(super) async fn open_direct(&self) -> Arc<dyn Session> {
-        let backend = self.service.direct_backend();
-        let options = SessionOptions { ttl: TEST_TIMEOUT / 2, ..self.options(&backend) };
-        soon("a session is opened", backend.open_session(options)).await.expect("the service is reached")
+        self.path_of(Kind::Register, name)
     }
 
     /// Returns a client for the queue `q`, with its own session.
     pub(super) async fn client(&self) -> QueueClient {
-        QueueClient::new(self.open().await, &self.path("q"))
+        QueueClient::new(self.session().await, &self.path("q"))
     }
 
     /// Like `client`, but not affected by cuts.
     pub(super) async fn direct_client(&self) -> QueueClient {
-        QueueClient::new(self.open_direct().await, &self.path("q"))
+        QueueClient::new(self.direct_session().await, &self.path("q"))
+    }
+
+    /// Like `client`, for a session that is meant to expire. No request times out earlier.
+    pub(super) async fn expiring_client(&self) -> QueueClient {
+        let short_ttl = |options| SessionOptions { ttl: self.service.ttl() * 2, ..options };
+        QueueClient::new(self.session_over(self.service.backend(), short_ttl).await, &self.path("q"))
     }
 
     /// Returns this fixture's keys that contain the id of `attempt`.
@@ -163,6 +114,22 @@ impl QueueClient {
         self.enqueue(attempt, Mode::Exclusive).await
     }
 
+    /// Enqueues an exclusive entry for a new attempt, and returns the attempt.
+    pub(super) async fn enqueue_new(&self) -> AttemptId {
+        let attempt = new_attempt();
+        self.enqueue_exclusive(attempt).await;
+        attempt
+    }
+
+    pub(super) async fn enqueue_with_retries(&self, attempt: AttemptId) -> u64 {
+        let enqueue = || self.queue.enqueue(entry(attempt, Mode::Exclusive));
+        order_of(&retry_transient("a repeated enqueue", enqueue).await)
+    }
+
+    pub(super) async fn withdraw_with_retries(&self, attempt: AttemptId) {
+        retry_transient("a withdrawal", || self.queue.withdraw(attempt, EnqueueStatus::Confirmed)).await;
+    }
+
     /// Enqueues an entry only if it is granted immediately, and returns its order.
     pub(super) async fn enqueue_if_free(&self, attempt: AttemptId, mode: Mode) -> Option<u64> {
         let new = NewEntry { only_if_free: true, ..entry(attempt, mode) };
@@ -191,10 +158,16 @@ impl QueueClient {
 
     /// Waits until this session sees exactly these attempts.
     pub(super) async fn wait_for_attempts(&self, what: &str, attempts: &[AttemptId]) {
+        self.wait_for_queue(what, |seen| seen.iter().map(|entry| entry.attempt).eq(attempts.iter().copied()))
+            .await;
+    }
+
+    /// Watches the whole queue until this session's view satisfies `predicate`.
+    pub(super) async fn wait_for_queue(&self, what: &str, predicate: impl Fn(&Contenders) -> bool) {
         soon(what, async {
             loop {
                 let seen = self.contenders().await;
-                if seen.iter().map(|entry| entry.attempt).eq(attempts.iter().copied()) {
+                if predicate(&seen) {
                     return;
                 }
                 self.changed(WatchTarget::Queue { revision: seen.revision() }).await;
