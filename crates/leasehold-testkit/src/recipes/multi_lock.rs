@@ -191,6 +191,21 @@ async fn one_timeout_covers_all_members(fixture: Fixture) {
     observer.wait_for_len("b", 1).await;
     second.release().await.expect("released");
     fixture.wait_until_empty().await;
+    // Each of two waits is shorter than the timeout, but their sum is longer. A timeout per member
+    // would grant the lock. On a busy machine, the grant of `b` may overtake the timer, but no time
+    // is left for the free member `c`.
+    let held = [other.mutex("a").lock().await, other.mutex("b").lock().await];
+    let release_slowly = async {
+        for guard in held {
+            tokio::time::sleep(SHORT_TIMEOUT * 3 / 5).await;
+            guard.expect("locked").release().await.expect("released");
+        }
+    };
+    let multi = multi_lock_of(&node, &["a", "b", "c"]);
+    // `join!` polls in order, so the deadline is set before the first sleep begins.
+    let (outcome, ()) = futures::join!(multi.try_lock_for(SHORT_TIMEOUT), release_slowly);
+    assert_timed_out(outcome);
+    fixture.wait_until_empty().await;
     let guard =
         multi_lock_of(&node, &["b", "a"]).try_lock_for(Duration::MAX).await.expect("answered").expect("free");
     guard.release().await.expect("released");
