@@ -40,8 +40,9 @@ const MAX_WITHDRAWALS: usize = 1 << 16;
 /// The maximum total length of a session's entry paths, without the chroot.
 const MAX_PATH_BYTES: usize = 256 * 1024;
 
-/// The maximum length of an entry's name, including the encoding overhead of a path.
-const NAME_BYTES: usize = 72;
+/// The maximum length of an entry's name, plus a slash and the 4-byte length prefix of the path.
+/// The announced grant of a semaphore has the longest name.
+const NAME_BYTES: usize = 91;
 
 /// The known state of an attempt's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -286,13 +287,21 @@ mod tests {
     }
 
     #[test]
+    fn the_path_budget_covers_the_longest_name() {
+        let attempt = AttemptIds::new().unwrap().next();
+        let mode = Mode::Permits { count: u32::MAX, limit: u32::MAX, granted: true };
+        let name = NodeName { attempt, mode, original_zxid: Some(i64::MAX), sequence: i32::MIN };
+        assert_eq!(size_of::<i32>() + "/".len() + Layout::Native.format_name(&name).len(), NAME_BYTES);
+    }
+
+    #[test]
     fn path_bytes_are_limited_and_freed_with_their_entries() {
         let (attempts, ids) = (AttemptTable::default(), AttemptIds::new().unwrap());
         let opened: Vec<_> = (0..MAX_PATH_BYTES)
             .map(|_| ids.next())
             .take_while(|id| attempts.register(*id, &directory()).is_ok())
             .collect();
-        assert!((3_000..4_000).contains(&opened.len()), "{}", opened.len());
+        assert!((2_500..3_000).contains(&opened.len()), "{}", opened.len());
         let error = attempts.register(ids.next(), &directory()).unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::TooLarge);
         assert!(attempts.register(opened[0], &directory()).is_ok(), "already registered");
