@@ -1,7 +1,7 @@
 //! A concurrency limit across processes: `cargo run --example semaphore`.
 //!
 //! Twelve exports share three permits. Then a large request waits, and small requests do not
-//! overtake it. Finally, a client with a different limit gets an error.
+//! overtake it.
 //!
 //! To use a real service, enable its Cargo feature and pass `--url URL`.
 
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use leasehold::{ErrorKind, Semaphore};
+use leasehold::Semaphore;
 use leasehold_examples::url_argument;
 
 const PERMITS: u32 = 3;
@@ -53,10 +53,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let all = waiting.await??;
     assert!(!behind.is_finished() && all.count() == PERMITS);
     println!("  the large request has all {} permits, and a later request waits", all.count());
-
-    let wrong = processes[1].semaphore("exports", 5).acquire().await.expect_err("the limits differ");
-    assert_eq!(wrong.kind(), ErrorKind::Mismatch);
-    println!("A client with a limit of five fails: {wrong}");
 
     all.release().await?;
     behind.await??.release().await?;

@@ -18,7 +18,7 @@ pub enum ErrorKind {
     /// An argument is invalid: zero permits, zero parties, a duplicate lock name, or a hold from
     /// another coordinator.
     InvalidArgument,
-    /// Other clients use the name with a different semaphore limit or number of parties.
+    /// Other clients use the name with a different latch count or number of parties.
     Mismatch,
     /// A required peer is gone: a party of a barrier died.
     PeerLost,

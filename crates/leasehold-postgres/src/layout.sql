@@ -158,7 +158,6 @@ CREATE FUNCTION leasehold.enqueue(sid text, path text, who text, what text, cont
     OUT outcome text, OUT place bigint, OUT revision bigint, OUT contenders text[]) LANGUAGE plpgsql AS $$
 DECLARE
     free boolean;
-    most bigint := leasehold.limit_of(what);
 BEGIN
     outcome := leasehold.over(sid);
     IF outcome IS NOT NULL THEN
@@ -176,17 +175,13 @@ BEGIN
             SELECT CASE
                 WHEN what = 'x' THEN count(*) = 0
                 WHEN what = 's' THEN coalesce(bool_and(mode = 's'), true)
-                -- An entry with another mode or limit counts as taking all permits.
-                ELSE leasehold.count_of(what) + coalesce(sum(
-                    CASE WHEN leasehold.limit_of(mode) = most THEN leasehold.count_of(mode) ELSE most END), 0) <= most
+                ELSE coalesce(bool_and(mode LIKE 'p%'), true)
+                    AND leasehold.count_of(what) + coalesce(sum(leasehold.count_of(mode)), 0)
+                        <= least(leasehold.limit_of(what), min(leasehold.limit_of(mode)))
                 END INTO free FROM leasehold.entries WHERE queue = path;
             IF NOT free THEN
                 outcome := CASE WHEN EXISTS (SELECT FROM leasehold.entries JOIN leasehold.sessions ON id = session
                     WHERE queue = path AND expires_at <= clock_timestamp()) THEN 'stale' ELSE 'busy' END;
-                IF most IS NOT NULL THEN
-                    SELECT last_value INTO revision FROM leasehold.revision;
-                    contenders := leasehold.rows(path, NULL);
-                END IF;
                 RETURN;
             END IF;
         END IF;

@@ -97,7 +97,8 @@
 //! waiter stays in `locks`, and has no node in `leases` until the grant. The reason is that
 //! Curator's waiter, which does have such a node, counts all other nodes as used permits. The
 //! fencing token comes from the node in `leases`. Curator can read the limit from a `SharedCount`,
-//! but leasehold always uses the configured limit.
+//! but leasehold always uses the configured limit. The nodes store no limit, so only the largest
+//! limit is guaranteed while the limits of the clients differ.
 //!
 //! # Guarantees
 //!

@@ -37,7 +37,7 @@ async fn a_semaphore_counts_acquisitions_not_permits() {
     assert!(semaphore.try_acquire_many_for(2, secs(3)).await.unwrap().is_none());
     assert!(timeout(secs(2), semaphore.acquire()).await.is_err());
     semaphore.acquire_many(4).await.unwrap_err();
-    node.semaphore("one", 2).acquire().await.unwrap_err();
+    assert!(node.semaphore("one", 2).try_acquire().await.unwrap().is_none());
     two.release().await.unwrap();
     expire(&service, &node);
     one.lost().await;

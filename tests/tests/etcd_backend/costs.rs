@@ -165,8 +165,7 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     for _ in 0..TRIES {
         assert!(other.semaphore("a", 1).try_acquire().await.unwrap().is_none());
     }
-    let mismatch = other.semaphore("a", 2).try_acquire().await.unwrap_err();
-    assert_eq!(mismatch.kind(), leasehold::ErrorKind::Mismatch);
+    assert!(other.semaphore("a", 2).try_acquire().await.unwrap().is_none());
     let after = server.metrics().await;
     for method in ["Watch", "Txn"] {
         assert_eq!(received(&after, method), received(&before, method), "{method}");
@@ -210,7 +209,7 @@ async fn a_long_queue_is_listed_whole() {
             let new = NewEntry { value: vec![b'x'; 2_000].into(), ..entry(*attempt) };
             match queue.enqueue(new).await.unwrap() {
                 EnqueueOutcome::Placed { order, .. } => (order, *attempt),
-                EnqueueOutcome::Busy { .. } => panic!("busy without `only_if_free`"),
+                EnqueueOutcome::Busy => panic!("busy without `only_if_free`"),
             }
         });
         orders.extend(futures::future::join_all(placed).await);

@@ -14,7 +14,7 @@ async fn permits_are_counted_across_processes(service: Service) {
     b.acquire("one semaphore acquire pool 3 1").await;
     a.request_expecting("two semaphore try pool 3 1", "busy").await;
     b.request_expecting("two semaphore try pool 3 1", "busy").await;
-    b.request_expecting_error("other semaphore try pool 4 1", "Mismatch").await;
+    b.request_expecting("other semaphore try pool 4 1", "busy").await;
     b.send("two semaphore acquire pool 3 2").await;
     a.wait_for_queue("semaphore", "pool", &[a.holder_label(), b.holder_label(), b.waiter_label()]).await;
     a.request_expecting("one release", "released").await;

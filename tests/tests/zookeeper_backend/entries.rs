@@ -71,7 +71,7 @@ async fn only_if_free() {
     let session = open(&server.endpoint(), &ns).await;
     let queue = session.queue(&lock(&ns, "a"));
     let busy = async |mode| match queue.enqueue(try_entry(ids.next(), mode)).await.unwrap() {
-        EnqueueOutcome::Busy { .. } => true,
+        EnqueueOutcome::Busy => true,
         EnqueueOutcome::Placed { .. } => false,
     };
     let x = ids.next();

@@ -226,6 +226,6 @@ async fn try_with_lost_reply_is_decided_by_the_retry() {
         proxy.heal();
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
-    assert!(matches!(qa.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(), EnqueueOutcome::Busy { .. }));
+    assert!(matches!(qa.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(), EnqueueOutcome::Busy));
     assert_eq!(attempts(&*qb).await.len(), 1);
 }

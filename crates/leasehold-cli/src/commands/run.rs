@@ -47,7 +47,7 @@ pub(crate) struct Arguments {
     /// Acquire the read/write lock NAME as a writer
     #[arg(long, conflicts_with = "permits")]
     exclusive: bool,
-    /// Acquire K of the N permits of the semaphore NAME
+    /// Acquire K of the N permits of the semaphore NAME; if N differs, the smallest applies
     #[arg(long, value_name = "K/N", value_parser = parse_permits)]
     permits: Option<(u32, u32)>,
     /// Description shown with the lock; defaults to the command's name. Another program's layout

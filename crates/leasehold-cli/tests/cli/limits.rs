@@ -146,7 +146,7 @@ async fn readers_hold_together_and_a_writer_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn permits_are_shared_and_a_differing_limit_is_refused() {
+async fn permits_are_shared_under_the_smallest_limit() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
     let now = |permits: &'static str| async move {
@@ -158,9 +158,9 @@ async fn permits_are_shared_and_a_differing_limit_is_refused() {
     assert_eq!(who["queue"][0]["purpose"], "the big one");
     assert_eq!(now("1/3").await.status.code(), Some(0));
     assert_eq!(now("2/3").await.status.code(), Some(75));
-    let dissenter = now("1/4").await;
-    let message = text(&dissenter.stderr);
-    assert_eq!((dissenter.status.code(), message.lines().count()), (Some(64), 1), "{message}");
+    assert_eq!(now("1/4").await.status.code(), Some(0));
+    assert_eq!(now("2/4").await.status.code(), Some(75));
+    assert_eq!(now("1/0").await.status.code(), Some(64));
     two.terminate();
     wait_for_exit_code(&mut two).await;
     assert_eq!(now("3/3").await.status.code(), Some(0));

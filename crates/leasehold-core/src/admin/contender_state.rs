@@ -76,9 +76,9 @@ mod tests {
             "a small request does not overtake"
         );
         assert_eq!(
-            states_of(Recipe::Semaphore, &[permits(2, 3), permits(1, 4)]),
-            [Holding, Waiting],
-            "an entry with a different limit does not hold"
+            states_of(Recipe::Semaphore, &[permits(2, 3), permits(1, 4), permits(1, 4)]),
+            [Holding, Holding, Waiting],
+            "the smallest limit applies"
         );
         let most = permits(u32::MAX, u32::MAX);
         assert_eq!(states_of(Recipe::Semaphore, &[most, most]), [Holding, Waiting], "without an overflow");

@@ -254,8 +254,7 @@ pub enum RegisterWriteOutcome {
 ///    entry of the queue. This includes removed entries, even of the same attempt.
 /// 2. With `only_if_free`, `enqueue` returns [`EnqueueOutcome::Busy`] and leaves no entry, unless
 ///    the existing contenders [admit](Contenders::admits) the mode. If the service can check this
-///    in a transaction, nothing is written to a busy queue. For a permits mode, `Busy` includes the
-///    contenders, so the engine can detect conflicting limits.
+///    in a transaction, nothing is written to a busy queue.
 /// 3. `contenders` shows a state at least as new as every completed `enqueue`, `withdraw`,
 ///    `update_entry` and `changed` of this session. It sends no request if the backend keeps a
 ///    [replica](crate::replica) of the queue.
@@ -370,10 +369,7 @@ pub enum EnqueueOutcome {
         contenders: Option<Contenders>,
     },
     /// The queue was not free, and no entry was left in it.
-    Busy {
-        /// The existing contenders, if the reply included them. Always present for permits.
-        contenders: Option<Contenders>,
-    },
+    Busy,
 }
 
 /// The object to watch, with the state the caller last saw.

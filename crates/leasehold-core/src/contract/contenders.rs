@@ -84,14 +84,14 @@ impl Contenders {
 
     /// Returns `true` if a new contender with `mode` would be granted immediately. This is the
     /// condition of `only_if_free`.
+    ///
+    /// A request for permits is admitted if all entries request permits, and their total is within
+    /// their smallest limit. The total and the smallest limit include `mode`.
     pub fn admits(&self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self.is_empty(),
             Mode::Shared => self.iter().all(|c| c.mode == Mode::Shared),
-            Mode::Permits { count, limit, .. } => {
-                let taken = self.iter().map(|c| c.mode.weight(limit)).sum::<u64>();
-                taken + u64::from(count) <= u64::from(limit)
-            }
+            Mode::Permits { .. } => permits_fit(self.iter().map(|c| c.mode).chain([mode])),
         }
     }
 
@@ -156,15 +156,22 @@ impl Mode {
         };
         claim(self) == claim(other)
     }
+}
 
-    /// Returns the number of permits this mode takes from a semaphore of size `limit`. A different
-    /// mode or limit takes all permits, so nothing is granted alongside it.
-    pub(crate) fn weight(self, limit: u32) -> u64 {
-        match self {
-            Mode::Permits { count, limit: theirs, .. } if theirs == limit => count.into(),
-            Mode::Permits { .. } | Mode::Exclusive | Mode::Shared => limit.into(),
-        }
-    }
+/// Returns `true` if the total permits of `modes` are within their smallest limit. Stops at the
+/// first mode that does not fit.
+pub(crate) fn permits_fit(mut modes: impl Iterator<Item = Mode>) -> bool {
+    let (mut taken, mut smallest_limit) = (0, u32::MAX);
+    modes.all(|mode| {
+        let (count, limit) = match mode {
+            Mode::Permits { count, limit, .. } => (count, limit),
+            // No permit is granted alongside the entry of another recipe.
+            Mode::Exclusive | Mode::Shared => (1, 1),
+        };
+        taken += u64::from(count);
+        smallest_limit = smallest_limit.min(limit);
+        taken <= u64::from(smallest_limit)
+    })
 }
 
 impl fmt::Display for Mode {
@@ -364,7 +371,8 @@ mod tests {
         assert!(!queue(&[permits(1), permits(1)]).admits(permits(2)));
         assert!(!queue(&[Mode::Exclusive]).admits(permits(1)));
         let other = Mode::Permits { count: 1, limit: 4, granted: false };
-        assert!(!queue(&[other]).admits(permits(1)), "they do not agree on the limit");
+        assert!(queue(&[other]).admits(permits(2)));
+        assert!(!queue(&[permits(3)]).admits(other), "the smallest limit applies");
     }
 
     #[test]

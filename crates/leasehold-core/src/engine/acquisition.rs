@@ -342,8 +342,8 @@ impl Acquisition {
                     }
                     return Ok(contenders);
                 }
-                Ok(EnqueueOutcome::Busy { contenders }) => {
-                    self.respond_busy(own, contenders.as_ref(), caller);
+                Ok(EnqueueOutcome::Busy) => {
+                    caller.respond(Ok(None));
                     return Err(AttemptOutcome::Done);
                 }
                 Err(error) => {
@@ -357,18 +357,6 @@ impl Acquisition {
                 }
             }
         }
-    }
-
-    /// Responds to a try on a busy queue: `Mismatch` if the rule finds a conflict, else `None`.
-    fn respond_busy(&self, own: &QueueEntry, contenders: Option<&Contenders>, caller: &mut Caller) {
-        if caller.is_answered() {
-            return;
-        }
-        let conflict = contenders.and_then(|contenders| self.request.rule.conflict(contenders, own.mode));
-        caller.respond(match conflict {
-            Some(conflict) => Err(self.error(ErrorKind::Mismatch, &conflict)),
-            None => Ok(None),
-        });
     }
 
     /// Waits until the rule grants the entry. Returns the mode to announce, if any.
@@ -390,10 +378,6 @@ impl Acquisition {
                 // Check the deadline last, so an expired session never gets a grant.
                 Ok(Decision::Granted { announce }) if own.live.liveness().is_alive() => return Ok(announce),
                 Ok(Decision::Granted { .. } | Decision::NotQueued) => return Err(AttemptOutcome::Retry),
-                Ok(Decision::Refused(conflict)) => {
-                    caller.respond(Err(self.error(ErrorKind::Mismatch, &conflict)));
-                    return Err(AttemptOutcome::Done);
-                }
                 Ok(Decision::WaitFor(_) | Decision::WaitOrPoll(_)) if self.request.only_if_free => {
                     caller.respond(Ok(None));
                     return Err(AttemptOutcome::Done);

@@ -26,12 +26,6 @@ pub(crate) trait GrantRule: Send + Sync + 'static {
     fn needs_only_predecessor(&self) -> bool {
         false
     }
-
-    /// Returns an error message if `mode` is incompatible with the queue. Called when an
-    /// `only_if_free` enqueue finds the queue busy. `decide` uses [`Decision::Refused`] instead.
-    fn conflict(&self, _queue: &Contenders, _mode: Mode) -> Option<String> {
-        None
-    }
 }
 
 /// A rule's decision for an entry.
@@ -48,8 +42,6 @@ pub(crate) enum Decision {
     WaitFor(WatchTarget),
     /// Wait until the target changes, but also poll, because its owner may fail to change it.
     WaitOrPoll(WatchTarget),
-    /// The entry is incompatible with the queue, for the given reason.
-    Refused(String),
 }
 
 impl Decision {

@@ -193,7 +193,7 @@ impl Model {
             Decision::Granted { announce } => ContenderPhase::Granted { announce },
             Decision::WaitFor(target) => ContenderPhase::Waiting(of(target, false)),
             Decision::WaitOrPoll(target) => ContenderPhase::Waiting(of(target, true)),
-            Decision::NotQueued | Decision::Refused(_) => panic!("{decision:?} for {index} in {state:?}"),
+            Decision::NotQueued => panic!("{decision:?} for {index} in {state:?}"),
         };
         state
     }

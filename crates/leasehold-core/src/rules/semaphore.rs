@@ -2,30 +2,42 @@
 //!
 //! # Implementation
 //!
-//! Each entry states its requested permits and its owner's limit. An entry **fits**, and is
-//! granted, if its permits plus the permits of all entries ahead (granted or not) are within the
-//! limit. An entry ahead with a different mode or limit counts as taking all permits.
+//! Each entry states its requested permits and its owner's limit. Neither number ever changes. An
+//! entry's **prefix** consists of the entry and all entries ahead, granted or not. An entry
+//! **fits**, and is granted, if the total permits of its prefix are within the smallest limit of
+//! its prefix. An entry of another recipe counts as one permit with a limit of one.
 //!
-//! *The limit is never exceeded:*
+//! *The held permits never exceed the smallest limit among the holders:*
 //!
-//! 1. The service orders all entries and only appends. A read shows every existing entry ahead of
-//!    the reader.
-//! 2. At any time, take the last holder in the queue. All other holders were ahead of it at its
-//!    grant, and fitted together with it. So they also use the same limit.
-//! 3. A stale read shows too many entries ahead, which only causes waiting.
+//! 1. Removing entries from a set cannot raise its total or lower its smallest limit. So if a set
+//!    is within its smallest limit, every subset is too, whatever the weights.
+//! 2. The service orders all entries and only appends. So a prefix only shrinks, and by (1) an
+//!    entry that fits keeps fitting. A smaller limit behind a holder revokes nothing.
+//! 3. At any time, take the last holder in the queue. It fits by (2), and the holders are a subset
+//!    of its prefix. The claim follows by (1).
 //!
-//! *No overtaking.* The sums grow along the queue, so the fitting entries form a prefix. An entry
-//! that does not fit blocks all later entries, so large requests do not starve.
+//! *Partial views are safe:*
 //!
-//! *Conflicting limits.* The first semaphore entry in the queue defines the limit. A later
-//! contender with a different limit is refused and withdraws; until then, entries behind it wait.
-//! So the misconfigured newcomer gets the error, not the existing contenders.
+//! 1. A read that shows an entry also shows every existing entry ahead. The rule never uses the
+//!    view that has only predecessors, because it leaves `needs_only_predecessor` unset.
+//! 2. A stale read may also show removed entries. The real prefix is a subset, so such a read only
+//!    causes waiting.
+//! 3. A read may lack entries behind the reader. These entries affect only the announcement.
+//!
+//! *No overtaking and no starvation:*
+//!
+//! 1. A prefix contains the prefixes of all entries ahead. So an entry that does not fit blocks all
+//!    later entries, even those with fewer permits or a larger limit.
+//! 2. A request is within its own limit, so it fits at the head of the queue at the latest. This
+//!    includes a request for more permits than the limit of an entry ahead.
 //!
 //! # Wake-ups
 //!
 //! A release may make any number of waiters fit, and must not wake the rest.
 //!
-//! * The **first waiter**, the first entry that does not fit, watches the queue.
+//! * The **first waiter**, the first entry that does not fit, watches the queue. A waiter ignores
+//!   its own limit when it checks that its predecessor fits. Otherwise a waiter with a small limit
+//!   could mistake a holder for a waiter, and miss the releases of the other holders.
 //! * Every later waiter watches its predecessor for a removal or an **announcement**. A contender
 //!   announces its grant by changing its mode, if an entry is behind it. The woken successor either
 //!   fits and announces too, or becomes the first waiter.
@@ -42,12 +54,13 @@
 //!    in which P did not fit.
 //! 3. If all entries ahead fitted in that read, P watches the queue. The queue is unchanged, so P
 //!    still does not fit: a contradiction.
-//! 4. Otherwise P watches its predecessor N, which did not fit either. N was granted in a later
-//!    state, with P behind it. So N announces or withdraws, which wakes P.
+//! 4. Otherwise P watches its predecessor N, which did not fit either. All readers of a state agree
+//!    on this, whatever their limits. So N was granted in a later state, with P behind it. Then N
+//!    announces or withdraws, which wakes P.
 //! 5. A newcomer behind an unannounced holder needs no announcement: the sums show that all entries
 //!    ahead fit.
 //! 6. A waiter's withdrawal can only make a run of entries directly behind it fit, and wakes the
-//!    first entry of this run.
+//!    first entry of this run. This also holds if the waiter had the smallest limit.
 //!
 //! The proof assumes that reads show real states in order, and that granted contenders act. Both
 //! assumptions can fail. A process may freeze before its announcement, or the service may refuse
@@ -68,9 +81,9 @@
 
 use super::{Decision, GrantRule};
 use crate::contract::backend::WatchTarget;
-use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
+use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode, permits_fit};
 
-/// The rule that grants an entry if its permits and all permits ahead are within the limit.
+/// The rule that grants an entry if its permits and all permits ahead are within their limits.
 pub(crate) struct SemaphoreRule;
 
 impl GrantRule for SemaphoreRule {
@@ -78,41 +91,18 @@ impl GrantRule for SemaphoreRule {
         let Some(Contender { mode, .. }) = queue.get(me) else { return Decision::NotQueued };
         // The engine only evaluates entries that still have their original mode.
         let Mode::Permits { count, limit, .. } = mode else { return Decision::NotQueued };
-        let ahead = || queue.iter().take_while(|contender| contender.attempt != me);
-        if let Some(objection) = limit_conflict(limit, ahead()) {
-            return Decision::Refused(objection);
-        }
-        let mut taken = 0;
-        for contender in ahead() {
-            taken += contender.mode.weight(limit);
-            if taken > u64::from(limit) {
-                let neighbour = queue.ahead_of(me).next().unwrap_or(contender);
-                let Contender { attempt, mode, .. } = neighbour;
-                return Decision::WaitOrPoll(WatchTarget::Entry { attempt, mode, version: None });
-            }
-        }
-        if taken + u64::from(count) > u64::from(limit) {
-            return Decision::WaitFor(WatchTarget::Queue { revision: queue.revision() });
+        let ahead = || queue.iter().take_while(|other| other.attempt != me).map(|other| other.mode);
+        if !permits_fit(ahead().chain([mode])) {
+            return match queue.ahead_of(me).next() {
+                Some(Contender { attempt, mode, .. }) if !permits_fit(ahead()) => {
+                    Decision::WaitOrPoll(WatchTarget::Entry { attempt, mode, version: None })
+                }
+                _ => Decision::WaitFor(WatchTarget::Queue { revision: queue.revision() }),
+            };
         }
         let last = queue.iter().next_back().is_none_or(|contender| contender.attempt == me);
         Decision::Granted { announce: (!last).then_some(Mode::Permits { count, limit, granted: true }) }
     }
-
-    fn conflict(&self, queue: &Contenders, mode: Mode) -> Option<String> {
-        match mode {
-            Mode::Permits { limit, .. } => limit_conflict(limit, queue.iter()),
-            Mode::Exclusive | Mode::Shared => None,
-        }
-    }
-}
-
-/// Returns an error message if the first semaphore entry in `ahead` has a different limit.
-fn limit_conflict(limit: u32, mut ahead: impl Iterator<Item = Contender>) -> Option<String> {
-    let theirs = ahead.find_map(|contender| match contender.mode {
-        Mode::Permits { limit, .. } => Some(limit),
-        Mode::Exclusive | Mode::Shared => None,
-    })?;
-    (theirs != limit).then(|| format!("other clients use this semaphore with {theirs} permits, not {limit}"))
 }
 
 #[cfg(test)]

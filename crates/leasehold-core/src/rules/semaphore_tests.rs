@@ -5,41 +5,29 @@ use crate::contract::contenders::{AttemptId, AttemptIds, Contender, Contenders, 
 use crate::rules::model_checker::{Model, queues_of};
 use crate::rules::{Decision, GrantRule};
 
-const LIMIT: u32 = 3;
+/// Requests with three limits. The last request exceeds the two smaller limits.
+const MIXED: [Mode; 4] = [permits_of(1, 1), permits_of(1, 2), permits_of(1, 4), permits_of(3, 4)];
+
+const fn permits_of(count: u32, limit: u32) -> Mode {
+    Mode::Permits { count, limit, granted: false }
+}
 
 const fn permits(count: u32) -> Mode {
-    Mode::Permits { count, limit: LIMIT, granted: false }
+    permits_of(count, 3)
 }
 
-/// Returns the permits that an entry takes out of `LIMIT`.
-fn size(mode: Mode) -> u32 {
-    match mode {
-        Mode::Permits { count, limit: LIMIT, .. } => count,
-        _ => LIMIT,
-    }
-}
-
-/// Returns `true` if entry `me` may hold. Written independently of the rule.
-fn entitled(modes: &[Mode], me: usize) -> bool {
-    let mut left = LIMIT;
-    for mode in &modes[..=me] {
-        match left.checked_sub(size(*mode)) {
-            Some(rest) => left = rest,
-            None => return false,
-        }
-    }
-    true
-}
-
+/// Returns `true` if no holder's limit is exceeded. Written independently of the rule.
 fn compatible(holders: &[Mode]) -> bool {
-    holders.iter().map(|mode| size(*mode)).sum::<u32>() <= LIMIT
+    let count = |mode: &Mode| if let Mode::Permits { count, .. } = mode { *count } else { 0 };
+    let total: u32 = holders.iter().map(count).sum();
+    holders.iter().all(|mode| matches!(mode, Mode::Permits { limit, .. } if total <= *limit))
 }
 
 fn model(announcements_get_lost: bool) -> Model {
     Model {
         rule: &SemaphoreRule,
         is_own: |mode| matches!(mode, Mode::Permits { .. }),
-        entitled,
+        entitled: |modes, me| compatible(&modes[..=me]),
         compatible,
         downgrades: false,
         announcements_get_lost,
@@ -55,6 +43,17 @@ fn every_history_of_small_queues_keeps_the_limit_and_makes_progress() {
     }
     for modes in [[1, 1, 1, 1, 1], [3, 1, 1, 1, 1], [1, 3, 1, 1, 1], [2, 2, 1, 1, 1], [1, 2, 3, 1, 2]] {
         model(false).explore(&modes.map(permits));
+    }
+}
+
+#[test]
+fn every_history_with_mixed_limits_keeps_the_smallest_and_makes_progress() {
+    for modes in queues_of(&MIXED, 4) {
+        model(false).explore(&modes);
+        model(true).explore(&modes);
+    }
+    for limits in [[3, 5, 5, 5, 5], [5, 5, 5, 3, 5], [5, 5, 5, 5, 3], [5, 3, 5, 3, 5]] {
+        model(false).explore(&limits.map(|limit| permits_of(1, limit)));
     }
 }
 
@@ -84,31 +83,27 @@ fn queue(modes: &[Mode]) -> (Contenders, Vec<AttemptId>) {
 }
 
 #[test]
-fn the_first_of_the_semaphores_entries_decides_the_limit() {
-    let other = Mode::Permits { count: 1, limit: 5, granted: true };
-    let decision = |modes: &[Mode], me: usize| {
-        let (queue, attempts) = queue(modes);
-        SemaphoreRule.decide(&queue, attempts[me])
-    };
-    assert!(matches!(decision(&[other, permits(1)], 1), Decision::Refused(_)));
-    assert!(matches!(decision(&[Mode::Exclusive, other, permits(1)], 2), Decision::Refused(_)));
-    assert!(matches!(decision(&[permits(1), other], 1), Decision::Refused(_)));
-    // An entry with the first entry's limit waits until the conflicting entry withdraws.
-    assert!(matches!(decision(&[permits(1), other, permits(1)], 2), Decision::WaitOrPoll(_)));
-    // A later conflicting entry does not affect earlier entries.
-    assert!(matches!(decision(&[permits(1), other], 0), Decision::Granted { .. }));
-    assert!(SemaphoreRule.conflict(&queue(&[other]).0, permits(1)).unwrap().contains("5 permits"));
-    assert_eq!(SemaphoreRule.conflict(&queue(&[permits(2), other]).0, permits(1)), None);
-    assert_eq!(SemaphoreRule.conflict(&queue(&[]).0, permits(1)), None);
+fn a_grant_survives_the_removal_of_any_other_entry() {
+    for modes in queues_of(&MIXED, 4) {
+        let (stale, attempts) = queue(&modes);
+        let is_granted =
+            |queue: &Contenders, me| matches!(SemaphoreRule.decide(queue, me), Decision::Granted { .. });
+        for removed in attempts {
+            let mut current = stale.clone();
+            current.remove(removed);
+            for Contender { attempt, .. } in current.iter() {
+                assert!(!is_granted(&stale, attempt) || is_granted(&current, attempt), "{modes:?}");
+            }
+        }
+    }
 }
 
 #[test]
 fn a_try_is_admitted_exactly_where_the_rule_grants() {
-    let other = Mode::Permits { count: 1, limit: 5, granted: false };
-    let all = [permits(1), permits(2), permits(3), Mode::Exclusive, Mode::Shared, other];
+    let all = [permits(1), permits(2), permits(3), Mode::Exclusive, Mode::Shared, permits_of(1, 5)];
     for modes in queues_of(&all, 4) {
         let (Some(last), (mut queue, attempts)) = (modes.last(), queue(&modes)) else { continue };
-        if !matches!(last, Mode::Permits { limit: LIMIT, .. }) {
+        if !matches!(last, Mode::Permits { .. }) {
             continue;
         }
         let me = attempts[modes.len() - 1];
@@ -120,7 +115,7 @@ fn a_try_is_admitted_exactly_where_the_rule_grants() {
 
 #[test]
 fn the_largest_numbers_are_counted_right() {
-    let all = Mode::Permits { count: u32::MAX, limit: u32::MAX, granted: false };
+    let all = permits_of(u32::MAX, u32::MAX);
     let (queue, attempts) = queue(&[all, all, Mode::Exclusive, all]);
     assert!(matches!(SemaphoreRule.decide(&queue, attempts[0]), Decision::Granted { .. }));
     assert!(matches!(SemaphoreRule.decide(&queue, attempts[1]), Decision::WaitFor(_)));

@@ -87,7 +87,7 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
             CreateOutcome::Placed(placed) => return Ok(placed),
             CreateOutcome::ConditionFailed(sample) => {
                 if sample.kvs().iter().any(|kv| layout.read(kv).is_some()) {
-                    return Ok(EnqueueOutcome::Busy { contenders: None });
+                    return Ok(EnqueueOutcome::Busy);
                 }
             }
         }
@@ -103,7 +103,7 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
             .collect();
         let repeated = listing.kvs.iter().any(|kv| layout.attempt_of(kv) == Some(entry.attempt));
         if !repeated && !contenders.admits(entry.mode) {
-            return Ok(EnqueueOutcome::Busy { contenders: Some(contenders) });
+            return Ok(EnqueueOutcome::Busy);
         }
         let keys = i64::try_from(listing.kvs.len()).unwrap_or(i64::MAX);
         let condition = QueueCondition::UnchangedSince { revision: listing.revision, contenders, keys };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use leasehold_core::{
     AttemptId, BackendError, BackendErrorKind, Contender, Contenders, EnqueueOutcome, EnqueueStatus, Entry,
-    KeyPath, Mode, NewEntry, UpdateEntry, UpdateEntryOutcome, WithdrawOutcome,
+    KeyPath, NewEntry, UpdateEntry, UpdateEntryOutcome, WithdrawOutcome,
 };
 
 use crate::backend::MAX_VALUE_BYTES;
@@ -77,9 +77,7 @@ impl ServiceState {
                 return Ok(EnqueueOutcome::Placed { order, contenders: None });
             }
             if new.only_if_free && !queue.contenders.admits(new.mode) {
-                // Only semaphores need the contenders, and copying a long queue is expensive.
-                let contenders = matches!(new.mode, Mode::Permits { .. }).then(|| queue.contenders.clone());
-                return Ok(EnqueueOutcome::Busy { contenders });
+                return Ok(EnqueueOutcome::Busy);
             }
         }
         let order = self.next_revision();

@@ -46,7 +46,7 @@ pub(crate) fn exclusive(attempt: AttemptId) -> NewEntry {
 pub(crate) async fn enqueue(queue: &Arc<dyn Queue>, attempt: AttemptId) -> Result<u64, BackendError> {
     match queue.enqueue(exclusive(attempt)).await? {
         EnqueueOutcome::Placed { order, .. } => Ok(order),
-        EnqueueOutcome::Busy { .. } => unreachable!("only_if_free is not set"),
+        EnqueueOutcome::Busy => unreachable!("only_if_free is not set"),
     }
 }
 

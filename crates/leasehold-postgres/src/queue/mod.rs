@@ -90,7 +90,7 @@ impl Queue for PostgresQueue {
                 self.replica_task.replica().require_revision(order);
                 Ok(EnqueueOutcome::Placed { order, contenders: parse_contenders(&row, WHAT)? })
             }
-            "busy" => Ok(EnqueueOutcome::Busy { contenders: parse_contenders(&row, WHAT)? }),
+            "busy" => Ok(EnqueueOutcome::Busy),
             "withdrawn" => {
                 let message = format!("{WHAT}: attempt {} was withdrawn", entry.attempt);
                 Err(BackendError::new(BackendErrorKind::Withdrawn, message))

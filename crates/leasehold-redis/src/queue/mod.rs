@@ -134,7 +134,7 @@ impl Queue for RedisQueue {
                 self.require_revision(number(&reply, 2, WHAT)?, true);
                 Ok(EnqueueOutcome::Placed { order, contenders: parse_contenders(&reply, 3, WHAT)? })
             }
-            Some(b"busy") => Ok(EnqueueOutcome::Busy { contenders: parse_contenders(&reply, 1, WHAT)? }),
+            Some(b"busy") => Ok(EnqueueOutcome::Busy),
             Some(b"withdrawn") => {
                 let message = format!("{WHAT}: attempt {attempt} was withdrawn");
                 Err(BackendError::new(BackendErrorKind::Withdrawn, message))

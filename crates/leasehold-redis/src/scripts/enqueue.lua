@@ -9,18 +9,6 @@ if withdrawn then
     return { 'withdrawn' }
 end
 
--- Appends the contenders to the reply.
-local function with(answer, contenders)
-    answer[#answer + 1] = 'all'
-    for _, contender in ipairs(contenders) do
-        answer[#answer + 1] = contender.attempt
-        answer[#answer + 1] = contender.order
-        answer[#answer + 1] = contender.version
-        answer[#answer + 1] = contender.mode
-    end
-    return answer
-end
-
 local function placed(entry)
     return { 'placed', entry.order, entry.version }
 end
@@ -37,21 +25,18 @@ if ahead and only_if_free then
         return { 'busy' }
     end
     others = list(queue, math.huge)
-    local count, limit = string.match(mode, '^p(%d+)of(%d+)')
-    local taken = tonumber(count or '0')
+    local taken, limit = string.match(mode, '^p(%d+)of(%d+)')
     for _, other in ipairs(others) do
-        if not limit then
-            if other.mode ~= 's' then
+        local count, their_limit = string.match(other.mode, '^p(%d+)of(%d+)')
+        if limit and count then
+            taken = tonumber(taken) + tonumber(count)
+            limit = math.min(tonumber(limit), tonumber(their_limit))
+            if taken > limit then
                 return { 'busy' }
             end
-        else
-            -- An entry with another mode or limit counts as taking all permits.
-            local theirs, of = string.match(other.mode, '^p(%d+)of(%d+)')
-            taken = taken + tonumber(of == limit and theirs or limit)
+        elseif mode ~= 's' or other.mode ~= 's' then
+            return { 'busy' }
         end
-    end
-    if limit and taken > tonumber(limit) then
-        return with({ 'busy' }, others)
     end
 end
 
@@ -68,4 +53,12 @@ if ahead and not only_if_free then
 end
 -- The contenders are already known, and returning them saves a read.
 others[#others + 1] = entry
-return with(placed(entry), others)
+local answer = placed(entry)
+answer[#answer + 1] = 'all'
+for _, contender in ipairs(others) do
+    answer[#answer + 1] = contender.attempt
+    answer[#answer + 1] = contender.order
+    answer[#answer + 1] = contender.version
+    answer[#answer + 1] = contender.mode
+end
+return answer

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use leasehold_core::{
-    AttemptId, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry, WithdrawOutcome,
+    AttemptId, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Mode, NewEntry, UpdateEntry,
 };
 
 use super::queue_client::*;
@@ -91,7 +91,7 @@ pub(super) async fn enqueue_if_free_leaves_a_busy_queue_unchanged(fixture: Fixtu
 pub(super) async fn enqueue_if_free_admits_only_compatible_modes(fixture: Fixture) {
     let client = fixture.client().await;
     let permits = |count| Mode::Permits { count, limit: 3, granted: false };
-    let of_four = Mode::Permits { count: 1, limit: 4, granted: false };
+    let of_ten = |count| Mode::Permits { count, limit: 10, granted: false };
     // Each row: the modes in the queue, the new mode, and whether the new mode is admitted.
     let rows = [
         (vec![Mode::Shared, Mode::Shared], Mode::Shared, true),
@@ -100,9 +100,12 @@ pub(super) async fn enqueue_if_free_admits_only_compatible_modes(fixture: Fixtur
         (vec![permits(1)], permits(2), true),
         (vec![permits(1), permits(1)], permits(2), false),
         (vec![permits(3)], permits(1), false),
-        // An entry with a different limit, or without permits, counts as taking all permits.
-        (vec![of_four], permits(1), false),
-        (vec![permits(1)], of_four, false),
+        // The smallest limit applies, at any position.
+        (vec![of_ten(2)], permits(1), true),
+        (vec![of_ten(3)], permits(1), false),
+        (vec![permits(1)], of_ten(2), true),
+        (vec![of_ten(1), permits(1), of_ten(1)], of_ten(1), false),
+        (vec![permits(1)], Mode::Shared, false),
         (vec![Mode::Shared], permits(1), false),
     ];
     for (row, (there, mode, admitted)) in rows.into_iter().enumerate() {
@@ -115,27 +118,6 @@ pub(super) async fn enqueue_if_free_admits_only_compatible_modes(fixture: Fixtur
         let modes: Vec<_> = client.contenders().await.iter().map(|entry| entry.mode).collect();
         assert_eq!(modes.len(), there.len() + usize::from(admitted), "{mode} behind {there:?}");
         assert_eq!(modes[..there.len()], there);
-    }
-}
-
-pub(super) async fn busy_permit_request_returns_the_current_contenders(fixture: Fixture) {
-    let [there, trying] = [fixture.client().await, fixture.client().await];
-    let permits = |limit| Mode::Permits { count: limit, limit, granted: false };
-    for limit in 1..=20 {
-        // Read now, so that this session's replica is stale at the enqueue.
-        trying.contenders().await;
-        let met = new_attempt();
-        there.enqueue(met, permits(limit)).await;
-        let new = NewEntry { only_if_free: true, ..entry(new_attempt(), permits(limit + 1)) };
-        match trying.try_enqueue(new).await.expect("an enqueue succeeds") {
-            EnqueueOutcome::Busy { contenders } => {
-                let contenders = contenders.expect("`Busy` includes the contenders");
-                let seen: Vec<_> = contenders.iter().map(|entry| (entry.attempt, entry.mode)).collect();
-                assert_eq!(seen, [(met, permits(limit))]);
-            }
-            EnqueueOutcome::Placed { .. } => panic!("placed although all permits are taken"),
-        }
-        assert_eq!(there.withdraw(met).await, WithdrawOutcome::Removed);
     }
 }
 

@@ -51,7 +51,6 @@ table! {
     enqueueing::orders_grow_across_removals_and_session_ends "Queue 1"
     enqueueing::enqueue_if_free_leaves_a_busy_queue_unchanged "Queue 2"
     enqueueing::enqueue_if_free_admits_only_compatible_modes "Queue 2"
-    enqueueing::busy_permit_request_returns_the_current_contenders "Queue 2"
     enqueueing::concurrent_enqueues_if_free_place_at_most_one_entry "Queue 2"
     enqueueing::a_session_reads_its_own_writes "Queue 3"
     enqueueing::entries_carry_modes_and_values "Queue 1, Queue 7"

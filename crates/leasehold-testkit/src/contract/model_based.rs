@@ -34,15 +34,14 @@ struct Model {
 
 impl Model {
     fn admits(&self, mode: Mode) -> bool {
-        let weight = |other: Mode, limit| match other {
-            Mode::Permits { count, limit: theirs, .. } if theirs == limit => count,
-            _ => limit,
-        };
         match mode {
             Mode::Exclusive => self.entries.is_empty(),
             Mode::Shared => self.entries.iter().all(|entry| entry.mode == Mode::Shared),
-            Mode::Permits { count, limit, .. } => {
-                count + self.entries.iter().map(|entry| weight(entry.mode, limit)).sum::<u32>() <= limit
+            Mode::Permits { .. } => {
+                let modes = || self.entries.iter().map(|entry| entry.mode).chain([mode]);
+                let count = |mode| if let Mode::Permits { count, .. } = mode { count } else { 0 };
+                let total: u32 = modes().map(count).sum();
+                modes().all(|mode| matches!(mode, Mode::Permits { limit, .. } if total <= limit))
             }
         }
     }
@@ -92,7 +91,7 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
                             version,
                         });
                     }
-                    EnqueueOutcome::Busy { .. } => {
+                    EnqueueOutcome::Busy => {
                         assert!(only_if_free && !model.admits(mode), "{mode} was kept out: {history:?}");
                         model.absent_attempts.push(attempt);
                     }

@@ -135,7 +135,7 @@ impl QueueClient {
         let new = NewEntry { only_if_free: true, ..entry(attempt, mode) };
         match self.try_enqueue(new).await.expect("an enqueue succeeds") {
             EnqueueOutcome::Placed { order, .. } => Some(order),
-            EnqueueOutcome::Busy { .. } => None,
+            EnqueueOutcome::Busy => None,
         }
     }
 
@@ -254,7 +254,7 @@ pub(super) fn entry(attempt: AttemptId, mode: Mode) -> NewEntry {
 pub(super) fn order_of(placed: &EnqueueOutcome) -> u64 {
     match placed {
         EnqueueOutcome::Placed { order, .. } => *order,
-        EnqueueOutcome::Busy { .. } => panic!("`Busy` without `only_if_free`"),
+        EnqueueOutcome::Busy => panic!("`Busy` without `only_if_free`"),
     }
 }
 

@@ -100,7 +100,7 @@ impl ZooKeeperQueue {
                     };
                     listing.check_no_foreign_node(&self.directory)?;
                     if entry.only_if_free && !listing.contenders.admits(entry.mode) {
-                        return Ok(EnqueueOutcome::Busy { contenders: Some(listing.contenders.clone()) });
+                        return Ok(EnqueueOutcome::Busy);
                     }
                 }
                 self.create_entry(request, entry).await?
@@ -117,7 +117,7 @@ impl ZooKeeperQueue {
         }
         if entry.only_if_free && !listing.ahead_of(entry.attempt).admits(entry.mode) {
             self.roll_back_entry(request, &name).await?;
-            return Ok(EnqueueOutcome::Busy { contenders: Some(listing.ahead_of(entry.attempt)) });
+            return Ok(EnqueueOutcome::Busy);
         }
         Ok(EnqueueOutcome::Placed { order, contenders: Some(listing.contenders.clone()) })
     }

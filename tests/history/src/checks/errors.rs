@@ -13,9 +13,8 @@ const GENERAL: &[&str] =
 /// Returns the documented errors of a correct call that had no effect.
 fn failures(call: &Call) -> &'static [&'static str] {
     match call {
-        Call::Acquire { .. } => &["Mismatch"],
         Call::Release { .. } => &["Lost"],
-        Call::Downgrade { .. } => &[],
+        Call::Acquire { .. } | Call::Downgrade { .. } => &[],
         Call::Read { .. } | Call::Write { .. } => &[STALE, "Lost"],
         Call::RegisterRead { .. } | Call::RegisterWrite { .. } => &["Lost"],
     }

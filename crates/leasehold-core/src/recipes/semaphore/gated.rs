@@ -14,7 +14,8 @@
 //!    withdrawn if it would still have to wait.
 //! 2. **The limit** does not depend on the gate lock. Our rule counts all predecessors, and the
 //!    foreign client counts all entries. Among concurrent holders, take the last in queue order.
-//!    All earlier holders existed at its grant and were counted.
+//!    All earlier holders existed at its grant and were counted. Entries store no limit, so the
+//!    holders are only known to be within the limit of this last holder.
 //! 3. **Order.** The gate lock is FIFO for both clients, and only its holder creates a permit
 //!    entry. So tokens, which come from permit entries, rise in gate order. A try fails if the gate
 //!    lock is busy, because the gate's holder comes first.

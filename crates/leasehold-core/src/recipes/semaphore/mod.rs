@@ -44,18 +44,37 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Guarantees and limits
 ///
-/// At any time, at most `limit` permits of a name are held according to the local deadlines
-/// ([`Held::is_held`]), subject to the backend's [`Capabilities`](crate::Capabilities). Free
-/// permits go to the next waiters, within about a round trip each.
+/// The held permits of a name never exceed the `limit` of any holder. Permits count as held until
+/// their local deadlines ([`Held::is_held`]), subject to the backend's
+/// [`Capabilities`](crate::Capabilities). Free permits go to the next waiters, within about a round
+/// trip each.
 ///
 /// No lease-based lock can enforce the limit on *code*: a process may be paused right after
 /// checking its permit. See [`SemaphorePermit`] for the uses of its token.
 ///
-/// # The limit
+/// # Changing the limit
 ///
-/// All concurrent users of a name must use the same limit. The first entry in the queue decides. A
-/// contender with a different limit gets [`ErrorKind::Mismatch`] and leaves the queue. The limit
-/// can change once no holder or waiter uses the old limit.
+/// Users of a name may have different limits, so a rolling deploy can change the limit. A request
+/// is granted under the smallest limit among itself, the holders and the waiters ahead.
+///
+/// - A **larger** limit takes effect when the last contender with the old limit has left the queue.
+/// - A **smaller** limit applies to its first request and to all requests behind it. Holders keep
+///   their permits, so the request waits until enough of them have released.
+///
+/// ```
+/// # use leasehold_core::{Coordinator, Error};
+/// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
+/// let (old, new) = (coordinator.semaphore("exports", 3), coordinator.semaphore("exports", 5));
+/// let (one, _two) = (old.acquire().await?, new.acquire_many(2).await?);
+/// assert!(new.try_acquire().await?.is_none(), "the limit is still 3");
+/// one.release().await?;
+/// assert!(new.try_acquire_many(3).await?.is_some(), "the limit is now 5");
+/// # Ok(()) }
+/// ```
+///
+/// A limit is stored only in its contender's entry, so an idle process restricts no other process.
+/// A wrong limit causes no error: `leasehold who NAME` shows the limit of each contender.
+/// [Curator's layout](ForeignPath::semaphore) has a weaker guarantee.
 ///
 /// # Losing permits
 ///
@@ -81,8 +100,8 @@ impl Coordinator {
 impl ForeignPath {
     /// Returns the semaphore at this path, with `limit` permits.
     ///
-    /// Each foreign contender counts as one permit. The foreign client must use the same limit,
-    /// which leasehold cannot check.
+    /// Each foreign contender counts as one permit. The layout stores no limit, so each contender
+    /// applies only its own limit. While limits differ, only the **largest** limit is guaranteed.
     ///
     /// Both clients acquire single permits under a gate lock, so a request for several permits
     /// fails with [`ErrorKind::Unsupported`]. Waiters queue at the gate lock in FIFO order. A try
@@ -106,7 +125,7 @@ impl Semaphore {
         self.resource.name()
     }
 
-    /// Returns the total number of permits.
+    /// Returns the limit of this handle.
     pub fn limit(&self) -> u32 {
         self.limit
     }
@@ -150,7 +169,6 @@ impl Semaphore {
     ///
     /// # Errors
     /// - [`ErrorKind::InvalidArgument`] if the limit is 0.
-    /// - [`ErrorKind::Mismatch`] if the name is in use with a different limit.
     /// - [`ErrorKind::InvalidName`].
     /// - [`ErrorKind::Closed`] if the coordinator is shut down, even during the wait.
     /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], [`ErrorKind::TooLarge`],
@@ -272,12 +290,12 @@ impl Semaphore {
         let limit = self.limit;
         let bad = |detail: &str| Err(self.resource.error(ErrorKind::InvalidArgument, operation, detail));
         match count {
+            _ if limit == 0 => bad("the limit is 0, but must be at least 1"),
             2.. if self.gate_lock.is_some() => {
                 let detail =
                     "the other client takes permits one by one, so several cannot be acquired atomically";
                 Err(self.resource.error(ErrorKind::Unsupported, operation, detail))
             }
-            _ if limit == 0 => bad("a semaphore without permits would never be acquired"),
             0 => bad("at least 1 permit must be requested"),
             _ if count > limit => bad(&format!("{count} permits requested, but the limit is {limit}")),
             _ => {

@@ -1,75 +1,56 @@
-//! Cases with mismatched limits, invalid arguments and foreign data.
+//! Cases with changing limits, invalid arguments and foreign data.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::{ErrorKind, Kind, Mode};
 
-use super::sharing::{expect_granted, spawn_acquire};
+use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
-use crate::fixture::{Fixture, soon};
+use crate::fixture::Fixture;
 use crate::recipes::common::{ForeignEntry, assert_still_waiting};
 
-pub(super) async fn differing_limits_are_an_error(service: Arc<dyn TestService>) {
+pub(super) async fn a_larger_limit_applies_after_the_last_old_holder(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
-    let held = node.semaphore("one", 3).acquire().await.expect("acquired");
-    observer.wait_for_len_of(Kind::Semaphore, "one", 1).await;
-    let before = fixture.list_keys().await;
-    for limit in [2, 4] {
-        // Try from another session and from the holder's session.
-        for coordinator in [&other, &node] {
-            let wrong = coordinator.semaphore("one", limit);
-            for error in [
-                soon("an answer", wrong.acquire()).await.expect_err("refused"),
-                soon("an answer", wrong.acquire_many(limit)).await.expect_err("refused"),
-                soon("an answer", wrong.try_acquire()).await.expect_err("refused"),
-                soon("an answer", wrong.try_acquire_many(limit)).await.expect_err("refused"),
-                soon("an answer", wrong.try_acquire_for(Duration::from_secs(9))).await.expect_err("refused"),
-            ] {
-                assert_eq!((error.kind(), error.name()), (ErrorKind::Mismatch, Some("one")), "{error}");
-                let text = error.to_string();
-                assert!(
-                    text.contains('3') && text.contains(&limit.to_string()),
-                    "the error names both limits: {text}"
-                );
-                assert!(!error.is_retryable());
-            }
-        }
+    // Use the new limit in another session and in the old holder's session.
+    for new in [other.semaphore("one", 5), node.semaphore("one", 5)] {
+        let old = node.semaphore("one", 3).acquire().await.expect("acquired");
+        let kept = new.try_acquire().await.expect("answered").expect("within both limits");
+        assert!(new.try_acquire_many(2).await.expect("answered").is_none());
+        // This request alone exceeds the old limit.
+        let mut large = spawn_waiter(&observer, &new, 4, 3).await;
+        assert_still_waiting("the old limit is exceeded", &mut large).await;
+        old.release().await.expect("released");
+        let large = expect_granted("the new limit is reached", large).await;
+        assert!(new.try_acquire().await.expect("answered").is_none());
+        kept.release().await.expect("released");
+        large.release().await.expect("released");
+        fixture.wait_until_empty().await;
     }
-    // The refused acquisitions leave no entries.
-    fixture.wait_for_keys(&before).await;
-    assert!(held.is_held());
-    held.release().await.expect("released");
-    // Once the old limit is unused, a new limit is accepted.
-    let five = soon("free", other.semaphore("one", 5).acquire_many(5)).await.expect("acquired");
-    let error = node.semaphore("one", 3).try_acquire().await.expect_err("refused");
-    assert_eq!(error.kind(), ErrorKind::Mismatch);
-    five.release().await.expect("released");
-    fixture.wait_until_empty().await;
 }
 
-pub(super) async fn an_entry_with_another_limit_only_delays_later_waiters(service: Arc<dyn TestService>) {
+pub(super) async fn a_smaller_limit_applies_from_its_first_request(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, observer) = (fixture.node().await, fixture.observer().await);
-    let semaphore = node.semaphore("one", 2);
-    let held = semaphore.acquire_many(2).await.expect("acquired");
-    let first = spawn_acquire(semaphore.clone(), 1);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
-    // Between two valid waiters, add a contender with a different limit that has not noticed the
-    // mismatch yet.
-    let mode = Mode::Permits { count: 1, limit: 9, granted: true };
-    let wrong = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
-    let mut behind = spawn_acquire(semaphore.clone(), 1);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
-    held.release().await.expect("released");
-    let first = expect_granted("the earlier waiter is not affected", first).await;
-    // A permit is free, but an entry with a different limit blocks all later waiters.
-    assert_still_waiting("granted behind an entry with another limit", &mut behind).await;
-    wrong.remove().await;
-    let behind = expect_granted("the later waiter is granted, not refused", behind).await;
-    assert!(first.is_held() && behind.is_held());
-    drop((first, behind));
+    let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
+    let (old, new) = (node.semaphore("one", 5), other.semaphore("one", 3));
+    let three = old.acquire_many(3).await.expect("acquired");
+    let one = old.acquire().await.expect("acquired");
+    assert!(new.try_acquire().await.expect("answered").is_none());
+    let cancelled = spawn_waiter(&observer, &new, 1, 3).await;
+    let mut behind = spawn_waiter(&observer, &old, 1, 4).await;
+    assert_still_waiting("the old limit overtook the new limit", &mut behind).await;
+    cancelled.abort();
+    let behind = expect_granted("the limit leaves with its entry", behind).await;
+    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    let mut waiting = spawn_waiter(&observer, &new, 1, 4).await;
+    assert_still_waiting("the new limit is exceeded", &mut waiting).await;
+    // This holder is not the waiter's predecessor.
+    three.release().await.expect("a smaller limit revokes no permit");
+    let granted = expect_granted("within the new limit", waiting).await;
+    assert!(old.try_acquire().await.expect("answered").is_none(), "the new limit binds old clients");
+    assert!(one.is_held() && behind.is_held());
+    drop((one, behind, granted));
     fixture.wait_until_empty().await;
 }
 

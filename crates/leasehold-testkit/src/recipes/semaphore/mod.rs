@@ -12,8 +12,8 @@
 //! * A lost session returns its permits and gets no grant. No permit is returned twice.
 //! * Permits can be acquired after an outage or a restart.
 //! * Cancelled and timed-out acquisitions leave no entries.
-//! * Mismatched limits and invalid arguments are errors.
-//! * Entries with another limit or mode delay later waiters. Foreign data is ignored.
+//! * With different limits, the smallest applies. Invalid arguments are errors.
+//! * Entries with another mode delay later waiters. Foreign data is ignored.
 
 mod cancel;
 mod limits;
@@ -24,8 +24,8 @@ mod wakeups;
 
 use cancel::{cancelled_while_waiting, dropped_at_every_poll, nothing_is_left_behind, timeout_while_waiting};
 use limits::{
-    an_entry_with_another_limit_only_delays_later_waiters, bad_arguments_are_refused,
-    differing_limits_are_an_error, entries_of_another_mode_are_waited_for, foreign_data_is_ignored,
+    a_larger_limit_applies_after_the_last_old_holder, a_smaller_limit_applies_from_its_first_request,
+    bad_arguments_are_refused, entries_of_another_mode_are_waited_for, foreign_data_is_ignored,
 };
 use loss::{
     a_dead_holder_returns_its_permits, a_lost_session_returns_its_permits, a_permit_is_never_returned_twice,
@@ -35,7 +35,9 @@ use order::{
     a_large_request_is_not_overtaken, first_come_first_served, small_requests_do_not_starve_a_large_one,
     tries_neither_overtake_nor_wait,
 };
-use sharing::{the_limit_is_reached_and_never_exceeded, weighted_permits_keep_the_limit};
+use sharing::{
+    mixed_limits_keep_the_smallest, the_limit_is_reached_and_never_exceeded, weighted_permits_keep_the_limit,
+};
 use wakeups::{
     a_cancelled_waiter_does_not_block_later_waiters, a_dead_predecessor_only_delays_the_grant,
     a_frozen_predecessor_only_delays_the_grant, a_release_wakes_two_at_most,
@@ -63,8 +65,9 @@ table! {
     acquired_after_the_server_was_lost [44]
     waiters_outlive_a_restart [44]
     a_permit_is_never_returned_twice [48]
-    differing_limits_are_an_error [42]
-    an_entry_with_another_limit_only_delays_later_waiters [42]
+    a_larger_limit_applies_after_the_last_old_holder [42]
+    a_smaller_limit_applies_from_its_first_request [42]
+    mixed_limits_keep_the_smallest [42]
     bad_arguments_are_refused [26]
     entries_of_another_mode_are_waited_for [13]
     foreign_data_is_ignored [13]

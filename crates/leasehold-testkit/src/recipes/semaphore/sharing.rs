@@ -1,17 +1,31 @@
 //! Cases for the number of permits held at once.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Semaphore, SemaphorePermit};
+use leasehold_core::sync::Mutex;
+use leasehold_core::{Kind, Semaphore, SemaphorePermit};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::contract::TestService;
-use crate::fixture::{Fixture, soon, spawn};
+use crate::fixture::{Fixture, Observer, soon, spawn};
 use crate::recipes::common::ConcurrencyCounter;
 
 pub(super) fn spawn_acquire(semaphore: Semaphore, count: u32) -> JoinHandle<SemaphorePermit> {
     spawn(async move { semaphore.acquire_many(count).await.expect("acquired") })
+}
+
+/// Spawns an acquisition, and waits until the queue has `queue_len` entries.
+pub(super) async fn spawn_waiter(
+    observer: &Observer,
+    semaphore: &Semaphore,
+    count: u32,
+    queue_len: usize,
+) -> JoinHandle<SemaphorePermit> {
+    let waiting = spawn_acquire(semaphore.clone(), count);
+    observer.wait_for_len_of(Kind::Semaphore, semaphore.name(), queue_len).await;
+    waiting
 }
 
 /// Waits for a spawned acquisition and returns its permit.
@@ -61,29 +75,45 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn weighted_permits_keep_the_limit(service: Arc<dyn TestService>) {
-    const LIMIT: u32 = 5;
-    let fixture = Fixture::new(&service);
-    let concurrency = ConcurrencyCounter::new(LIMIT);
+/// Runs weighted requests on a node per limit. Panics if the limit of any holder is exceeded.
+async fn contend_with_limits(fixture: &Fixture, limits: [u32; 3]) {
+    let holders = Arc::new(Mutex::new(BTreeMap::new()));
     let mut workers = JoinSet::new();
-    for node in 0..3 {
+    for (node, limit) in (0..).zip(limits) {
         let coordinator = fixture.node().await;
         for task in 0..4 {
-            let (semaphore, concurrency) = (coordinator.semaphore("one", LIMIT), concurrency.clone());
+            let (semaphore, holders) = (coordinator.semaphore("one", limit), holders.clone());
             workers.spawn(async move {
                 for round in 0..5 {
-                    let count = 1 + (node * 2 + task * 3 + round) % LIMIT;
+                    let count = 1 + (node * 2 + task * 3 + round) % limit;
                     let permit = semaphore.acquire_many(count).await.expect("acquired");
-                    assert_eq!(permit.count(), count);
-                    let inside = concurrency.enter(&permit, count);
+                    assert_eq!((permit.count(), permit.is_held()), (count, true));
+                    {
+                        let mut holders = holders.lock();
+                        holders.insert((node, task), (count, limit));
+                        let total: u32 = holders.values().map(|(count, _)| count).sum();
+                        assert!(holders.values().all(|(_, limit)| total <= *limit), "{:?}", *holders);
+                    }
                     tokio::time::sleep(Duration::from_millis(2)).await;
-                    drop(inside);
+                    holders.lock().remove(&(node, task));
                     permit.release().await.expect("released");
                 }
             });
         }
     }
     soon("all workers finish", workers.join_all()).await;
+}
+
+pub(super) async fn mixed_limits_keep_the_smallest(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service);
+    contend_with_limits(&fixture, [2, 3, 5]).await;
+    fixture.wait_until_empty().await;
+}
+
+pub(super) async fn weighted_permits_keep_the_limit(service: Arc<dyn TestService>) {
+    const LIMIT: u32 = 5;
+    let fixture = Fixture::new(&service);
+    contend_with_limits(&fixture, [LIMIT; 3]).await;
     // A request for exactly the remaining permits is granted.
     let (one, other) =
         (fixture.node().await.semaphore("one", LIMIT), fixture.node().await.semaphore("one", LIMIT));
