@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::FencingToken;
 use leasehold_testkit::process::Worker;
-use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_testkit::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use tokio::time::{Instant, timeout};
 
 /// The TTL, in seconds, of processes that are killed or paused.
@@ -31,6 +31,7 @@ enum RunningServer {
     Etcd { _server: EtcdServer },
     ZooKeeper { _server: ZooKeeperServer },
     Redis { _server: RedisServer },
+    Postgres { _server: PostgresServer },
 }
 
 impl Service {
@@ -50,6 +51,12 @@ impl Service {
         let server = RedisServer::start(ServerOptions::default()).await;
         let url = format!("redis://{}?", server.endpoint());
         Self { url, _server: RunningServer::Redis { _server: server } }
+    }
+
+    pub(crate) async fn postgres() -> Self {
+        let server = PostgresServer::start(ServerOptions::default()).await;
+        let url = format!("{}&", server.url("processes"));
+        Self { url, _server: RunningServer::Postgres { _server: server } }
     }
 
     /// Returns the URL with a TTL of `ttl` seconds.
