@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold::memory::{Fault, MemoryService, Operation};
-use leasehold::{ClientLayout, Coordinator, ErrorKind, Semaphore};
+use leasehold::{ClientLayout, Coordinator, ErrorKind, Semaphore, SemaphorePermit};
 use leasehold_core::{ForeignQueueLayout, KeyPath, Kind, LockBackend, Namespace};
 use leasehold_testkit::hooks::HookedBackend;
 use leasehold_testkit::polls::drop_at_every_poll;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
@@ -26,6 +26,11 @@ async fn node(service: &MemoryService) -> Coordinator {
 
 fn semaphore(node: &Coordinator, limit: u32) -> Semaphore {
     node.at(ClientLayout::Curator, PATH).semaphore(limit).unwrap()
+}
+
+fn waiting(node: &Coordinator) -> JoinHandle<SemaphorePermit> {
+    let semaphore = semaphore(node, 1);
+    tokio::spawn(async move { semaphore.acquire().await.unwrap() })
 }
 
 /// Returns the number of entries of the gate lock and of the permit queue.
@@ -124,10 +129,7 @@ async fn one_timeout_covers_both_steps() {
     let max_wait = millis(1234);
     // Time out first at the head of the queue, then behind another waiter.
     for in_line in [false, true] {
-        let waiting = in_line.then(|| {
-            let semaphore = semaphore(&first, 1);
-            tokio::spawn(async move { semaphore.acquire().await.unwrap() })
-        });
+        let waiting = in_line.then(|| waiting(&first));
         wait_until_idle().await;
         let start = Instant::now();
         let semaphore = semaphore(&second, 1);
@@ -155,14 +157,7 @@ async fn session_loss_in_either_step_requeues_at_the_end() {
     let service = MemoryService::with_tokio_time();
     let (holder, first, second) = (node(&service).await, node(&service).await, node(&service).await);
     let held = semaphore(&holder, 1).acquire().await.unwrap();
-    let waiting = |node: &Coordinator| {
-        let semaphore = semaphore(node, 1);
-        tokio::spawn(async move { semaphore.acquire().await.unwrap() })
-    };
-    let expire = |node: &Coordinator| {
-        let session = session_of(node).unwrap();
-        assert!(service.expire_session(&session));
-    };
+    let expire = |node: &Coordinator| assert!(service.expire_session(&session_of(node).unwrap()));
     let (mut one, mut two) = (waiting(&first), waiting(&second));
     sleep(millis(100)).await;
     // `first` loses its session while waiting for a permit, then while waiting for the gate lock.
@@ -205,11 +200,7 @@ async fn every_request_may_go_wrong_once() {
                     Fault::None
                 }
             });
-            let semaphore = semaphore(&node, 1);
-            let waiting = tokio::spawn({
-                let semaphore = semaphore.clone();
-                async move { semaphore.acquire().await.unwrap() }
-            });
+            let waiting = waiting(&node);
             sleep(millis(5_000)).await;
             assert!(!waiting.is_finished());
             held.release().await.unwrap();

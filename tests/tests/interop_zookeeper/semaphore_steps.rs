@@ -2,29 +2,16 @@
 
 use std::time::Duration;
 
-use leasehold::{ClientLayout, ErrorKind, LossReason, Semaphore, SemaphorePermit};
+use leasehold::{ErrorKind, LossReason};
 use leasehold_testkit::services::end_zookeeper_session;
-use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::fixture::*;
-use crate::peer::Peer;
-
-const CURATOR: ClientLayout = ClientLayout::Curator;
-const RECIPE: &str = "semaphore";
-
-fn waiting(semaphore: &Semaphore) -> JoinHandle<SemaphorePermit> {
-    let semaphore = semaphore.clone();
-    tokio::spawn(async move { semaphore.acquire().await.unwrap() })
-}
+use crate::semaphores::{CURATOR, SharedSemaphore, waiting};
 
 #[tokio::test]
 async fn cancellation_between_the_steps_leaves_nothing() {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-    let mut interop = peer.record_interop(RECIPE);
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
-    let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
+    let SharedSemaphore { semaphore, path, mut peer, mut interop, outside } = SharedSemaphore::new(1).await;
     assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
     // Cancel the holder of the gate lock and its successor, in both orders.
     for first in [0, 1] {
@@ -70,11 +57,7 @@ async fn cancellation_at_any_moment_leaves_no_node() {
 
 #[tokio::test]
 async fn contender_with_unnoticed_entry_loss_does_not_block() {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-    let mut interop = peer.record_interop(RECIPE);
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
-    let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
+    let SharedSemaphore { semaphore, path, mut peer, mut interop, outside } = SharedSemaphore::new(1).await;
     let held = semaphore.acquire().await.unwrap();
     // The peer holds the gate lock and waits with a permit node. Delete its gate lock node, as if
     // its session had expired in a pause before the permit node was created.
@@ -96,11 +79,7 @@ async fn contender_with_unnoticed_entry_loss_does_not_block() {
 
 #[tokio::test]
 async fn removed_waiter_enqueues_again() {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-    let mut interop = peer.record_interop(RECIPE);
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
-    let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
+    let SharedSemaphore { semaphore, path, mut peer, mut interop, outside } = SharedSemaphore::new(1).await;
     let held = semaphore.acquire().await.unwrap();
     let first = waiting(&semaphore);
     wait_for_semaphore_nodes(&outside, &path, 1, 1).await;

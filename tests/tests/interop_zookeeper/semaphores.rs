@@ -3,24 +3,45 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold::{ClientLayout, ErrorKind, Semaphore};
-use leasehold_testkit::interop::handover_rounds;
-use tokio::task::JoinSet;
+use leasehold::{ClientLayout, ErrorKind, Semaphore, SemaphorePermit};
+use leasehold_testkit::interop::{InteropRecorder, handover_rounds};
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
+use zookeeper_client::Client;
 
 use crate::fixture::*;
 use crate::peer::Peer;
 
-const CURATOR: ClientLayout = ClientLayout::Curator;
+pub(crate) const CURATOR: ClientLayout = ClientLayout::Curator;
 const RECIPE: &str = "semaphore";
+
+/// A semaphore at a new path, and a Curator process.
+pub(crate) struct SharedSemaphore {
+    pub(crate) semaphore: Semaphore,
+    pub(crate) path: String,
+    pub(crate) peer: Peer,
+    pub(crate) interop: InteropRecorder,
+    pub(crate) outside: Client,
+}
+
+impl SharedSemaphore {
+    pub(crate) async fn new(limit: u32) -> Self {
+        let endpoint = server().await.endpoint();
+        let (peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
+        let (interop, outside) = (peer.record_interop(RECIPE), raw_client(&endpoint).await);
+        let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(limit).unwrap();
+        Self { semaphore, path, peer, interop, outside }
+    }
+}
+
+pub(crate) fn waiting(semaphore: &Semaphore) -> JoinHandle<SemaphorePermit> {
+    let semaphore = semaphore.clone();
+    tokio::spawn(async move { semaphore.acquire().await.unwrap() })
+}
 
 #[tokio::test]
 async fn permit_holder_excludes_the_other_client() {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-    let mut interop = peer.record_interop(RECIPE);
-    let (ours, outside) = (coordinator(&endpoint).await, raw_client(&endpoint).await);
-    let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
+    let SharedSemaphore { semaphore, path, mut peer, mut interop, outside } = SharedSemaphore::new(1).await;
 
     let permit = semaphore.acquire().await.unwrap();
     let nodes = children(&outside, &format!("{path}/leases")).await;
@@ -40,10 +61,7 @@ async fn permit_holder_excludes_the_other_client() {
 
     assert!(semaphore.try_acquire().await.unwrap().is_none());
     assert!(semaphore.try_acquire_for(Duration::from_secs(2)).await.unwrap().is_none());
-    let waiting = tokio::spawn({
-        let semaphore = semaphore.clone();
-        async move { semaphore.acquire().await.unwrap() }
-    });
+    let waiting = waiting(&semaphore);
     sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
     assert_eq!(children(&outside, &format!("{path}/leases")).await.len(), 1, "the waiter has no permit node");
@@ -62,10 +80,7 @@ async fn permit_holder_excludes_the_other_client() {
 
 #[tokio::test]
 async fn permit_alternates_between_clients() {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-    let mut interop = peer.record_interop(RECIPE);
-    let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(1).unwrap();
+    let SharedSemaphore { semaphore, path, mut peer, mut interop, .. } = SharedSemaphore::new(1).await;
     let (acquire, release) = (format!("acquire semaphore-1 {path} 0"), format!("release semaphore-1 {path}"));
     let mut last = None;
     for _ in 0..handover_rounds() {
@@ -163,10 +178,7 @@ async fn first_come_first_served_across_clients() {
     let held = semaphore.acquire().await.unwrap();
     first.send(&format!("acquire semaphore-1 {path} 30000")).await;
     wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
-    let second = tokio::spawn({
-        let semaphore = semaphore.clone();
-        async move { semaphore.acquire().await.unwrap() }
-    });
+    let second = waiting(&semaphore);
     wait_for_semaphore_nodes(&outside, &path, 2, 2).await;
     last.send(&format!("acquire semaphore-1 {path} 30000")).await;
     wait_for_semaphore_nodes(&outside, &path, 3, 2).await;
@@ -186,10 +198,7 @@ async fn first_come_first_served_across_clients() {
 
 #[tokio::test]
 async fn permits_are_acquired_only_singly() {
-    let endpoint = server().await.endpoint();
-    let (mut peer, path) = (Peer::start(CURATOR, &endpoint).await, path());
-    let mut interop = peer.record_interop(RECIPE);
-    let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
+    let SharedSemaphore { semaphore, path, mut peer, mut interop, .. } = SharedSemaphore::new(3).await;
     let acquire = format!("acquire semaphore-3 {path} 0");
     assert_eq!(peer.request(&acquire).await, "got");
     let ours = semaphore.try_acquire().await.unwrap().expect("two are free");

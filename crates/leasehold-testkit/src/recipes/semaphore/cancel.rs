@@ -7,7 +7,7 @@ use futures::FutureExt;
 use leasehold_core::Kind;
 use tokio::task::JoinSet;
 
-use super::sharing::{expect_granted, spawn_acquire};
+use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_timed_out, soon, spawn};
 use crate::recipes::common;
@@ -19,10 +19,8 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
     let held = semaphore.acquire_many(2).await.expect("acquired");
     for _ in 0..5 {
         // Cancel both the first waiter and a later waiter.
-        let first = spawn_acquire(semaphore.clone(), 2);
-        observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
-        let second = spawn_acquire(semaphore.clone(), 3);
-        observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+        let first = spawn_waiter(&observer, &semaphore, 2, 2).await;
+        let second = spawn_waiter(&observer, &semaphore, 3, 3).await;
         second.abort();
         observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
         first.abort();

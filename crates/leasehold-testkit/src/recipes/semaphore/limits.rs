@@ -97,10 +97,8 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
         // Put the foreign entry at the head of the queue.
         let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
         assert!(semaphore.try_acquire().await.expect("answered").is_none());
-        let mut first = spawn_acquire(semaphore.clone(), 1);
-        observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
-        let mut second = spawn_acquire(semaphore.clone(), 1);
-        observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+        let mut first = spawn_waiter(&observer, &semaphore, 1, 2).await;
+        let mut second = spawn_waiter(&observer, &semaphore, 1, 3).await;
         assert_still_waiting("granted behind an entry of another mode", &mut first).await;
         assert_still_waiting("granted behind an entry of another mode", &mut second).await;
         foreign.remove().await;
@@ -110,8 +108,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
         );
         // Put the foreign entry in the middle of the queue.
         let foreign = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
-        let mut third = spawn_acquire(semaphore.clone(), 1);
-        observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
+        let mut third = spawn_waiter(&observer, &semaphore, 1, 4).await;
         drop(first);
         assert_still_waiting("granted behind an entry of another mode", &mut third).await;
         foreign.remove().await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::{ErrorKind, Kind, LossReason};
 
-use super::sharing::{expect_granted, spawn_acquire};
+use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
 use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting};
@@ -15,8 +15,7 @@ pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestServ
     let lost = [node.semaphore("one", 3).acquire().await, node.semaphore("one", 3).acquire().await];
     let lost = lost.map(|permit| permit.expect("acquired"));
     let kept = other.semaphore("one", 3).acquire().await.expect("acquired");
-    let waiting = spawn_acquire(other.semaphore("one", 3), 2);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
+    let waiting = spawn_waiter(&observer, &other.semaphore("one", 3), 2, 4).await;
     fixture.expire(&node).await;
     let waited = expect_granted("both permits came back", waiting).await;
     assert!(kept.is_held() && waited.is_held());
@@ -34,8 +33,7 @@ pub(super) async fn a_dead_holder_returns_its_permits(service: Arc<dyn TestServi
     let (node, observer) = (fixture.node().await, fixture.observer().await);
     let mut killable = fixture.killable_node().await;
     let dead = killable.coordinator.semaphore("one", 3).acquire_many(2).await.expect("acquired");
-    let waiting = spawn_acquire(node.semaphore("one", 3), 3);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
+    let waiting = spawn_waiter(&observer, &node.semaphore("one", 3), 3, 2).await;
     killable.kill();
     assert_eq!(soon("the loss is reported", dead.lost()).await, LossReason::DriverGone);
     let all = expect_granted("the service frees the permits", waiting).await;
@@ -49,10 +47,8 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(service: Arc<dyn TestServ
     let observer = fixture.observer().await;
     let (holder, loser, later) = (fixture.node().await, fixture.node().await, fixture.node().await);
     let held = holder.semaphore("one", 2).acquire_many(2).await.expect("acquired");
-    let losing = spawn_acquire(loser.semaphore("one", 2), 1);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
-    let behind = spawn_acquire(later.semaphore("one", 2), 2);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    let losing = spawn_waiter(&observer, &loser.semaphore("one", 2), 1, 2).await;
+    let behind = spawn_waiter(&observer, &later.semaphore("one", 2), 2, 3).await;
     let mut sessions = loser.status();
     let lost = sessions.borrow_and_update().session.clone();
     fixture.expire(&loser).await;

@@ -8,7 +8,7 @@ use leasehold_core::Kind;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::sharing::{expect_granted, spawn_acquire};
+use super::sharing::{expect_granted, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, soon, spawn};
 use crate::recipes::common::assert_still_waiting;
@@ -42,12 +42,9 @@ pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestServic
     let (node, other, observer) = (fixture.node().await, fixture.node().await, fixture.observer().await);
     let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
     let held = near.acquire().await.expect("acquired");
-    let mut large = spawn_acquire(far.clone(), 3);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
-    let mut small = spawn_acquire(near.clone(), 1);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
-    let mut last = spawn_acquire(far.clone(), 2);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
+    let mut large = spawn_waiter(&observer, &far, 3, 2).await;
+    let mut small = spawn_waiter(&observer, &near, 1, 3).await;
+    let mut last = spawn_waiter(&observer, &far, 2, 4).await;
     // Two permits are free, but the large request is first in the queue.
     for semaphore in [&near, &far] {
         assert!(semaphore.try_acquire().await.expect("answered").is_none());
@@ -88,8 +85,7 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn Te
     }
     // This permit blocks the large request until all workers wait behind it.
     let first = node.semaphore("one", 4).acquire().await.expect("acquired");
-    let large = spawn_acquire(node.semaphore("one", 4), 4);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 8).await;
+    let large = spawn_waiter(&observer, &node.semaphore("one", 4), 4, 8).await;
     first.release().await.expect("released");
     let large = expect_granted("the large request is granted", large).await;
     done.store(true, Ordering::SeqCst);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_core::{ErrorKind, Kind, Mode};
 use tokio::sync::mpsc;
 
-use super::sharing::{expect_granted, spawn_acquire};
+use super::sharing::{expect_granted, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, WATCH_SETUP_TIME, soon, spawn};
 use crate::recipes::common::{ForeignEntry, assert_still_waiting};
@@ -57,15 +57,13 @@ pub(super) async fn new_waiters_wake_only_the_first_waiter(service: Arc<dyn Test
     let held = semaphore.acquire_many(2).await.expect("acquired");
     let mut waiting = Vec::new();
     for waiter in 0..20 {
-        waiting.push(spawn_acquire(semaphore.clone(), 1));
-        observer.wait_for_len_of(Kind::Semaphore, "one", waiter + 2).await;
+        waiting.push(spawn_waiter(&observer, &semaphore, 1, waiter + 2).await);
     }
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     let before = counts.wake_ups();
     let others = fixture.node().await.semaphore("one", 2);
     for newcomer in 0..NEWCOMERS {
-        waiting.push(spawn_acquire(others.clone(), 1));
-        observer.wait_for_len_of(Kind::Semaphore, "one", newcomer + 22).await;
+        waiting.push(spawn_waiter(&observer, &others, 1, newcomer + 22).await);
     }
     // Allow time for any further wake-ups.
     tokio::time::sleep(WATCH_SETUP_TIME).await;
@@ -85,8 +83,7 @@ pub(super) async fn one_release_grants_several_waiters_in_order(service: Arc<dyn
     let mut waiting = Vec::new();
     for (place, count) in [1, 2, 1, 1, 3, 1].into_iter().enumerate() {
         let from = if place % 2 == 0 { &node } else { &other };
-        waiting.push(spawn_acquire(from.semaphore("one", 6), count));
-        observer.wait_for_len_of(Kind::Semaphore, "one", place + 2).await;
+        waiting.push(spawn_waiter(&observer, &from.semaphore("one", 6), count, place + 2).await);
     }
     held.release().await.expect("released");
     let mut permits = Vec::new();
@@ -115,14 +112,10 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     let (near, far) = (node.semaphore("one", 3), other.semaphore("one", 3));
     let held = near.acquire().await.expect("acquired");
     // The first waiter requests too many permits, and blocks smaller requests behind it.
-    let large = spawn_acquire(far.clone(), 3);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
-    let first = spawn_acquire(near.clone(), 1);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
-    let middle = spawn_acquire(far.clone(), 3);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 4).await;
-    let last = spawn_acquire(near.clone(), 1);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 5).await;
+    let large = spawn_waiter(&observer, &far, 3, 2).await;
+    let first = spawn_waiter(&observer, &near, 1, 3).await;
+    let middle = spawn_waiter(&observer, &far, 3, 4).await;
+    let last = spawn_waiter(&observer, &near, 1, 5).await;
     large.abort();
     let first = expect_granted("the next waiter is granted", first).await;
     assert!(held.is_held() && !middle.is_finished() && !last.is_finished());
@@ -145,8 +138,7 @@ pub(super) async fn a_frozen_predecessor_only_delays_the_grant(service: Arc<dyn 
     // Simulate a process that freezes at its grant and never announces the grant.
     let mode = Mode::Permits { count: 1, limit: 2, granted: false };
     let frozen = ForeignEntry::enqueue(observer.queue_of(Kind::Semaphore, "one"), mode).await;
-    let behind = spawn_acquire(semaphore.clone(), 1);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    let behind = spawn_waiter(&observer, &semaphore, 1, 3).await;
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     held.release().await.expect("released");
     let behind = expect_granted("the waiter reads the queue again without a notification", behind).await;
@@ -169,8 +161,7 @@ pub(super) async fn a_dead_predecessor_only_delays_the_grant(service: Arc<dyn Te
     let dying = killable.coordinator.semaphore("one", 2);
     let dead = spawn(async move { dying.acquire_many(2).await });
     observer.wait_for_len_of(Kind::Semaphore, "one", 2).await;
-    let behind = spawn_acquire(semaphore.clone(), 2);
-    observer.wait_for_len_of(Kind::Semaphore, "one", 3).await;
+    let behind = spawn_waiter(&observer, &semaphore, 2, 3).await;
     killable.kill();
     let error = soon("the dead waiter's call fails", dead)
         .await
