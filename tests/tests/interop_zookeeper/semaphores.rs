@@ -224,3 +224,16 @@ async fn permits_are_acquired_only_singly() {
     let error = semaphore.acquire_many(0).await.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidArgument);
 }
+
+#[tokio::test]
+async fn each_client_applies_only_its_own_limit() {
+    let SharedSemaphore { semaphore, path, mut peer, mut interop, .. } = SharedSemaphore::new(2).await;
+    assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
+    let ours = semaphore.try_acquire().await.unwrap().expect("the peer's limit is not stored");
+    assert!(semaphore.try_acquire().await.unwrap().is_none());
+    for reply in ["got", "busy"] {
+        assert_eq!(peer.request(&format!("acquire semaphore-3 {path} 0")).await, reply);
+    }
+    ours.release().await.unwrap();
+    interop.add_acquisitions(3);
+}
