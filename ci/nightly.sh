@@ -133,7 +133,7 @@ nightly postgres 'core postgres testkit' programs conformance postgres
 nightly clients 'core etcd zookeeper redis' programs interop_etcd interop_zookeeper redis_py
 nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs processes services many_waiters cut_from_quorum
 nightly tables '' tables
-nightly cli 'leasehold core cli' programs cli
+nightly cli 'leasehold core postgres cli' programs cli
 nightly tools 'testkit history bench chaos' tools
 nightly examples 'leasehold core memory cli examples' ci/examples.sh
 nightly byte-sweep 'core etcd zookeeper redis' byte_sweep

@@ -14,8 +14,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionArgs {
     /// The service, as etcd://HOST:PORT/NAMESPACE, zookeeper://…, redis://…,
-    /// redis+sentinel://… or redis+cluster://…; over TLS etcds://…, zookeepers://…,
-    /// rediss://…
+    /// redis+sentinel://…, redis+cluster://… or postgres://…?database=NAME; over TLS etcds://…,
+    /// zookeepers://…, rediss://…
     ///
     /// A password on the command line is visible in the process list. Set LEASEHOLD_URL, or use
     /// ?password_file=PATH or ?password_env=NAME.
@@ -58,7 +58,10 @@ impl ConnectionArgs {
     }
 
     pub(crate) fn builder(&self) -> Result<CoordinatorBuilder, CliError> {
-        Ok(leasehold::builder(self.url()?)?)
+        let connector = leasehold::Connector::new();
+        #[cfg(feature = "postgres")]
+        let connector = connector.with_scheme(leasehold_postgres::PostgresScheme)?;
+        Ok(connector.builder(self.url()?)?)
     }
 
     /// Connects. `ttl` overrides the URL's TTL, and `purpose` is shown to other clients.

@@ -4,7 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_testkit::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
+use leasehold_testkit::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use tokio::time::{Instant, timeout};
 
 use crate::support::{
@@ -125,6 +125,12 @@ async fn over_zookeeper() {
 async fn over_redis() {
     let server = RedisServer::start(ServerOptions::default()).await;
     check_common_behaviour(&format!("redis://{}/cli", server.endpoint())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn over_postgres() {
+    let server = PostgresServer::start(ServerOptions::default()).await;
+    check_common_behaviour(&server.url("cli")).await;
 }
 
 /// `--wait` also covers an outage of the service.
