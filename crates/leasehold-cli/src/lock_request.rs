@@ -1,13 +1,13 @@
 //! A common request and guard type for all kinds of lock.
 
 use std::pin::Pin;
-use std::time::Duration;
 
 use leasehold::{
     Coordinator, Error, FencingToken, Held, Leadership, LossReason, MutexGuard, Recipe, ReleaseError,
     RwLockReadGuard, RwLockWriteGuard, SemaphorePermit,
 };
 
+use crate::acquire_timeout::AcquireTimeout;
 use crate::exit::CliError;
 use crate::lock_target::LockTarget;
 use crate::service::Service;
@@ -20,14 +20,6 @@ pub(crate) enum LockRequest {
     Exclusive,
     Permits { count: u32, limit: u32 },
     Leadership { value: String },
-}
-
-/// The maximum wait for a lock.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum AcquireTimeout {
-    Never,
-    After(Duration),
-    Immediate,
 }
 
 /// The guard of any kind of lock.
@@ -69,7 +61,7 @@ impl LockRequest {
                 lock_target.check_supports(self)?;
                 let guard = match acquire_timeout {
                     AcquireTimeout::Never => Some(lock.lock().await?),
-                    AcquireTimeout::After(time) => lock.try_lock_for(time).await?,
+                    AcquireTimeout::After(wait) => lock.try_lock_for(wait.remaining()).await?,
                     AcquireTimeout::Immediate => lock.try_lock().await?,
                 };
                 Ok(guard.map(AnyGuard::SingleKey))
@@ -88,7 +80,7 @@ impl LockRequest {
                 let mutex = lock_target.mutex(coordinator)?;
                 let guard = match acquire_timeout {
                     AcquireTimeout::Never => Some(mutex.lock().await?),
-                    AcquireTimeout::After(time) => mutex.try_lock_for(time).await?,
+                    AcquireTimeout::After(wait) => mutex.try_lock_for(wait.remaining()).await?,
                     AcquireTimeout::Immediate => mutex.try_lock().await?,
                 };
                 guard.map(AnyGuard::Mutex)
@@ -97,7 +89,7 @@ impl LockRequest {
                 let lock = lock_target.rw_lock(coordinator)?;
                 let guard = match acquire_timeout {
                     AcquireTimeout::Never => Some(lock.read().await?),
-                    AcquireTimeout::After(time) => lock.try_read_for(time).await?,
+                    AcquireTimeout::After(wait) => lock.try_read_for(wait.remaining()).await?,
                     AcquireTimeout::Immediate => lock.try_read().await?,
                 };
                 guard.map(AnyGuard::Shared)
@@ -106,7 +98,7 @@ impl LockRequest {
                 let lock = lock_target.rw_lock(coordinator)?;
                 let guard = match acquire_timeout {
                     AcquireTimeout::Never => Some(lock.write().await?),
-                    AcquireTimeout::After(time) => lock.try_write_for(time).await?,
+                    AcquireTimeout::After(wait) => lock.try_write_for(wait.remaining()).await?,
                     AcquireTimeout::Immediate => lock.try_write().await?,
                 };
                 guard.map(AnyGuard::Exclusive)
@@ -115,7 +107,9 @@ impl LockRequest {
                 let semaphore = lock_target.semaphore(coordinator, *limit)?;
                 let permit = match acquire_timeout {
                     AcquireTimeout::Never => Some(semaphore.acquire_many(*count).await?),
-                    AcquireTimeout::After(time) => semaphore.try_acquire_many_for(*count, time).await?,
+                    AcquireTimeout::After(wait) => {
+                        semaphore.try_acquire_many_for(*count, wait.remaining()).await?
+                    }
                     AcquireTimeout::Immediate => semaphore.try_acquire_many(*count).await?,
                 };
                 permit.map(AnyGuard::Permits)
@@ -124,7 +118,7 @@ impl LockRequest {
                 let (election, value) = (lock_target.election(coordinator)?, value.clone());
                 let leadership = match acquire_timeout {
                     AcquireTimeout::Never => Some(election.campaign(value).await?),
-                    AcquireTimeout::After(time) => election.try_campaign_for(value, time).await?,
+                    AcquireTimeout::After(wait) => election.try_campaign_for(value, wait.remaining()).await?,
                     AcquireTimeout::Immediate => election.try_campaign(value).await?,
                 };
                 leadership.map(AnyGuard::Leadership)

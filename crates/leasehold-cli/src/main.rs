@@ -1,5 +1,6 @@
 //! The `leasehold` command: runs commands under distributed locks, and lists holders and waiters.
 
+mod acquire_timeout;
 mod args;
 mod child;
 mod commands;

@@ -6,8 +6,9 @@ use leasehold::{ContenderInfo, HolderInfo};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::exit::{CliError, NOT_OBTAINED};
-use crate::lock_request::{AcquireTimeout, AnyGuard, LockRequest};
+use crate::acquire_timeout::AcquireTimeout;
+use crate::exit::CliError;
+use crate::lock_request::{AnyGuard, LockRequest};
 use crate::lock_target::LockTarget;
 use crate::output::format_duration;
 use crate::service::Service;
@@ -39,16 +40,7 @@ pub(crate) async fn acquire_with_progress(
         signal = signals.next_terminating(|| line.clear()) => return Ok(WaitOutcome::Signalled(signal)),
         never = show_progress(service, place, request, &line) => never?,
     };
-    acquired.map(WaitOutcome::Acquired).ok_or_else(|| {
-        let message = match acquire_timeout {
-            AcquireTimeout::After(time) => {
-                let time = Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-                format!("{name:?} was not obtained within {}", humantime::format_duration(time))
-            }
-            AcquireTimeout::Immediate | AcquireTimeout::Never => format!("{name:?} is taken"),
-        };
-        CliError::new(NOT_OBTAINED, message)
-    })
+    acquired.map(WaitOutcome::Acquired).ok_or_else(|| acquire_timeout.error(name))
 }
 
 /// Shows progress on a terminal until dropped. Without a terminal, only waits.

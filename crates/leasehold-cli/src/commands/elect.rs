@@ -7,9 +7,10 @@ use clap::Args;
 use serde_json::json;
 
 use super::run::purpose_of;
+use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit, LOST};
-use crate::lock_request::{AcquireTimeout, AnyGuard, LockRequest};
+use crate::lock_request::{AnyGuard, LockRequest};
 use crate::lock_target::LockTarget;
 use crate::output::{self, Format};
 use crate::progress::{WaitOutcome, acquire_with_progress};

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliResult, Exit};
-use crate::lock_request::{AcquireTimeout, LockRequest};
+use crate::lock_request::LockRequest;
 use crate::lock_target::LockTarget;
 use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::service::Service;
@@ -81,17 +82,14 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
         None if arguments.exclusive => LockRequest::Exclusive,
         None => LockRequest::Mutex,
     };
-    let acquire_timeout = match arguments.wait {
-        Some(time) => AcquireTimeout::After(time),
-        None if arguments.no_wait => AcquireTimeout::Immediate,
-        None => AcquireTimeout::Never,
-    };
+    let acquire_timeout = AcquireTimeout::start(arguments.wait, arguments.no_wait);
     let lock_target = &arguments.lock_target;
     lock_target.check_supports(&request)?;
     let mut signals = Signals::listen()?;
     let purpose = arguments.purpose.unwrap_or_else(|| purpose_of(&arguments.command));
-    let (service, acquire_timeout) = tokio::select! {
-        reached = Service::connect_with_retry(connection, lock_target, arguments.ttl, Some(&purpose), acquire_timeout) => reached?,
+    let connect = async || Service::connect(connection, lock_target, arguments.ttl, Some(&purpose)).await;
+    let service = tokio::select! {
+        reached = acquire_timeout.connect(connection, connect) => reached?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
     let outcome =
