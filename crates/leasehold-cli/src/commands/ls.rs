@@ -1,14 +1,23 @@
 //! `leasehold ls`.
 
-use clap::Args;
-use serde_json::json;
+use std::io::{self, IsTerminal};
+use std::time::SystemTime;
 
+use clap::Args;
+use leasehold::{Admin, ContenderInfo};
+use rustix::termios::tcgetwinsize;
+use tokio::time::sleep;
+
+use super::watch::frame;
 use crate::connection::{ConnectionArgs, close_session};
-use crate::contender::RecipeArg;
-use crate::exit::{CliError, CliResult, Exit};
-use crate::output::{self, Format};
+use crate::contender::{RecipeArg, queue_json};
+use crate::exit::{CliError, CliResult, Exit, UNAVAILABLE};
+use crate::output::{self, Format, format_duration, format_timestamp};
+use crate::progress::REFRESH_INTERVAL;
 
 /// List the names that have a holder or a waiter
+///
+/// Shows the first holder of each name, the age of its queue entry, and the number of waiters.
 ///
 /// Lists only the URL's namespace. Other programs' locks (--path and --layout) cannot be listed,
 /// because nothing marks them as locks.
@@ -20,11 +29,21 @@ pub(crate) struct Arguments {
     /// Only names of this recipe
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
+    /// Read all names every second, until interrupted. On a terminal, shows a live view. Otherwise
+    /// prints the list when it has changed, with --json as a single array
+    #[arg(long)]
+    watch: bool,
     /// Always refused: other programs' locks cannot be listed
     #[arg(long, hide = true, value_name = "LAYOUT")]
     layout: Option<String>,
     #[command(flatten)]
     format: Format,
+}
+
+struct Queue {
+    kind: RecipeArg,
+    name: String,
+    contenders: Vec<ContenderInfo>,
 }
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
@@ -36,19 +55,94 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     }
     let coordinator = connection.connect(None, None).await?;
     let admin = coordinator.admin();
-    let mut rows = vec![["RECIPE", "NAME"].map(str::to_owned).to_vec()];
+    let outcome =
+        if arguments.watch { watch(&admin, arguments).await } else { list(&admin, arguments).await };
+    close_session(&coordinator).await;
+    outcome
+}
+
+async fn list(admin: &Admin, arguments: &Arguments) -> CliResult {
+    let queues = read_queues(admin, arguments).await?;
+    if arguments.format.json {
+        queues.iter().try_for_each(|queue| output::json(&queue.json()))?;
+    } else if !queues.is_empty() {
+        output::write(&table(&queues))?;
+    }
+    Ok(Exit::SUCCESS)
+}
+
+/// Polls, because the backends cannot watch a whole namespace.
+async fn watch(admin: &Admin, arguments: &Arguments) -> CliResult {
+    let live = io::stdout().is_terminal() && !arguments.format.json;
+    let mut shown = None;
+    loop {
+        let queues = read_queues(admin, arguments).await;
+        let entries = queues.as_ref().ok().map(|queues| {
+            let contenders = queues.iter().flat_map(|queue| &queue.contenders);
+            contenders
+                .map(|contender| (contender.entry.to_string(), contender.token, contender.holds()))
+                .collect::<Vec<_>>()
+        });
+        let show = |body: String| {
+            let text = format!("names at {}\n{body}", format_timestamp(SystemTime::now()));
+            output::write(&if live { frame(&text, tcgetwinsize(io::stdout()).ok()) } else { text })
+        };
+        match queues {
+            Err(error) if error.status != UNAVAILABLE => return Err(error),
+            _ if !live && shown.as_ref() == Some(&entries) => {}
+            Err(error) if live => show(error.message)?,
+            Err(error) => output::note(&error.message),
+            Ok(queues) if arguments.format.json => output::json(&queues.iter().map(Queue::json).collect())?,
+            Ok(queues) => show(table(&queues))?,
+        }
+        shown = Some(entries);
+        sleep(REFRESH_INTERVAL).await;
+    }
+}
+
+async fn read_queues(admin: &Admin, arguments: &Arguments) -> Result<Vec<Queue>, CliError> {
+    let mut queues = Vec::new();
     for kind in RecipeArg::or_all(arguments.recipe) {
         for name in admin.names(kind.recipe(), &arguments.prefix).await? {
-            if arguments.format.json {
-                output::json(&json!({ "recipe": kind.cli_name(), "name": name }))?;
-            } else {
-                rows.push(vec![kind.cli_name(), name.escape_debug().to_string()]);
+            let contenders = admin.contenders(kind.recipe(), &name).await?;
+            if !contenders.is_empty() {
+                queues.push(Queue { kind, name, contenders });
             }
         }
     }
-    if rows.len() > 1 {
-        output::write(&output::table(&rows))?;
+    Ok(queues)
+}
+
+fn table(queues: &[Queue]) -> String {
+    let mut rows = vec![["RECIPE", "NAME", "HOLDER", "AGE", "WAITERS"].map(str::to_owned).to_vec()];
+    rows.extend(queues.iter().map(Queue::row));
+    output::table(&rows)
+}
+
+impl Queue {
+    fn json(&self) -> serde_json::Value {
+        queue_json(self.kind, &self.name, &self.contenders)
     }
-    close_session(&coordinator).await;
-    Ok(Exit::SUCCESS)
+
+    fn row(&self) -> Vec<String> {
+        let (holders, waiters): (Vec<_>, Vec<_>) = self.contenders.iter().partition(|entry| entry.holds());
+        let (mut holder, age) = match holders.first().map(|holder| &holder.details) {
+            Some(Some(details)) => (
+                format!("{}:{}", details.holder.host.escape_debug(), details.holder.pid),
+                format_duration(details.age),
+            ),
+            Some(None) => ("?".to_owned(), "?".to_owned()),
+            None => ("-".to_owned(), "-".to_owned()),
+        };
+        if holders.len() > 1 {
+            holder += &format!(" +{}", holders.len() - 1);
+        }
+        vec![
+            self.kind.cli_name(),
+            self.name.escape_debug().to_string(),
+            holder,
+            age,
+            waiters.len().to_string(),
+        ]
+    }
 }

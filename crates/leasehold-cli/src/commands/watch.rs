@@ -74,7 +74,7 @@ fn render_queue(arguments: &Arguments, contenders: &[ContenderInfo]) -> String {
 }
 
 /// Returns output that replaces the screen with `text`, cut to the terminal's size.
-fn frame(text: &str, size: Option<Winsize>) -> String {
+pub(super) fn frame(text: &str, size: Option<Winsize>) -> String {
     let (rows, columns) = size.map_or((0, 0), |size| (usize::from(size.ws_row), size.ws_col));
     let mut lines: Vec<_> = text.lines().map(|line| truncate_to_width(line, columns)).collect();
     // The last line is reserved for the cursor.

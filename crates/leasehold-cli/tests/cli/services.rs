@@ -162,3 +162,24 @@ async fn a_slow_first_connection_counts_towards_the_wait() {
     assert!((3..5).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
     assert_eq!(limit, "3s");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ls_watch_follows_holders_and_waiters_and_survives_an_outage() {
+    let server = RedisServer::start(ServerOptions::default()).await;
+    let url = &format!("redis://{}/cli", server.endpoint());
+    let mut json = spawn_cli(url, &["ls", "--watch", "--json"]);
+    json.expect("[]").await;
+    let mut table = spawn_cli(url, &["ls", "--watch"]);
+    let (holder, _) = spawn_holder(url, "a", &[]).await;
+    let row = table.expect("mutex ").await;
+    assert!(row.contains(&format!(":{} ", holder.pid().unwrap())) && row.ends_with(" 0"), "{row}");
+    json.expect("[{").await;
+    let _waiter = spawn_cli(url, &["run", "a", "--", "true"]);
+    assert!(table.expect("mutex ").await.ends_with(" 1"));
+    holder.terminate();
+    json.expect("[]").await;
+    server.kill().await;
+    json.expect("leasehold: ").await;
+    server.restart().await;
+    json.expect("[").await;
+}

@@ -38,6 +38,7 @@ async fn invalid_urls_and_arguments_exit_64_with_one_line() {
         (UNREACHABLE_URL, &["run", "a"], "CMD"),
         (UNREACHABLE_URL, &["run", "a", "echo", "-n"], "leasehold run NAME -- echo"),
         (UNREACHABLE_URL, &["run", "--", "true"], "NAME"),
+        (UNREACHABLE_URL, &["ls", "--watch", "--recipe", "mutx"], "'mutex'"),
         (UNREACHABLE_URL, &["elect", "a"], "--value"),
         (UNREACHABLE_URL, &["who", "a", "--recipe", "mutx"], "'mutex'"),
         (UNREACHABLE_URL, &["force-release", "a"], "--yes"),
