@@ -56,8 +56,9 @@ impl AcquireTimeout {
     }
 
     /// Returns the error for a lock that stayed taken.
-    pub(crate) fn error(self, name: &str) -> CliError {
+    pub(crate) fn error(self, name: &str, quiet: bool) -> CliError {
         let message = match self {
+            _ if quiet => String::new(),
             Self::After(wait) => {
                 format!("{name:?} was not obtained within {}", humantime::format_duration(wait.limit))
             }

@@ -2,7 +2,9 @@
 
 use clap::{Parser, Subcommand};
 
-use crate::commands::{ask, bench, completions, doctor, elect, force_release, ls, observe, run, watch, who};
+use crate::commands::{
+    ask, bench, completions, doctor, elect, force_release, ls, observe, once, run, watch, who,
+};
 use crate::connection::ConnectionArgs;
 use crate::exit::EXIT_STATUS_HELP;
 
@@ -33,6 +35,7 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Run(run::Arguments),
+    Once(once::Arguments),
     Elect(elect::Arguments),
     Observe(observe::Arguments),
     Ls(ls::Arguments),

@@ -32,6 +32,7 @@ pub(crate) const NOT_FOUND: u8 = 127;
 pub(crate) const EXIT_STATUS_HELP: &str = "\
 Exit status:
   0    success; with a command to run: the command's exit status
+         once: also if another process has completed the job
   1    who, ask: the lock has no holder
   64   the command line, the URL or a name is invalid
   69   the service is unreachable

@@ -29,6 +29,8 @@ pub(crate) enum AnyGuard {
     Exclusive(RwLockWriteGuard),
     Permits(SemaphorePermit),
     Leadership(Leadership),
+    /// The lock of a job. `Once::run` owns and releases this lock.
+    Once(Held),
     #[cfg(feature = "redis")]
     SingleKey(leasehold::redis::SingleKeyGuard),
 }
@@ -137,6 +139,7 @@ impl AnyGuard {
             AnyGuard::Exclusive(guard) => guard.held(),
             AnyGuard::Permits(permit) => permit.held(),
             AnyGuard::Leadership(leadership) => leadership.held(),
+            AnyGuard::Once(held) => held.clone(),
             #[cfg(feature = "redis")]
             AnyGuard::SingleKey(_) => return None,
         })
@@ -182,6 +185,7 @@ impl AnyGuard {
             AnyGuard::Exclusive(guard) => guard.release().await,
             AnyGuard::Permits(permit) => permit.release().await,
             AnyGuard::Leadership(leadership) => leadership.resign().await,
+            AnyGuard::Once(_) => Ok(()),
             #[cfg(feature = "redis")]
             AnyGuard::SingleKey(guard) => guard.release().await,
         }

@@ -63,6 +63,7 @@ fn start(cli: Cli) -> CliResult {
 async fn dispatch(Cli { connection, command }: Cli) -> CliResult {
     match command {
         Command::Run(arguments) => commands::run::run(&connection, arguments).await,
+        Command::Once(arguments) => commands::once::run(&connection, &arguments).await,
         Command::Elect(arguments) => commands::elect::run(&connection, arguments).await,
         Command::Observe(arguments) => commands::observe::run(&connection, &arguments).await,
         Command::Ls(arguments) => commands::ls::run(&connection, &arguments).await,

@@ -32,15 +32,16 @@ pub(crate) async fn acquire_with_progress(
     place: &LockTarget,
     request: &LockRequest,
     acquire_timeout: AcquireTimeout,
+    quiet: bool,
     signals: &mut Signals,
 ) -> Result<WaitOutcome, CliError> {
     let (name, line) = (place.name_or_path(), StatusLine::new());
     let acquired = tokio::select! {
         acquired = request.acquire(service, place, acquire_timeout) => acquired?,
         signal = signals.next_terminating(|| line.clear()) => return Ok(WaitOutcome::Signalled(signal)),
-        never = show_progress(service, place, request, &line) => never?,
+        never = show_progress(service, place, request, &line), if !quiet => never?,
     };
-    acquired.map(WaitOutcome::Acquired).ok_or_else(|| acquire_timeout.error(name))
+    acquired.map(WaitOutcome::Acquired).ok_or_else(|| acquire_timeout.error(name, quiet))
 }
 
 /// Shows progress on a terminal until dropped. Without a terminal, only waits.

@@ -46,6 +46,7 @@ pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     /// The latest stop or continue signal: [`STOP`], [`CONTINUE`], or 0 for none.
     last: Arc<AtomicUsize>,
+    exit_requested: bool,
 }
 
 impl Signals {
@@ -66,12 +67,17 @@ impl Signals {
                     .map_err(|error| CliError::os(&format!("cannot listen to {kind:?}"), error))?;
             }
         }
-        Ok(Self { streams: heard.map(stream).collect::<Result<_, _>>()?, last })
+        Ok(Self { streams: heard.map(stream).collect::<Result<_, _>>()?, last, exit_requested: false })
     }
 
     /// Returns `true` if SIGTSTP arrived and no SIGCONT followed.
     pub(crate) fn is_stop_requested(&self) -> bool {
         self.last.load(Ordering::SeqCst) == STOP
+    }
+
+    /// Returns `true` if [`Signals::next`] has returned SIGHUP, SIGINT, SIGQUIT or SIGTERM.
+    pub(crate) fn is_exit_requested(&self) -> bool {
+        self.exit_requested
     }
 
     /// Records that this process was continued. The handler does so too, but maybe later on another
@@ -89,6 +95,8 @@ impl Signals {
             for (kind, stream) in &mut self.streams {
                 while stream.poll_recv(context).is_ready() {
                     if *kind != Signal::TSTP || self.last.load(Ordering::SeqCst) == STOP {
+                        self.exit_requested |=
+                            matches!(*kind, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM);
                         return Poll::Ready(*kind);
                     }
                 }

@@ -1,7 +1,7 @@
 //! Supervision of a command while a lock is held.
 
 use std::ffi::OsString;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use leasehold::LossReason;
@@ -39,7 +39,7 @@ pub(crate) enum OnAsked {
 pub(crate) struct Limits {
     /// Terminate the command after this time, then release the lock
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    max_hold: Option<Duration>,
+    pub(crate) max_hold: Option<Duration>,
     /// Action on the command when the lock is lost
     #[arg(long, value_name = "HOW", value_enum, default_value_t = OnLost::Term)]
     on_lost: OnLost,
@@ -63,16 +63,29 @@ enum CommandOutcome {
     MustTerminate(String),
 }
 
-/// Runs the command while the lock is held, then releases the lock.
+/// Runs the command while the lock is held, then releases the lock, but not before `min_hold`.
 pub(crate) async fn run(
     name: &str,
     guard: AnyGuard,
     command: &[OsString],
     limits: &Limits,
+    min_hold: Duration,
     signals: &mut Signals,
 ) -> CliResult {
-    let outcome = supervise(name, &guard, command, limits, signals).await;
+    let acquired = Instant::now();
+    let mut outcome = supervise(name, &guard, command, None, limits, signals).await;
     let lost = limits.on_lost != OnLost::Warn && !guard.is_held();
+    // `Mutex::min_hold` would cover only mutexes, and a signal could not end its wait.
+    if let (Ok(Exit::Status(_)), Some(rest)) = (&outcome, min_hold.checked_sub(acquired.elapsed()))
+        && !signals.is_exit_requested()
+    {
+        tokio::select! {
+            () = sleep(rest) => {}
+            reason = guard.lost() => note(&format!("{name:?} was lost before the end of --min-hold: {reason}")),
+            _ = guard.asked_to_release(), if limits.on_asked == OnAsked::Term => {}
+            signal = signals.next_terminating(|| ()) => outcome = Ok(Exit::Signal(signal)),
+        }
+    }
     match guard.release().await {
         Ok(()) => outcome,
         Err(error) if error.is_lost() && lost => outcome.and_then(|_| {
@@ -87,17 +100,20 @@ pub(crate) async fn run(
     }
 }
 
-async fn supervise(
+/// Runs the command while the lock is held. Dropping the future leaves the command running.
+pub(crate) async fn supervise(
     name: &str,
     guard: &AnyGuard,
     command: &[OsString],
+    occurrence: Option<&str>,
     limits: &Limits,
     signals: &mut Signals,
 ) -> CliResult {
-    let environment = [
+    let mut environment = vec![
         ("LEASEHOLD_TOKEN", guard.fencing_token().map(|token| token.to_string())),
         ("LEASEHOLD_NAME", Some(name.to_owned())),
     ];
+    environment.extend(occurrence.map(|text| ("LEASEHOLD_OCCURRENCE", Some(text.to_owned()))));
     let mut child = Child::start(command, &environment)?;
     let max_hold_elapsed = async {
         match limits.max_hold {

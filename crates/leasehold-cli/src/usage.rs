@@ -34,7 +34,7 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
         subcommand.map_or("leasehold".to_owned(), |found| format!("leasehold {}", found.get_name()));
     if let (ErrorKind::UnknownArgument, Some(ContextValue::String(word))) =
         (error.kind(), error.get(ContextKind::InvalidArg))
-        && ["leasehold run", "leasehold elect"].contains(&&*command)
+        && ["leasehold run", "leasehold once", "leasehold elect"].contains(&&*command)
         && !word.starts_with('-')
     {
         if arguments.iter().any(|word| word == "--") {

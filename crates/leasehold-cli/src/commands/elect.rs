@@ -57,7 +57,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
     let waited =
-        acquire_with_progress(&service, lock_target, &request, AcquireTimeout::Never, &mut signals).await;
+        acquire_with_progress(&service, lock_target, &request, AcquireTimeout::Never, false, &mut signals)
+            .await;
     let outcome = match waited {
         Ok(WaitOutcome::Acquired(leadership)) if arguments.command.is_empty() => {
             lead(lock_target.name_or_path(), leadership, arguments.format, &mut signals).await
@@ -68,6 +69,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
                 leadership,
                 &arguments.command,
                 &arguments.limits,
+                Duration::ZERO,
                 &mut signals,
             )
             .await

@@ -11,13 +11,15 @@ use crate::exit::{CliError, CliResult, EXIT_STATUS_HELP, Exit};
 use crate::output;
 
 const ENVIRONMENT: &str = "\
-LEASEHOLD_URL    the service, if --url is not given
-LEASEHOLD_NAME   set for the command: the name of the lock
-LEASEHOLD_TOKEN  set for the command: the fencing token";
+LEASEHOLD_URL         the service, if --url is not given
+LEASEHOLD_NAME        set for the command: the name of the lock
+LEASEHOLD_TOKEN       set for the command: the fencing token
+LEASEHOLD_OCCURRENCE  set for the command of once: the occurrence";
 
 const EXAMPLES: &str = "\
 export LEASEHOLD_URL=etcd://127.0.0.1:2379/prod
 leasehold run nightly --wait 30s -- ./backup.sh
+leasehold once nightly --occurrence \"$(date -u +%F)\" -- ./job.sh
 leasehold run table --shared -- ./report.sh
 leasehold run exports --permits 1/3 --max-hold 1h -- ./export.sh
 leasehold elect boss --value \"$HOSTNAME\" -- ./serve.sh

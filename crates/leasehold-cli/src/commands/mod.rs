@@ -9,6 +9,7 @@ pub(crate) mod force_release;
 pub(crate) mod ls;
 pub(crate) mod man;
 pub(crate) mod observe;
+pub(crate) mod once;
 pub(crate) mod run;
 pub(crate) mod watch;
 pub(crate) mod who;

@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::ConnectionArgs;
-use crate::exit::{CliResult, Exit};
+use crate::exit::{CliError, CliResult, Exit};
 use crate::lock_request::LockRequest;
 use crate::lock_target::LockTarget;
 use crate::progress::{WaitOutcome, acquire_with_progress};
@@ -38,6 +38,14 @@ pub(crate) struct Arguments {
     /// Do not wait at all
     #[arg(long)]
     no_wait: bool,
+    /// Print nothing about a taken lock, so cron sends no mail. The exit status is still 75, and
+    /// errors are still printed
+    #[arg(short, long)]
+    quiet: bool,
+    /// Keep the lock for at least this time, even if the command exits earlier. With --no-wait, a
+    /// machine with a late clock then skips the job. A signal or leasehold ask ends the hold early
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    min_hold: Option<Duration>,
     /// Time until an unresponsive process loses the lock; defaults to the URL's TTL, or 15s
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
@@ -76,6 +84,12 @@ pub(crate) fn purpose_of(command: &[OsString]) -> String {
 }
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> CliResult {
+    let min_hold = arguments.min_hold.unwrap_or_default();
+    if arguments.limits.max_hold.is_some_and(|max_hold| min_hold > max_hold) {
+        return Err(CliError::usage(
+            "--min-hold is longer than --max-hold; lower the minimum or raise the maximum",
+        ));
+    }
     let request = match arguments.permits {
         Some((count, limit)) => LockRequest::Permits { count, limit },
         None if arguments.shared => LockRequest::Shared,
@@ -92,21 +106,30 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
         reached = acquire_timeout.connect(connection, connect) => reached?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
-    let outcome =
-        match acquire_with_progress(&service, lock_target, &request, acquire_timeout, &mut signals).await {
-            Ok(WaitOutcome::Acquired(guard)) => {
-                supervise::run(
-                    lock_target.name_or_path(),
-                    guard,
-                    &arguments.command,
-                    &arguments.limits,
-                    &mut signals,
-                )
-                .await
-            }
-            Ok(WaitOutcome::Signalled(signal)) => Ok(Exit::Signal(signal)),
-            Err(error) => Err(error),
-        };
+    let outcome = match acquire_with_progress(
+        &service,
+        lock_target,
+        &request,
+        acquire_timeout,
+        arguments.quiet,
+        &mut signals,
+    )
+    .await
+    {
+        Ok(WaitOutcome::Acquired(guard)) => {
+            supervise::run(
+                lock_target.name_or_path(),
+                guard,
+                &arguments.command,
+                &arguments.limits,
+                min_hold,
+                &mut signals,
+            )
+            .await
+        }
+        Ok(WaitOutcome::Signalled(signal)) => Ok(Exit::Signal(signal)),
+        Err(error) => Err(error),
+    };
     service.shutdown().await;
     outcome
 }

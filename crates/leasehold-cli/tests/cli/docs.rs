@@ -8,8 +8,9 @@ use tokio::time::timeout;
 
 use crate::support::{TEST_TIMEOUT, output, text};
 
-const SUBCOMMANDS: [&str; 12] = [
+const SUBCOMMANDS: [&str; 13] = [
     "run",
+    "once",
     "elect",
     "observe",
     "ls",

@@ -9,6 +9,7 @@ mod foreign_path;
 mod limits;
 mod messages;
 mod redis_py;
+mod scheduling;
 mod security;
 mod services;
 mod support;

@@ -1,0 +1,151 @@
+//! `leasehold once`.
+//!
+//! # Implementation
+//!
+//! 1. [`Once::run`] drops its work when the lock is lost, but a command needs a grace period. So
+//!    the work only hands out the hold and waits for the result. The command is supervised outside.
+//! 2. [`Once::run`] is not polled while the command runs. The future keeps the lock, and the
+//!    library renews the session on its own thread.
+//! 3. A signal or a timeout drops the future only before the command starts. Neither interrupts the
+//!    recording, which ends when it succeeds or the lock is lost.
+
+use std::ffi::OsString;
+use std::pin::pin;
+use std::time::Duration;
+
+use clap::Args;
+use leasehold::Once;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::run::purpose_of;
+use crate::acquire_timeout::AcquireTimeout;
+use crate::connection::{ConnectionArgs, close_session};
+use crate::exit::{CliError, CliResult, Exit};
+use crate::lock_request::AnyGuard;
+use crate::output::{format_timestamp, note};
+use crate::signals::Signals;
+use crate::supervise::{Limits, parse_duration, supervise};
+
+/// Run a job unless a machine has completed it
+///
+/// Runs the command, and records the completion if the command exits with 0. If the job is already
+/// complete, exits with 0 without running the command. If another process is running the job,
+/// waits, and takes over if that process fails or dies.
+///
+/// The command runs again if this process dies or loses the lock between the command's end and the
+/// record. Make the command idempotent. The command gets the occurrence in LEASEHOLD_OCCURRENCE,
+/// and is supervised as in leasehold run.
+///
+/// In other subcommands, the name of the lock is NAME/OCCURRENCE, as ls shows it.
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// The name of the job
+    name: String,
+    /// The occurrence, such as the date; must be the same on all machines. Without an occurrence,
+    /// a completed job never runs again
+    #[arg(long, value_name = "TEXT")]
+    occurrence: Option<String>,
+    /// Time to remember a completed occurrence; defaults to 7d
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "occurrence")]
+    retention: Option<Duration>,
+    /// Maximum time to wait for another runner, and for an unreachable service; by default the wait
+    /// for another runner is unlimited
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_wait")]
+    wait: Option<Duration>,
+    /// Exit with 75 if another process is running the job
+    #[arg(long)]
+    no_wait: bool,
+    /// Print nothing about a job that is complete or running elsewhere, so cron sends no mail.
+    /// Errors are still printed
+    #[arg(short, long)]
+    quiet: bool,
+    /// Time until an unresponsive process loses the lock; defaults to the URL's TTL, or 15s
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    ttl: Option<Duration>,
+    #[command(flatten)]
+    limits: Limits,
+    /// The command and its arguments
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+impl Arguments {
+    fn report(&self, state: &str) {
+        match &self.occurrence {
+            _ if self.quiet => {}
+            Some(occurrence) => note(&format!("occurrence {occurrence:?} of {:?} {state}", self.name)),
+            None => note(&format!("{:?} {state}", self.name)),
+        }
+    }
+}
+
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
+    let timeout = AcquireTimeout::start(arguments.wait, arguments.no_wait);
+    let mut signals = Signals::listen()?;
+    let connect = async || connection.connect(arguments.ttl, Some(&purpose_of(&arguments.command))).await;
+    let coordinator = tokio::select! {
+        connected = timeout.connect(connection, connect) => connected?,
+        signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
+    };
+    let mut job =
+        coordinator.once(&arguments.name).retention(arguments.retention.unwrap_or(Once::DEFAULT_RETENTION));
+    if let Some(occurrence) = &arguments.occurrence {
+        job = job.occurrence(occurrence);
+    }
+    // Try first, so that status 75 always means another runner, and never a slow service.
+    let mut outcome = attempt(&job, arguments, AcquireTimeout::Immediate, &mut signals).await;
+    if matches!(outcome, Ok(None)) && !arguments.no_wait {
+        arguments.report("is running in another process; waiting");
+        outcome = attempt(&job, arguments, timeout, &mut signals).await;
+    }
+    close_session(&coordinator).await;
+    outcome?.ok_or_else(|| timeout.error(&arguments.name, arguments.quiet))
+}
+
+/// Returns `None` if another process is still running the job after `timeout`.
+async fn attempt(
+    job: &Once,
+    arguments: &Arguments,
+    timeout: AcquireTimeout,
+    signals: &mut Signals,
+) -> Result<Option<Exit>, CliError> {
+    let ((grant, granted), (succeed, succeeded)) = (oneshot::channel(), oneshot::channel());
+    let work = |held| async {
+        let _ = grant.send(held);
+        succeeded.await.map(|()| "")
+    };
+    let mut completion = pin!(async {
+        match timeout {
+            AcquireTimeout::Immediate => job.try_run(work).await,
+            _ => job.run(work).await.map(Some),
+        }
+    });
+    let elapsed = async {
+        match timeout {
+            AcquireTimeout::After(wait) => sleep(wait.remaining()).await,
+            _ => std::future::pending().await,
+        }
+    };
+    let guard = tokio::select! {
+        biased;
+        signal = signals.next_terminating(|| ()) => return Ok(Some(Exit::Signal(signal))),
+        completion = &mut completion => {
+            let Some(Ok(done)) = completion? else { return Ok(None) };
+            arguments.report(&format!("was completed at {}", format_timestamp(done.completed_at())));
+            return Ok(Some(Exit::SUCCESS));
+        }
+        Ok(held) = granted => AnyGuard::Once(held),
+        () = elapsed => return Ok(None),
+    };
+    let Arguments { name, command, occurrence, limits, .. } = arguments;
+    let exit = supervise(name, &guard, command, occurrence.as_deref(), limits, signals).await?;
+    if exit == Exit::SUCCESS {
+        let _ = succeed.send(());
+        if let Err(CliError { status, message, .. }) = completion.await.map_err(CliError::from) {
+            let problem = "the command succeeded, but may run again: its completion is not confirmed";
+            return Err(CliError::new(status, format!("{problem}: {message}")));
+        }
+    }
+    Ok(Some(exit))
+}
