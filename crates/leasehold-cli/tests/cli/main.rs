@@ -15,4 +15,5 @@ mod services;
 mod support;
 mod terminal;
 mod tty;
+mod two_machines;
 mod usage;

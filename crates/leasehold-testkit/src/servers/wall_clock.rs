@@ -78,7 +78,8 @@ impl WallClock {
         }
     }
 
-    pub(super) fn env(&self) -> [(OsString, OsString); 2] {
+    /// Returns the environment variables that make a process and its children use this clock.
+    pub fn env(&self) -> [(OsString, OsString); 2] {
         [("LD_PRELOAD".into(), self.library().into()), ("WALL_CLOCK_OFFSET".into(), self.offset().into())]
     }
 
