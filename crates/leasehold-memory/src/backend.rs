@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::{
-    BackendError, Capabilities, Clock, LivenessCell, LockBackend, PollHook, Session, SessionOptions,
+    BackendError, Capabilities, Clock, Coordinator, Error, LivenessCell, LockBackend, PollHook, Session,
+    SessionOptions,
 };
+use tokio::runtime::Handle;
 
 use crate::connection::fault::Operation;
 use crate::connection::network::Network;
@@ -38,6 +40,18 @@ impl MemoryBackend {
     pub(crate) fn new(service: Arc<SharedService>) -> Self {
         let network = service.new_network();
         Self { service, network, poll_hook: None }
+    }
+
+    /// Connects a coordinator with default settings. The coordinator runs on the current runtime,
+    /// and so follows paused time. See [`MemoryService`](crate::MemoryService) for an example.
+    ///
+    /// # Errors
+    /// Same as [`CoordinatorBuilder::connect`](leasehold_core::CoordinatorBuilder::connect).
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the coordinator.
+    pub async fn connect(&self) -> Result<Coordinator, Error> {
+        Coordinator::builder(self.clone()).runtime(Handle::current()).connect().await
     }
 
     /// Runs the renewals and deadline timers of new sessions under `poll_hook`.

@@ -22,28 +22,24 @@
 //! [remove](MemoryService::remove_entry) an entry, [pause](MemoryService::pause) the service, or
 //! [cut](MemoryBackend::cut) a coordinator's connection.
 //!
-//! On paused Tokio time ([`MemoryService::with_tokio_time`]), such a test is instant and
+//! On paused Tokio time ([`MemoryService::for_test`]), such a test is instant and
 //! deterministic:
 //!
 //! ```
 //! # mod leasehold { pub use leasehold_core::*; pub use leasehold_memory as memory; }
 //! use std::time::Duration;
 //!
-//! use leasehold::Coordinator;
 //! use leasehold::memory::{Fault, MemoryService, Operation};
-//! use tokio::runtime::Handle;
 //! use tokio::time::Instant;
 //!
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let service = MemoryService::with_tokio_time();
+//! let (service, coordinator) = MemoryService::for_test().await;
 //! service.on_call(|call| match call.operation {
 //!     Operation::Enqueue => Fault::Delay(Duration::from_secs(3)),
 //!     _ => Fault::None,
 //! });
 //!
-//! let coordinator =
-//!     Coordinator::builder(service.backend()).runtime(Handle::current()).connect().await?;
 //! let start = Instant::now();
 //! let guard = coordinator.mutex("cache/users").lock().await?;
 //! assert!(start.elapsed() >= Duration::from_secs(3));

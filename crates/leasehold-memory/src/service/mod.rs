@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use leasehold_core::sync::Mutex;
-use leasehold_core::{AttemptId, Clock, Entry, KeyPath, VersionedValue};
+use leasehold_core::{AttemptId, Clock, Coordinator, Entry, KeyPath, VersionedValue};
 
 use self::events::{EntryEvent, RemovalReason};
 use self::queue_table::QueueRecord;
@@ -37,13 +37,11 @@ static NAMED_SERVICES: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLoc
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_memory as memory; }
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use leasehold::{Coordinator, LossReason};
+/// use leasehold::LossReason;
 /// use leasehold::memory::MemoryService;
-/// use tokio::runtime::Handle;
 ///
-/// let service = MemoryService::with_tokio_time();
-/// let connect = || Coordinator::builder(service.backend()).runtime(Handle::current()).connect();
-/// let (here, there) = (connect().await?, connect().await?);
+/// let (service, here) = MemoryService::for_test().await;
+/// let there = service.backend().connect().await?;
 ///
 /// let guard = here.mutex("report").lock().await?;
 /// assert!(there.mutex("report").try_lock().await?.is_none());
@@ -77,6 +75,17 @@ impl MemoryService {
         Self::with_name_and_clock(String::new(), Clock::tokio())
     }
 
+    /// Creates an independent service [on Tokio's clock](Self::with_tokio_time), and
+    /// [connects](MemoryBackend::connect) a coordinator.
+    ///
+    /// # Panics
+    /// Panics outside of a Tokio runtime with timers.
+    pub async fn for_test() -> (Self, Coordinator) {
+        let service = Self::with_tokio_time();
+        let coordinator = service.backend().connect().await.expect("a new service has no faults");
+        (service, coordinator)
+    }
+
     /// Returns the process-wide service for `memory://NAME`. The service is created on first use,
     /// and lives until the process exits.
     pub fn named(name: &str) -> Self {
@@ -94,6 +103,19 @@ impl MemoryService {
     /// Creates a new connection to the service.
     pub fn backend(&self) -> MemoryBackend {
         MemoryBackend::new(Arc::clone(&self.0))
+    }
+
+    /// Returns immediately, and calls `action` in a task after `delay`. Use this to inject a
+    /// failure in the middle of the code under test.
+    ///
+    /// # Panics
+    /// Panics outside of a Tokio runtime with timers.
+    pub fn after(&self, delay: Duration, action: impl FnOnce(&Self) + Send + 'static) {
+        let (service, due) = (self.clone(), tokio::time::sleep(delay));
+        tokio::spawn(async move {
+            due.await;
+            action(&service);
+        });
     }
 
     /// Sets a hook that chooses a fault for each call, and resets the call counter.
@@ -131,6 +153,15 @@ impl MemoryService {
     /// delivered on resume. TTLs keep running.
     pub fn pause(&self) {
         self.0.running.send_replace(false);
+    }
+
+    /// [Pauses](Self::pause) the service now, and resumes it after `time`. Pauses do not nest.
+    ///
+    /// # Panics
+    /// Panics outside of a Tokio runtime with timers.
+    pub fn pause_for(&self, time: Duration) {
+        self.pause();
+        self.after(time, Self::resume);
     }
 
     /// Ends a pause.
@@ -180,6 +211,11 @@ impl MemoryService {
     pub fn expire_session(&self, id: &str) -> bool {
         let Ok(id) = id.parse() else { return false };
         self.0.transact(|state, _| state.end_session(id, RemovalReason::Forced))
+    }
+
+    /// Ends all sessions, so every holder loses its lock. Registers keep their values.
+    pub fn expire_sessions(&self) {
+        self.0.transact(|state, _| state.end_sessions());
     }
 
     /// Returns the entries of a queue, in order.

@@ -128,12 +128,16 @@ impl ServiceState {
         }
     }
 
-    /// Removes all sessions, queues and registers. Orders and versions keep increasing.
-    pub(crate) fn lose_data(&mut self) {
+    pub(crate) fn end_sessions(&mut self) {
         let sessions: Vec<_> = self.sessions.keys().copied().collect();
         for id in sessions {
             self.end_session(id, RemovalReason::Forced);
         }
+    }
+
+    /// Removes all sessions, queues and registers. Orders and versions keep increasing.
+    pub(crate) fn lose_data(&mut self) {
+        self.end_sessions();
         for register in std::mem::take(&mut self.registers).into_keys() {
             self.notify_waiters(&Topic::Register(register));
         }
