@@ -78,6 +78,9 @@ pub struct Call {
 
 /// A fault to inject into a call.
 ///
+/// A [cut](crate::MemoryBackend::cut) takes precedence: new requests fail with `Unavailable`, and
+/// delayed replies are lost. A request that was sent before the cut still arrives.
+///
 /// `changed` and `register_changed` are waits, not requests. Only these faults affect them:
 ///
 /// - [`Fault::Delay`] delays the report of the change.

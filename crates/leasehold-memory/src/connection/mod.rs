@@ -12,6 +12,7 @@
 //! 5. A wait ([`Connection::wait_until_changed`]) is woken only by its [topic](Topic) or by the end
 //!    of the session. No change is reported while the network or the service is down. Dropping the
 //!    wait removes its registration.
+//! 6. No fault bypasses the network. During a cut, every new request fails with `Unavailable`.
 
 pub(crate) mod fault;
 pub(crate) mod network;
@@ -99,6 +100,7 @@ impl Connection {
             Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => {
                 self.send(operation, apply).await
             }
+            _ if self.network.state().is_cut() => Err(unavailable(operation)),
             Fault::Refuse => Err(unavailable(operation)),
             Fault::Deny => Err(denied(operation)),
             Fault::Delay(time) => self.exchange(operation, time, apply).await,
@@ -107,10 +109,10 @@ impl Connection {
                 Err(error) if error.kind() == unavailable(operation).kind() => Err(error),
                 _ => Err(indeterminate(operation)),
             },
-            Fault::DelayReply(time) => {
-                let response = self.send(operation, apply).await;
-                self.delay_reply(operation, time, response).await
-            }
+            Fault::DelayReply(time) => match self.send(operation, apply).await {
+                Err(error) if error.kind() == BackendErrorKind::Indeterminate => Err(error),
+                response => self.delay_reply(operation, time, response).await,
+            },
             Fault::DeliverLate(time) => {
                 drop(self.spawn_delivery(time, apply));
                 Err(indeterminate(operation))
@@ -141,11 +143,12 @@ impl Connection {
         let apply = |state: &mut ServiceState, now| apply(state, now, staleness);
         let delay = match fault {
             Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => Duration::ZERO,
-            Fault::Delay(time) => time,
-            Fault::DelayReply(time) => {
+            _ if self.network.state().is_cut() => return Err(unavailable(operation)),
+            Fault::DelayReply(time) if self.is_reachable() => {
                 let response = self.service.transact(apply);
                 return self.delay_reply(operation, time, response).await;
             }
+            Fault::Delay(time) | Fault::DelayReply(time) => time,
             Fault::Refuse => return Err(unavailable(operation)),
             Fault::Deny => return Err(denied(operation)),
             Fault::LoseRequest | Fault::LoseReply | Fault::DeliverLate(_) => {
@@ -180,8 +183,16 @@ impl Connection {
         delay: Duration,
         response: Result<T, BackendError>,
     ) -> Result<T, BackendError> {
-        tokio::time::sleep(delay.min(self.timeout)).await;
-        if delay < self.timeout { response } else { Err(indeterminate(operation)) }
+        let arrives = async {
+            tokio::time::sleep(delay).await;
+            delay < self.timeout && self.network.state().carries_replies()
+        };
+        tokio::select! {
+            biased;
+            true = arrives => response,
+            () = self.network.wait_broken(self.network.state()) => Err(indeterminate(operation)),
+            () = tokio::time::sleep(self.timeout) => Err(indeterminate(operation)),
+        }
     }
 
     fn next_fault(&self, call_context: CallContext<'_>) -> Fault {
@@ -276,8 +287,9 @@ impl Connection {
                     tokio::time::sleep(time).await;
                     self.network.interrupt();
                 }
-                _ => {}
+                _ => return,
             }
+            self.wait_until_reachable().await;
         };
         let woken = async {
             match fault {
