@@ -8,6 +8,7 @@ mod barriers;
 mod double_barrier;
 mod elections;
 mod group;
+mod handovers;
 mod multi_lock;
 mod once;
 mod one_lock;

@@ -5,4 +5,5 @@
 mod applications;
 mod fencing_sql;
 mod format_version;
+mod mixed;
 mod multi_lock;

@@ -49,6 +49,7 @@ async fn reports_healthy_etcd_and_unreachable_member() {
     let (findings, status) = run_doctor(&format!("etcd://{}/doctor", server.endpoint()), &[]).await;
     assert_healthy(&findings, status, &format!("{} is etcd 3.", server.endpoint()));
     assert_eq!(count(&findings, "server", "ok", "leader"), 1);
+    assert_eq!(count(&findings, "promises", "note", ""), 0, "{findings:?}");
 
     // No server listens on port 1.
     let url = format!("etcd://{},127.0.0.1:1/doctor", server.endpoint());

@@ -102,6 +102,7 @@ impl Actor {
     /// Runs a command that keeps the guard.
     async fn act(&self, held: &Held, guard: &AnyGuard, words: &[&str]) -> Result<String, Error> {
         match (words, guard) {
+            (["is_held"], _) => Ok(held.is_held().to_string()),
             (["write", register, value], _) => {
                 let version =
                     self.coordinator.register(register).write_held(held, (*value).to_owned()).await?;

@@ -40,6 +40,7 @@
 //! `asked REQUESTER`, and accepts these commands:
 //!
 //! - `release` → `released`
+//! - `is_held` → `true` or `false`
 //! - `write REGISTER VALUE` → `version N` (writes only if the lock is held)
 //! - writer only: `downgrade` → `downgraded`
 //! - leader only: `proclaim VALUE` → `proclaimed`
