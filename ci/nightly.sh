@@ -135,7 +135,7 @@ nightly processes 'leasehold core memory etcd zookeeper redis postgres' programs
 nightly tables '' tables
 nightly cli 'leasehold core postgres cli' programs cli
 nightly tools 'testkit history bench chaos' tools
-nightly examples 'leasehold core memory cli examples' ci/examples.sh
+nightly examples 'leasehold core memory examples' ci/examples.sh
 nightly byte-sweep 'core etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000
 nightly fuzzing 'core etcd zookeeper redis fuzz' fuzzing

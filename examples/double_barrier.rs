@@ -1,76 +1,22 @@
-//! A computation in synchronised steps: `cargo run --example double_barrier`.
-//!
-//! Three parties start and finish each of four steps together. Then a party dies during a step, and
-//! the remaining parties get an error instead of waiting forever.
-//!
-//! To use a real service, enable its Cargo feature and pass `--url URL`.
+//! Parties start and finish each step together.
 
-use std::error::Error;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
-
-use leasehold::ErrorKind;
-
-const PARTIES: u32 = 3;
-const STEPS: u32 = 4;
+use std::time::Duration;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
-    let coordinator = leasehold::connect(&leasehold_examples::url_argument()?).await?;
-    let barrier = coordinator.double_barrier("examples/steps", PARTIES);
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+    let barrier = coordinator.double_barrier("steps", 3);
 
-    println!("{PARTIES} parties go through {STEPS} steps together.");
-    let (begun, ended) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
-    let parties: Vec<_> = (1..=PARTIES)
-        .map(|party| {
-            let (barrier, begun, ended) = (barrier.clone(), begun.clone(), ended.clone());
-            tokio::spawn(async move {
-                for step in 0..STEPS {
-                    let inside = barrier.enter().await?;
-                    let early = ended.load(Ordering::SeqCst) < step * PARTIES;
-                    begun.fetch_add(1, Ordering::SeqCst);
-                    // Each party needs a different time.
-                    tokio::time::sleep(Duration::from_millis(10 * u64::from(party))).await;
-                    ended.fetch_add(1, Ordering::SeqCst);
-                    inside.leave().await?;
-                    let late = begun.load(Ordering::SeqCst) < (step + 1) * PARTIES;
-                    if early || late {
-                        return Err(format!("party {party} is out of step {step}").into());
-                    }
-                }
-                Ok::<_, Box<dyn Error + Send + Sync>>(())
-            })
-        })
-        .collect();
-    for party in parties {
-        party.await??;
-    }
-    println!("  all {} parts of the work are done, in step", ended.load(Ordering::SeqCst));
-
-    println!("A party dies during a step.");
-    let entering = |_| {
-        tokio::spawn({
-            let barrier = barrier.clone();
-            async move { barrier.enter().await }
-        })
-    };
-    let mut inside = Vec::new();
-    for party in (1..=PARTIES).map(entering).collect::<Vec<_>>() {
-        inside.push(party.await??);
-    }
-    let start = Instant::now();
-    // A dead process has the same effect when its session expires.
-    drop(inside.pop());
-    let leaving: Vec<_> = inside.into_iter().map(|inside| tokio::spawn(inside.leave())).collect();
-    for party in leaving {
-        match party.await? {
-            Err(error) if error.kind() == ErrorKind::PeerLost => println!("  notified: {error}"),
-            other => return Err(format!("the loss was not reported: {other:?}").into()),
+    let party = async |name| {
+        for step in 1..=2 {
+            let inside = barrier.enter().await?;
+            println!("{name} computes step {step}");
+            // Fails with `PeerLost` if a party has died during the step.
+            inside.leave().await?;
         }
-    }
-    println!("  after {:.1} ms, the parties can start a new round", start.elapsed().as_secs_f64() * 1e3);
-
-    coordinator.shutdown(Duration::from_secs(5)).await?;
-    Ok(())
+        Ok::<_, leasehold::Error>(())
+    };
+    tokio::try_join!(party("ada"), party("bob"), party("cyd"))?;
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

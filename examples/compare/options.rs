@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use leasehold_examples::url_from_environment;
 use lexopt::prelude::*;
 
 const HELP: &str = "\
@@ -26,7 +25,8 @@ pub(crate) struct Options {
 impl Options {
     /// Parses the command line. Returns `None` after printing the help.
     pub(crate) fn read() -> Result<Option<Self>, lexopt::Error> {
-        let [mut etcd, mut zookeeper, mut redis] = ["etcd", "zookeeper", "redis"].map(url_from_environment);
+        let [mut etcd, mut zookeeper, mut redis] =
+            ["ETCD", "ZOOKEEPER", "REDIS"].map(|name| std::env::var(format!("LEASEHOLD_{name}_URL")).ok());
         let (mut workers, mut rounds, mut plot) = (8, 400, None);
         let mut arguments = lexopt::Parser::from_env();
         while let Some(argument) = arguments.next()? {

@@ -4,10 +4,10 @@
 # in order.
 #
 #     cargo build --all-features --example fenced_job --package leasehold-examples
-#     examples/fenced_job.sh target/debug/examples/fenced_job
+#     tests/walkthrough.sh target/debug/examples/fenced_job
 set -euo pipefail
 
-job=$(realpath "${1:?usage: examples/fenced_job.sh FENCED_JOB}")
+job=$(realpath "${1:?usage: tests/walkthrough.sh FENCED_JOB}")
 guide=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../crates/leasehold/src/guide")
 for program in openssl sqlite3 curl "${LEASEHOLD_ETCD_BIN:-etcd}"; do
     command -v "$program" >/dev/null || { echo "there is no $program (Debian packages openssl, sqlite3, curl, etcd-server)" >&2; exit 1; }

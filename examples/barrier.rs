@@ -1,0 +1,21 @@
+//! A worker waits until the end of maintenance.
+
+use std::time::Duration;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+    let maintenance = coordinator.barrier("maintenance");
+
+    // The barrier stays set even if this process dies.
+    maintenance.set().await?;
+    let operator = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        println!("the maintenance ends");
+        maintenance.lift().await
+    };
+    tokio::try_join!(maintenance.wait(), operator)?;
+    println!("the worker continues");
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}

@@ -1,0 +1,21 @@
+//! Tasks of a process pass a busy mutex on without requests.
+
+use std::time::Duration;
+
+use leasehold::Cohort;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+
+    // After ten turns, the process joins the end of the queue again.
+    let stock = coordinator.mutex("stock").cohort(Cohort::new().max_turns(10));
+    let sell = |order| {
+        stock.with(async move |held| {
+            println!("order {order} has token {}", held.fencing_token());
+        })
+    };
+    tokio::try_join!(sell(1), sell(2), sell(3))?;
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}

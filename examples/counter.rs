@@ -1,0 +1,15 @@
+//! Concurrent callers draw distinct ticket numbers.
+
+use std::time::Duration;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+    let tickets = coordinator.counter("tickets");
+
+    let numbers = tokio::try_join!(tickets.add(1), tickets.add(1), tickets.add(1))?;
+    println!("drew the tickets {numbers:?}");
+    println!("{} tickets in total", tickets.get().await?);
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}

@@ -1,0 +1,28 @@
+//! A store rejects the late write of a holder that has lost its lock.
+
+use std::time::Duration;
+
+use leasehold::Recipe;
+use leasehold::fencing::FencedRegister;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+    let (mutex, store) = (coordinator.mutex("balance"), FencedRegister::new(100));
+
+    let stale = mutex.lock().await?;
+    let balance = store.read(stale.fencing_token())?;
+
+    // A pause longer than the TTL has the same effect.
+    coordinator.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "balance", "example").await?;
+    mutex.with(async |held| store.update(held.fencing_token(), |balance| *balance += 50)).await??;
+
+    // Without the fence, this write would erase the deposit of 50.
+    if let Err(error) = store.write(stale.fencing_token(), balance + 1) {
+        println!("the late write is rejected: {error}");
+    }
+    println!("the balance is {}", store.into_inner());
+    drop(stale);
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}

@@ -1,0 +1,21 @@
+//! A report waits for three uploads.
+
+use std::time::Duration;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+    let uploads = coordinator.latch("uploads", 3);
+
+    let upload = async |region| {
+        println!("{region} is uploaded, {} to go", uploads.count_down().await?);
+        Ok(())
+    };
+    tokio::try_join!(uploads.wait(), upload("north"), upload("south"), upload("west"))?;
+    println!("the report starts");
+
+    // The latch stays open until a reset.
+    uploads.reset().await?;
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}

@@ -1,0 +1,38 @@
+//! Dual write: a lock moves to another service without downtime. Takes two URLs.
+//!
+//! Each step is a deploy of all workers. `MultiLock` documents the rules.
+
+use std::time::Duration;
+
+use leasehold::MultiLock;
+use leasehold::fencing::FencedRegister;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = |n| std::env::args().nth(n).unwrap_or(format!("memory://service-{n}"));
+    let old = leasehold::connect(&url(1)).await?;
+    // The epoch makes every new token higher than all old tokens.
+    let new = leasehold::builder(&url(2))?.epoch(1).connect().await?;
+    let store = FencedRegister::new(0);
+    let add_order = |token| store.update(token, |orders| *orders += 1);
+
+    // Step 1: lock the old service.
+    old.mutex("orders").with(async |held| add_order(held.fencing_token())).await??;
+
+    // Step 2: lock both services, and send the old token.
+    let both = MultiLock::new().member("old", old.mutex("orders")).member("new", new.mutex("orders"));
+    let guard = both.lock().await?;
+    let token = |label| guard.token(label, "orders").ok_or("unknown member");
+    add_order(token("old")?)?;
+    // Step 3: send the token that the fence expects.
+    add_order(token(if store.fence().exclusive().epoch() == 1 { "new" } else { "old" })?)?;
+    // Step 4: a single worker hands the fence over.
+    store.hand_over(token("old")?, token("new")?)?;
+    guard.release().await?;
+
+    // Step 5: lock the new service.
+    new.mutex("orders").with(async |held| add_order(held.fencing_token())).await??;
+    println!("{} orders are stored", store.into_inner());
+    old.shutdown(Duration::from_secs(5)).await?;
+    Ok(new.shutdown(Duration::from_secs(5)).await?)
+}

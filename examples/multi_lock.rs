@@ -1,0 +1,20 @@
+//! Opposite transfers lock two accounts without a deadlock.
+
+use std::time::Duration;
+
+use leasehold::MultiLock;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+
+    let transfer = async |from: &str, to: &str| {
+        // The members are locked in a fixed order, regardless of the order here.
+        let accounts =
+            MultiLock::new().member("bank", coordinator.mutex(from)).member("bank", coordinator.mutex(to));
+        accounts.with(async |held| println!("{from} pays {to}, with {:?}", held.tokens())).await
+    };
+    tokio::try_join!(transfer("alice", "bob"), transfer("bob", "alice"))?;
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}

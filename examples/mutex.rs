@@ -1,0 +1,22 @@
+//! A guard, a timeout, and a guard with several owners.
+
+use std::time::Duration;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+    let mutex = coordinator.mutex("invoices");
+
+    let guard = mutex.lock().await?;
+    if mutex.try_lock_for(Duration::from_secs(1)).await?.is_none() {
+        println!("a second attempt times out, because the mutex is not reentrant");
+    }
+
+    // Share the guard instead. Dropping the last clone releases the lock.
+    let guard = guard.share();
+    let clone = guard.clone();
+    tokio::spawn(async move { println!("a task uses token {}", clone.fencing_token()) }).await?;
+    drop(guard);
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}

@@ -1,0 +1,23 @@
+//! Optimistic locking: a register rejects a write that is based on an old version.
+
+use std::time::Duration;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+    let seats = coordinator.register("seats");
+
+    let version = seats.write("pilot").await?;
+    for name in ["ada", "bob"] {
+        match seats.compare_and_set(version, format!("pilot, {name}")).await? {
+            Some(version) => println!("{name} has booked, in version {version}"),
+            None => println!("{name} has a conflict"),
+        }
+    }
+
+    // `update` reads, computes and writes, and starts again after a conflict.
+    let updated = seats.update(|seen| Some([&seen?.value[..], b", bob"].concat().into())).await?;
+    println!("seats: {:?}", updated.written().ok_or("the register is empty")?.value);
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}

@@ -1,0 +1,23 @@
+//! Workers divide shards. When a worker leaves, its shards move.
+
+use std::time::Duration;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::args().nth(1).unwrap_or("memory://".into());
+    let coordinator = leasehold::connect(&url).await?;
+
+    let worker = async |name: &str, seconds| {
+        let shards = coordinator.group("indexers").partition(["a-f", "g-m", "n-s", "t-z"])?;
+        let shutdown = tokio::time::sleep(Duration::from_secs(seconds));
+        let work = shards.run(shutdown, async |shard| {
+            println!("{name} takes {}", shard.item());
+            // The shard moves only after this work has returned.
+            shard.cancellation_token().cancelled().await;
+            println!("{name} gives up {}", shard.item());
+        });
+        work.await
+    };
+    tokio::try_join!(worker("ada", 1), worker("bob", 2))?;
+    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+}
