@@ -153,7 +153,7 @@ nightly member-etcd 'core etcd chaos' member_etcd 3.6.17
 nightly member-zookeeper 'core zookeeper chaos' member zookeeper 3.9.6
 nightly versions 'etcd zookeeper redis' ci/versions.sh
 nightly features 'leasehold core etcd zookeeper redis' \
-    ci/features.sh '' memory tracing metrics etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls
+    ci/features.sh '' memory tracing metrics serde etcd etcd-tls zookeeper zookeeper-sasl zookeeper-tls redis redis-tls
 nightly packages 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/release.sh --build
 nightly platforms 'leasehold core memory tls etcd zookeeper redis testkit postgres' ci/platforms.sh
 nightly lower-bounds 'leasehold core memory tls etcd zookeeper redis testkit postgres cli' ci/lower-bounds.sh

@@ -52,6 +52,7 @@
 //! | `redis` | `redis://`, [`redis`] | none |
 //! | `redis-tls` | also `rediss://` | a C compiler |
 //! | `tracing`, `metrics` | spans, events and metrics; see [`observability`] | none |
+//! | `serde` | a serializable [`FencingToken`], a typed [`Register`] | none |
 
 pub mod blocking;
 mod connect;

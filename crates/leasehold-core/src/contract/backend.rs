@@ -205,9 +205,9 @@ pub trait Session: Send + Sync + 'static {
 
 /// The value of a register and its version.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VersionedValue {
+pub struct VersionedValue<T = Bytes> {
     /// The value.
-    pub value: Bytes,
+    pub value: T,
     /// The version; greater than 0.
     pub version: u64,
 }

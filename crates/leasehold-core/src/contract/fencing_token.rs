@@ -23,7 +23,8 @@ use std::str::FromStr;
 /// - The backend's *order* (64 bits).
 /// - The *sub-order* (32 bits), which counts handovers that the service does not see.
 ///
-/// The text and byte forms have a fixed width and sort like the token.
+/// The text and byte forms have a fixed width and sort like the token. With the feature `serde`, a
+/// token is serialized as its text, because many JSON parsers round large numbers.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -99,6 +100,20 @@ impl FromStr for FencingToken {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let token = u128::from_str_radix(text, 16).map(Self).map_err(|_| ParseTokenError)?;
         if token.to_string() == text { Ok(token) } else { Err(ParseTokenError) }
+    }
+}
+
+#[cfg(feature = "serde")]
+impl serde::Serialize for FencingToken {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for FencingToken {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
 }
 

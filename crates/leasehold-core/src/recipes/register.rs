@@ -2,12 +2,12 @@
 //!
 //! # Implementation
 //!
-//! A handle has no state except its name. [`crate::client::register_record`] defines the value and
+//! A handle has only a name and a codec. [`crate::client::register_record`] defines the value and
 //! its header of write ids. [`crate::client::register_write`] implements writes, and
 //! [`crate::client::requests`] implements waits. Both also handle dropped futures.
 
-use std::fmt;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -31,6 +31,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// sessions and processes. Use a register for small data such as settings, positions and numbers.
 /// The size limit is [`Capabilities::max_value_bytes`](crate::Capabilities::max_value_bytes), minus
 /// about 700 bytes for leasehold's header.
+///
+/// The values are bytes by default. With the feature `serde`, `json` returns a typed register.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -69,26 +71,27 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// - The register is never deleted by other means, which may restart the versions.
 /// - The service keeps confirmed writes. After a failover, Redis can show an older version and
 ///   accept a conditional write on it.
-#[derive(Clone)]
-pub struct Register {
+pub struct Register<T = Bytes> {
     resource: Resource,
+    encode: fn(&T) -> io::Result<Bytes>,
+    decode: fn(Bytes) -> io::Result<T>,
 }
 
 /// The outcome of an [update](Register::update).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "an update may have ended without a write"]
-pub enum Updated {
+pub enum Updated<T = Bytes> {
     /// The closure's value was written.
-    Written(VersionedValue),
+    Written(VersionedValue<T>),
     /// The closure returned `None`. Nothing was written.
     Declined,
     /// Every try until the timeout conflicted with another writer. Nothing was written.
     TimedOut,
 }
 
-impl Updated {
+impl<T> Updated<T> {
     /// Returns the written value, if any.
-    pub fn written(self) -> Option<VersionedValue> {
+    pub fn written(self) -> Option<VersionedValue<T>> {
         match self {
             Updated::Written(written) => Some(written),
             Updated::Declined | Updated::TimedOut => None,
@@ -100,11 +103,43 @@ impl Coordinator {
     /// Returns a handle to the register `name`. Performs no I/O; an invalid name is reported on
     /// first use.
     pub fn register(&self, name: impl AsRef<str>) -> Register {
-        Register { resource: Resource::new(self.clone(), Kind::Register, name.as_ref()) }
+        Register {
+            resource: Resource::new(self.clone(), Kind::Register, name.as_ref()),
+            encode: |bytes| Ok(bytes.clone()),
+            decode: Ok,
+        }
     }
 }
 
+#[cfg(feature = "serde")]
 impl Register {
+    /// Converts to a register of `T`, stored as JSON. Needs the feature `serde`.
+    ///
+    /// The service does not store the type. During a rolling update, each version of `T` must
+    /// decode the values of both versions. Writes take `impl Into<T>`, so a number literal needs
+    /// its suffix: `write(5_u64)`.
+    ///
+    /// ```
+    /// # use leasehold_core::{Coordinator, Error};
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Settings { workers: u32 }
+    ///
+    /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
+    /// let settings = coordinator.register("settings").json::<Settings>();
+    /// settings.write(Settings { workers: 4 }).await?;
+    /// assert_eq!(settings.read().await?.map(|seen| seen.value.workers), Some(4));
+    /// # Ok(()) }
+    /// ```
+    pub fn json<T: serde::Serialize + serde::de::DeserializeOwned>(self) -> Register<T> {
+        Register {
+            resource: self.resource,
+            encode: |value| Ok(serde_json::to_vec(value)?.into()),
+            decode: |bytes| Ok(serde_json::from_slice(&bytes)?),
+        }
+    }
+}
+
+impl<T> Register<T> {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
         self.resource.name()
@@ -115,15 +150,16 @@ impl Register {
     /// # Errors
     /// - [`ErrorKind::InvalidName`].
     /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout.
-    /// - [`ErrorKind::Corrupt`] if the stored value is not in the register format.
+    /// - [`ErrorKind::Corrupt`] if the stored value is not in the register format, or is not a
+    ///   valid `T`. In the second case, the error's source gives the reason.
     /// - [`ErrorKind::Closed`] if the coordinator is shut down.
     /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], … if the service refuses
     ///   permanently.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub async fn read(&self) -> Result<Option<VersionedValue>, Error> {
-        Ok(self.resource.read_record("read").await?.versioned())
+    pub async fn read(&self) -> Result<Option<VersionedValue<T>>, Error> {
+        self.decoded("read", &self.resource.read_record("read").await?)
     }
 
     /// Writes `value` unconditionally and returns the new version.
@@ -131,13 +167,15 @@ impl Register {
     /// # Errors
     /// - [`ErrorKind::TooLarge`], or an error of [`Register::read`]: nothing was written. An
     ///   invalid old value causes no [`ErrorKind::Corrupt`], because it is not read.
+    /// - [`ErrorKind::InvalidArgument`] if the value cannot be encoded and decoded again, such as
+    ///   NaN in JSON. Nothing was written.
     /// - [`ErrorKind::Indeterminate`] if the reply was lost and the value is not found afterwards.
     ///   The write was overwritten, was lost, or is still in flight.
     /// - [`ErrorKind::DriverGone`] also leaves the outcome unknown.
     ///
     /// # Cancel safety
     /// Once polled, the write may be applied even if the future is dropped.
-    pub async fn write(&self, value: impl Into<Bytes>) -> Result<u64, Error> {
+    pub async fn write(&self, value: impl Into<T>) -> Result<u64, Error> {
         self.put("write", value.into(), None).await
     }
 
@@ -157,7 +195,7 @@ impl Register {
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
-    pub async fn write_held(&self, held: &Held, value: impl Into<Bytes>) -> Result<u64, Error> {
+    pub async fn write_held(&self, held: &Held, value: impl Into<T>) -> Result<u64, Error> {
         self.put("write_held", value.into(), Some(held)).await
     }
 
@@ -170,7 +208,7 @@ impl Register {
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
-    pub async fn compare_and_set(&self, version: u64, value: impl Into<Bytes>) -> Result<Option<u64>, Error> {
+    pub async fn compare_and_set(&self, version: u64, value: impl Into<T>) -> Result<Option<u64>, Error> {
         self.swap("compare_and_set", version, value.into(), None).await
     }
 
@@ -186,7 +224,7 @@ impl Register {
         &self,
         held: &Held,
         version: u64,
-        value: impl Into<Bytes>,
+        value: impl Into<T>,
     ) -> Result<Option<u64>, Error> {
         self.swap("compare_and_set_held", version, value.into(), Some(held)).await
     }
@@ -205,8 +243,8 @@ impl Register {
     /// Same as [`Register::write`].
     pub async fn update(
         &self,
-        compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>,
-    ) -> Result<Updated, Error> {
+        compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>,
+    ) -> Result<Updated<T>, Error> {
         self.update_within("update", AcquireTimeout::Never, compute).await
     }
 
@@ -224,8 +262,8 @@ impl Register {
     pub async fn update_for(
         &self,
         timeout: Duration,
-        compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>,
-    ) -> Result<Updated, Error> {
+        compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>,
+    ) -> Result<Updated<T>, Error> {
         self.update_within("update_for", timeout.into(), compute).await
     }
 
@@ -243,7 +281,7 @@ impl Register {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub async fn changed(&self, version: u64) -> Result<Option<VersionedValue>, Error> {
+    pub async fn changed(&self, version: u64) -> Result<Option<VersionedValue<T>>, Error> {
         self.wait_for_other_version("changed", Some(version)).await
     }
 
@@ -256,7 +294,10 @@ impl Register {
     ///
     /// # Cancel safety
     /// Dropping the stream, or the future of its next item, has no effect and loses no item.
-    pub fn watch(&self) -> impl Stream<Item = Result<Option<VersionedValue>, Error>> + Send + 'static {
+    pub fn watch(&self) -> impl Stream<Item = Result<Option<VersionedValue<T>>, Error>> + Send + 'static
+    where
+        T: Send + 'static,
+    {
         let register = self.clone();
         futures_util::stream::unfold(Some((register, None)), |state| async {
             let (register, seen) = state?;
@@ -274,19 +315,20 @@ impl Register {
         &self,
         operation: &'static str,
         version: Option<u64>,
-    ) -> Result<Option<VersionedValue>, Error> {
+    ) -> Result<Option<VersionedValue<T>>, Error> {
         let path = self.resource.path(operation)?;
         let record = self.resource.wait_for_register(operation, &path, move |register| {
             let present = register.map_or(0, |register| register.version);
             (Some(present) != version).then(|| RegisterRecord::decode(register))
         });
         match record.await? {
-            Some(record) => Ok(record.versioned()),
+            Some(record) => self.decoded(operation, &record),
             None => Err(self.resource.corrupt_register(operation)),
         }
     }
 
-    async fn put(&self, operation: &'static str, value: Bytes, held: Option<&Held>) -> Result<u64, Error> {
+    async fn put(&self, operation: &'static str, value: T, held: Option<&Held>) -> Result<u64, Error> {
+        let value = self.encoded(operation, &value)?;
         match self.resource.write_record(operation, Precondition::Any, &value, held).await? {
             WriteOutcome::Written { version } => Ok(version),
             WriteOutcome::VersionDiffers => {
@@ -300,9 +342,10 @@ impl Register {
         &self,
         operation: &'static str,
         version: u64,
-        value: Bytes,
+        value: T,
         held: Option<&Held>,
     ) -> Result<Option<u64>, Error> {
+        let value = self.encoded(operation, &value)?;
         match self.resource.write_record(operation, Precondition::Version(version), &value, held).await? {
             WriteOutcome::Written { version } => Ok(Some(version)),
             WriteOutcome::VersionDiffers => Ok(None),
@@ -313,26 +356,57 @@ impl Register {
         &self,
         operation: &'static str,
         timeout: AcquireTimeout,
-        mut compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>,
-    ) -> Result<Updated, Error> {
+        mut compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>,
+    ) -> Result<Updated<T>, Error> {
         let outcome = self
             .resource
             .update_within(operation, timeout, None, |seen| {
-                Ok(match compute(seen.versioned()) {
-                    Some(value) => Update::Write(value.clone(), value),
-                    None => Update::Keep(Bytes::new()),
+                Ok(match compute(self.decoded(operation, seen)?) {
+                    Some(value) => Update::Write(self.encoded(operation, &value)?, Some(value)),
+                    None => Update::Keep(None),
                 })
             })
             .await?;
         Ok(match outcome {
-            UpdateOutcome::Written(version, value) => Updated::Written(VersionedValue { value, version }),
-            UpdateOutcome::Kept(_) => Updated::Declined,
+            UpdateOutcome::Written(version, Some(value)) => {
+                Updated::Written(VersionedValue { value, version })
+            }
+            UpdateOutcome::Written(_, None) | UpdateOutcome::Kept(_) => Updated::Declined,
             UpdateOutcome::TimedOut => Updated::TimedOut,
         })
     }
+
+    fn encoded(&self, operation: &'static str, value: &T) -> Result<Bytes, Error> {
+        // A value that does not decode would make every later read and update fail.
+        let checked = (self.encode)(value).and_then(|bytes| (self.decode)(bytes.clone()).map(|_| bytes));
+        checked.map_err(|error| {
+            let detail = "the value cannot be encoded and decoded again; check its numbers and map keys";
+            self.resource.error(ErrorKind::InvalidArgument, operation, detail).with_source(error)
+        })
+    }
+
+    fn decoded(
+        &self,
+        operation: &'static str,
+        record: &RegisterRecord,
+    ) -> Result<Option<VersionedValue<T>>, Error> {
+        let Some(VersionedValue { value, version }) = record.versioned() else { return Ok(None) };
+        let value = (self.decode)(value).map_err(|error| {
+            let expected = std::any::type_name::<T>();
+            let detail = format!("the value is not a valid {expected}; use the writer's type, or overwrite");
+            self.resource.error(ErrorKind::Corrupt, operation, &detail).with_source(error)
+        })?;
+        Ok(Some(VersionedValue { value, version }))
+    }
 }
 
-impl fmt::Debug for Register {
+impl<T> Clone for Register<T> {
+    fn clone(&self) -> Self {
+        Self { resource: self.resource.clone(), ..*self }
+    }
+}
+
+impl<T> fmt::Debug for Register<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Register").field("name", &self.resource).finish_non_exhaustive()
     }

@@ -1,5 +1,6 @@
 //! The blocking register.
 
+use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,12 +8,25 @@ use leasehold_core::{Held, Updated, VersionedValue};
 
 use super::twin;
 
-twin::handle! {
-    /// The blocking version of [`Register`](crate::Register).
-    Register
+/// The blocking version of [`Register`](crate::Register).
+pub struct Register<T = Bytes> {
+    inner: leasehold_core::Register<T>,
 }
 
+#[cfg(feature = "serde")]
 impl Register {
+    /// Converts to a register of `T`, stored as JSON; see [`json`](crate::Register::json).
+    pub fn json<T: serde::Serialize + serde::de::DeserializeOwned>(self) -> Register<T> {
+        self.inner.json().into()
+    }
+}
+
+impl<T> Register<T> {
+    /// Returns the async handle.
+    pub fn as_async(&self) -> &leasehold_core::Register<T> {
+        &self.inner
+    }
+
     /// Returns the name.
     pub fn name(&self) -> &str {
         self.inner.name()
@@ -20,41 +34,59 @@ impl Register {
 
     twin::waits! {
         /// Returns the value and its version, or `None` if the register was never written.
-        read() => Option<VersionedValue>
+        read() => Option<VersionedValue<T>>
     }
 
     twin::waits! {
         /// Writes unconditionally and returns the new version.
-        write(value: impl Into<Bytes>) => u64
+        write(value: impl Into<T>) => u64
     }
 
     twin::waits! {
         /// Writes if `held` is still held.
-        write_held(held: &Held, value: impl Into<Bytes>) => u64
+        write_held(held: &Held, value: impl Into<T>) => u64
     }
 
     twin::waits! {
         /// Writes if the current version is `version`. Otherwise returns `None`.
-        compare_and_set(version: u64, value: impl Into<Bytes>) => Option<u64>
+        compare_and_set(version: u64, value: impl Into<T>) => Option<u64>
     }
 
     twin::waits! {
         /// Writes if the current version is `version` and `held` is still held.
-        compare_and_set_held(held: &Held, version: u64, value: impl Into<Bytes>) => Option<u64>
+        compare_and_set_held(held: &Held, version: u64, value: impl Into<T>) => Option<u64>
     }
 
     twin::waits! {
         /// Replaces the value with the result of `compute`. Retries after a concurrent write.
-        update(compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>) => Updated
+        update(compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>) => Updated<T>
     }
 
     twin::waits! {
         /// Updates like [`Register::update`], but stops retrying after `timeout`.
-        update_for(timeout: Duration, compute: impl FnMut(Option<VersionedValue>) -> Option<Bytes>) => Updated
+        update_for(timeout: Duration, compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>) => Updated<T>
     }
 
     twin::waits! {
         /// Waits until the version differs from `version`, and returns the current value.
-        changed(version: u64) => Option<VersionedValue>
+        changed(version: u64) => Option<VersionedValue<T>>
+    }
+}
+
+impl<T> From<leasehold_core::Register<T>> for Register<T> {
+    fn from(inner: leasehold_core::Register<T>) -> Self {
+        Self { inner }
+    }
+}
+
+impl<T> Clone for Register<T> {
+    fn clone(&self) -> Self {
+        self.inner.clone().into()
+    }
+}
+
+impl<T> fmt::Debug for Register<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt(f)
     }
 }

@@ -2,5 +2,7 @@
 
 #[cfg(feature = "memory")]
 mod connector;
+#[cfg(all(feature = "memory", feature = "serde"))]
+mod typed_register;
 mod types;
 mod urls;

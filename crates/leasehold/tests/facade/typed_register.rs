@@ -1,0 +1,55 @@
+//! Typed registers and serialized tokens. The blocking methods call the async methods.
+
+use std::error::Error;
+
+use leasehold::{ErrorKind, FencingToken, Updated, blocking};
+
+#[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+struct Position {
+    row: u64,
+    token: FencingToken,
+}
+
+fn register(name: &str) -> blocking::Register {
+    blocking::connect("memory://typed").unwrap().register(name)
+}
+
+#[test]
+fn typed_values_are_stored_as_json_with_tokens_as_text() {
+    let at = |row| Position { row, token: FencingToken::new(1, 2, 3) };
+    let bytes = register("position");
+    let typed = bytes.clone().json::<Position>();
+    assert_eq!(typed.read().unwrap(), None);
+    let version = typed.clone().write(at(1)).unwrap();
+    assert!(typed.compare_and_set(version, at(2)).unwrap().is_some());
+    assert_eq!(typed.changed(version).unwrap().unwrap().value, at(2));
+    let updated = typed.update(|seen| Some(at(seen?.value.row + 1))).unwrap();
+    assert_eq!(typed.update(|_| None).unwrap(), Updated::Declined);
+    assert_eq!(typed.read().unwrap(), updated.written());
+    let stored = bytes.read().unwrap().unwrap().value;
+    assert_eq!(stored, r#"{"row":3,"token":"00000001000000000000000200000003"}"#);
+}
+
+#[test]
+fn undecodable_value_is_corrupt_until_overwritten() {
+    let bytes = register("token");
+    let typed = bytes.clone().json::<FencingToken>();
+    for bad in ["", "7", r#""7""#] {
+        bytes.write(bad).unwrap();
+        let update = typed.update(|_| unreachable!()).unwrap_err();
+        for error in [typed.read().unwrap_err(), typed.changed(0).unwrap_err(), update] {
+            assert_eq!((error.kind(), error.name()), (ErrorKind::Corrupt, Some("token")));
+            assert!(error.detail().contains("FencingToken") && error.source().is_some(), "{error}");
+        }
+    }
+    typed.write(FencingToken::new(0, 7, 0)).unwrap();
+    assert_eq!(typed.read().unwrap().unwrap().value.order(), 7);
+}
+
+#[test]
+fn unreadable_value_is_not_written() {
+    let ratio = register("ratio").json::<f64>();
+    assert_eq!(ratio.write(f64::NAN).unwrap_err().kind(), ErrorKind::InvalidArgument);
+    assert_eq!(ratio.update(|_| Some(f64::NAN)).unwrap_err().kind(), ErrorKind::InvalidArgument);
+    assert_eq!(ratio.read().unwrap(), None);
+}
