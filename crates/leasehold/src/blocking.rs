@@ -60,7 +60,7 @@
 //!   let coordinator = blocking::connect("memory://")?;
 //!   let partition = coordinator.group("indexers").as_async().partition(["shard-0", "shard-1"])?;
 //!   let shutdown = async { /* for example, await a channel */ };
-//!   wait(partition.run(shutdown, |item| async move {
+//!   wait(partition.run(shutdown, async |item| {
 //!       let (done, ended) = oneshot::channel::<()>();
 //!       std::thread::spawn(move || {
 //!           while !item.cancellation_token().is_cancelled() {

@@ -56,7 +56,7 @@ use crate::connector::Connector;
 /// ```
 /// # async fn example() -> Result<(), leasehold::Error> {
 /// let coordinator = leasehold::connect("memory://").await?;
-/// coordinator.mutex("cache/users").with(|held| async move {
+/// coordinator.mutex("cache/users").with(async |held| {
 ///     println!("locked, with token {}", held.fencing_token());
 /// }).await?;
 /// # Ok(()) }

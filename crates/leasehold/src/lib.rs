@@ -4,7 +4,7 @@
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! // Or etcd://host:2379, zookeeper://host:2181, redis://host:6379.
 //! let coordinator = leasehold::connect("memory://").await?;
-//! coordinator.mutex("cache/users").with(|held| async move {
+//! coordinator.mutex("cache/users").with(async |held| {
 //!     // The lock is held here. Pass the token to the protected resource.
 //!     println!("token {}", held.fencing_token());
 //! }).await?; // an error if the lock was lost

@@ -161,10 +161,12 @@ impl Mutex {
     /// `work` is dropped at its current await point. A coordinator shutdown cancels
     /// [`Held::cancellation_token`] and waits for `work`.
     ///
+    /// An `async |held| { … }` closure can borrow local variables, also mutably.
+    ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
-    /// let sum = coordinator.mutex("cache/users").with(|held| async move {
+    /// let sum = coordinator.mutex("cache/users").with(async |held| {
     ///     println!("under token {}", held.fencing_token());
     ///     1 + 1
     /// }).await?;

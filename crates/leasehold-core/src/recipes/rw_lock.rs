@@ -140,7 +140,7 @@ impl RwLock {
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
-    /// let sum = coordinator.rw_lock("routes").with_write(|held| async move {
+    /// let sum = coordinator.rw_lock("routes").with_write(async |held| {
     ///     println!("alone, under token {}", held.fencing_token());
     ///     1 + 1
     /// }).await?;

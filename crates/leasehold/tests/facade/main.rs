@@ -1,6 +1,8 @@
 //! The facade without a server: its types, its URLs, and connectors with more backends.
 
 #[cfg(feature = "memory")]
+mod closures;
+#[cfg(feature = "memory")]
 mod connector;
 #[cfg(all(feature = "memory", feature = "serde"))]
 mod typed_register;

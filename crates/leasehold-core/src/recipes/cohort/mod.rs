@@ -90,7 +90,7 @@ pub use self::guard::CohortMutexGuard;
 ///     for order in 0..100 {
 ///         let stock = stock.clone();
 ///         tokio::spawn(async move {
-///             stock.with(|held| async move {
+///             stock.with(async |held| {
 ///                 println!("order {order}, fenced by {}", held.fencing_token());
 ///             }).await
 ///         });

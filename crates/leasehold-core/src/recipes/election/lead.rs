@@ -24,13 +24,16 @@ impl Election {
     /// The call survives session loss, an unreachable service and manual removal of the entry. A
     /// [coordinator shutdown](crate::Coordinator::shutdown) also cancels the token.
     ///
+    /// An `async |held| { … }` closure can borrow local variables, but only immutably and without
+    /// `move`, because `work` is called repeatedly. Keep changing state in an atomic or a mutex.
+    ///
     /// ```
     /// # async fn example(
     /// #     coordinator: leasehold_core::Coordinator,
     /// #     shutdown: tokio_util::sync::CancellationToken,
     /// # ) -> Result<(), leasehold_core::Error> {
     /// let election = coordinator.election("scheduler").proclaiming("10.0.0.7:4000");
-    /// election.lead(shutdown.cancelled(), |held| async move {
+    /// election.lead(shutdown.cancelled(), async |held| {
     ///     let stop = held.cancellation_token();
     ///     while !stop.is_cancelled() {
     ///         // Schedule, under held.fencing_token().
@@ -49,6 +52,7 @@ impl Election {
     /// Dropping the future drops `work`, and withdraws the candidacy or resigns in the background.
     pub async fn lead<F, W>(&self, shutdown: impl Future, mut work: F) -> Result<Option<W::Output>, Error>
     where
+        // With `AsyncFnMut`, rustc 1.95 rejects every borrowing closure inside `tokio::spawn`.
         F: FnMut(Held) -> W,
         W: Future,
     {

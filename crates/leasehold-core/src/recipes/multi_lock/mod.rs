@@ -51,7 +51,7 @@ pub use self::held::{MemberHeld, MemberLost, MultiHeld};
 /// let both = MultiLock::new()
 ///     .member("old", old.mutex("users"))
 ///     .member("new", new.mutex("users"));
-/// both.with(|held| async move {
+/// both.with(async |held| {
 ///     println!("fenced by {:?}", held.token("old", "users"));
 /// }).await?;
 /// # Ok(()) }

@@ -60,7 +60,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # use leasehold_core::Coordinator;
 /// # async fn example(coordinator: Coordinator) -> Result<(), Box<dyn std::error::Error>> {
 /// let billing = coordinator.once("billing").occurrence("2026-11-23");
-/// let bills = billing.run(|_held| async {
+/// let bills = billing.run(async |_held| {
 ///     // … write the bills …
 ///     Ok::<_, std::io::Error>("42 bills")
 /// }).await??;

@@ -181,7 +181,7 @@ impl Partition {
     /// #     shutdown: impl Future<Output = ()>,
     /// # ) -> Result<(), Error> {
     /// let partition = coordinator.group("indexers").partition(["shard-0", "shard-1", "shard-2"])?;
-    /// partition.run(shutdown, |item: OwnedItem| async move {
+    /// partition.run(shutdown, async |item: OwnedItem| {
     ///     let stop = item.cancellation_token();
     ///     while !stop.is_cancelled() {
     ///         // One step of the work, under item.held().fencing_token().

@@ -76,7 +76,7 @@ const MIN_MEMBERS: usize = 3;
 /// # use leasehold_core::{Coordinator, Error, QuorumLock};
 /// # async fn example(a: Coordinator, b: Coordinator, c: Coordinator) -> Result<(), Error> {
 /// let lock = QuorumLock::new([("a", a), ("b", b), ("c", c)], "cache/users")?;
-/// lock.with(|held| async move {
+/// lock.with(async |held| {
 ///     println!("held by {:?}", held.members());
 /// }).await?; // an error if fewer than two members were left
 /// # Ok(()) }

@@ -144,7 +144,7 @@ impl Semaphore {
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
-    /// let sum = coordinator.semaphore("exports", 3).with(|_held| async { 1 + 1 }).await?;
+    /// let sum = coordinator.semaphore("exports", 3).with(async |_held| 1 + 1).await?;
     /// # assert_eq!(sum, 2);
     /// # Ok(()) }
     /// ```
