@@ -284,6 +284,7 @@ impl CoordinatorBuilder {
             driver: driver.clone(),
             random_source: self.random_source,
             alerts: self.alerts,
+            local_holds: Default::default(),
             current_session,
             status: watch::Sender::new(status),
             acquisitions: TaskTracker::new(),

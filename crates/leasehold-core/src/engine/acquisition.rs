@@ -48,6 +48,7 @@
 //!     expires with the session.
 
 use std::any::Any;
+use std::convert::Infallible;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -57,7 +58,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::contract::backend::{EnqueueOutcome, EnqueueStatus, NewEntry};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
@@ -68,6 +69,7 @@ use crate::contract::session_deadline::LossReason;
 use crate::engine::held::HoldState;
 use crate::engine::hold_task::{Grant, HoldLimits, HoldTask, value_of_new_entry};
 use crate::engine::inline_task::{is_polled_inline, poll_until_done};
+use crate::engine::local_holds::WARN_AFTER;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ValueFormat, transient_backoff};
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
@@ -369,6 +371,9 @@ impl Acquisition {
         let rule = self.request.rule;
         let mut backoff = transient_backoff(&self.engine.random_source);
         let mut recheck_at = Some(Instant::now() + FIRST_RECHECK_DELAY);
+        // Waiting for the permits of local tasks is the purpose of a semaphore.
+        let may_warn = cfg!(feature = "tracing") && !matches!(own.mode, Mode::Permits { .. });
+        let mut unchecked_since = may_warn.then_some(caller.since);
         loop {
             let decision = match contenders.take() {
                 Some(contenders) => Ok(rule.decide(&contenders, own.attempt)),
@@ -392,6 +397,7 @@ impl Acquisition {
                     let changed = pin!(async {
                         tokio::select! {
                             changed = own.wait_target_or_own_changed(target) => changed,
+                            never = self.warn_of_local_holder(&mut unchecked_since) => match never {},
                             () = sleep_until_deadline(poll_at) => {
                                 recheck_at = next_recheck_at(own.live.session.ttl(), &self.engine.random_source);
                                 Ok(())
@@ -407,6 +413,21 @@ impl Acquisition {
                 Err(error) => self.handle_error(own, error, &mut backoff, caller).await?,
             }
         }
+    }
+
+    /// Warns if a hold of this coordinator has blocked the caller for [`WARN_AFTER`]. Never
+    /// completes, so the check causes no read of the queue.
+    async fn warn_of_local_holder(&self, unchecked_since: &mut Option<Instant>) -> Infallible {
+        if let Some(since) = *unchecked_since {
+            sleep_until(since + WARN_AFTER).await;
+            *unchecked_since = None;
+            if self.engine.local_holds.take_held_since(&self.request.path, since) {
+                self.subject()
+                    .counted_in(&self.request.outcome_stats)
+                    .waiting_for_own_process(since.elapsed());
+            }
+        }
+        std::future::pending().await
     }
 
     /// Waits for `output`, unless the session is lost or the caller stops.

@@ -56,7 +56,7 @@ use bytes::Bytes;
 use futures_channel::mpsc;
 use futures_util::stream::StreamExt;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::contract::backend::{Entry, UpdateEntry, UpdateEntryOutcome};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
@@ -65,6 +65,7 @@ use crate::contract::session_deadline::{LivenessCell, LossReason};
 use crate::engine::Engine;
 use crate::engine::held::{Held, HoldState};
 use crate::engine::inline_task::{InlineTask, park_if_inline, poll_until_done};
+use crate::engine::local_holds::Registration;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ReleaseOutcome, ValueFormat, transient_backoff};
 use crate::error::{Error, ReleaseError};
 use crate::observability::Span;
@@ -199,6 +200,7 @@ pub(crate) struct HoldTask {
     min_hold: Duration,
     /// The time of the `HeldLong` alert, if pending.
     alert_at: Option<Instant>,
+    registration: Option<Box<Registration>>,
     end_conditions: EndConditions,
     _fail_closed: EndOnDrop,
 }
@@ -267,6 +269,7 @@ impl HoldTask {
             since,
             min_hold: min,
             alert_at,
+            registration: None,
             end_conditions,
             _fail_closed,
         };
@@ -334,11 +337,20 @@ impl HoldTask {
     }
 
     async fn next_event(&mut self) -> HoldEvent {
+        let modified = async {
+            if cfg!(feature = "tracing") && self.registration.is_none() {
+                sleep_until(self.own_entry.watch_from).await;
+                let (path, attempt) = (self.state.entry().0, self.own_entry.attempt);
+                self.registration =
+                    Some(Box::new(self.engine.local_holds.register(path, attempt, self.since)));
+            }
+            self.own_entry.wait_modified(self.version).await
+        };
         tokio::select! {
             biased;
             command = self.commands.next() => HoldEvent::Command(command),
             reason = self.end_conditions.reached() => HoldEvent::Ended(reason),
-            entry = self.own_entry.wait_modified(self.version) => HoldEvent::EntryChanged(entry),
+            entry = modified => HoldEvent::EntryChanged(entry),
             () = environment::sleep_until_deadline(self.alert_at) => HoldEvent::HeldLong,
         }
     }

@@ -6,6 +6,7 @@ pub(crate) mod fake_backend;
 pub(crate) mod held;
 pub(crate) mod hold_task;
 mod inline_task;
+mod local_holds;
 pub(crate) mod queue_entry;
 pub(crate) mod session_manager;
 
@@ -27,6 +28,7 @@ use crate::contract::contenders::AttemptIds;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::session_deadline::{Liveness, LivenessCell, LossReason};
 use crate::engine::inline_task::{InlineTask, RecentTasks};
+use crate::engine::local_holds::LocalHolds;
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::{SessionState, Status};
 use crate::observability::{AlertSink, Alerts};
@@ -48,6 +50,7 @@ pub(crate) struct Engine {
     pub(crate) driver: Driver,
     pub(crate) random_source: RandomSource,
     pub(crate) alerts: Option<Alerts>,
+    pub(crate) local_holds: LocalHolds,
     pub(crate) current_session: watch::Receiver<CurrentSession>,
     pub(crate) status: watch::Sender<Status>,
     /// The tasks that a shutdown waits for: acquisitions, until their entries are withdrawn, and

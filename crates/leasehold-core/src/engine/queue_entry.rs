@@ -54,7 +54,7 @@ pub(crate) struct QueueEntry {
     /// `Unknown` forever once an enqueue gets no reply.
     pub(crate) enqueue_status: EnqueueStatus,
     needs_only_predecessor: bool,
-    watch_from: Instant,
+    pub(crate) watch_from: Instant,
 }
 
 /// The outcome of a withdrawal.

@@ -84,6 +84,12 @@ pub(super) fn hold_ended(
     }
 }
 
+pub(super) fn waiting_for_own_process(reporter: &Reporter, waited: Duration) {
+    let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
+    let waited = waited.as_secs_f64();
+    warn!(target: TARGET, lock, kind, backend, waited, "waiting for own process");
+}
+
 pub(super) fn held_long(reporter: &Reporter, attempt: AttemptId, token: FencingToken, held: Duration) {
     let (lock, kind, backend) = (&**reporter.name(), reporter.kind(), reporter.backend());
     let held = held.as_secs_f64();

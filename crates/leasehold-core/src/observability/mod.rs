@@ -198,6 +198,12 @@ impl Reporter {
         }
     }
 
+    pub(crate) fn waiting_for_own_process(&self, waited: Duration) {
+        if !self.is_internal {
+            events::waiting_for_own_process(self, waited);
+        }
+    }
+
     pub(crate) fn hold_began(&self) {
         metrics::hold_began(self);
     }
@@ -272,6 +278,8 @@ mod events {
     }
 
     pub(super) fn hold_ended(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration, _: LossReason) {}
+
+    pub(super) fn waiting_for_own_process(_: &Reporter, _: Duration) {}
 
     pub(super) fn held_long(_: &Reporter, _: AttemptId, _: FencingToken, _: Duration) {}
 

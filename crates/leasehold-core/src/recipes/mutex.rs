@@ -27,7 +27,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// entry, so two tasks exclude each other like two machines.
 ///
 /// A `Mutex` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
-/// reentrant: a task that locks a name twice deadlocks.
+/// reentrant: a task that locks a name twice deadlocks, and logs a
+/// [warning](crate::observability) after 10 s.
 ///
 /// # Guarantees and limits
 ///

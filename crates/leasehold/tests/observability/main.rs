@@ -5,6 +5,7 @@
 mod alerts;
 mod holds;
 mod names;
+mod own_process;
 mod recording;
 mod sessions;
 mod test_service;
