@@ -1,8 +1,7 @@
 //! The command line.
 
+use std::error::Error;
 use std::path::PathBuf;
-
-use lexopt::prelude::*;
 
 const HELP: &str = "\
 compare [--etcd URL] [--zookeeper URL] [--redis URL] [--workers N] [--rounds N] [--plot FILE]
@@ -24,24 +23,25 @@ pub(crate) struct Options {
 
 impl Options {
     /// Parses the command line. Returns `None` after printing the help.
-    pub(crate) fn read() -> Result<Option<Self>, lexopt::Error> {
+    pub(crate) fn read() -> Result<Option<Self>, Box<dyn Error>> {
         let [mut etcd, mut zookeeper, mut redis] =
             ["ETCD", "ZOOKEEPER", "REDIS"].map(|name| std::env::var(format!("LEASEHOLD_{name}_URL")).ok());
         let (mut workers, mut rounds, mut plot) = (8, 400, None);
-        let mut arguments = lexopt::Parser::from_env();
-        while let Some(argument) = arguments.next()? {
-            match argument {
-                Long("etcd") => etcd = Some(arguments.value()?.string()?),
-                Long("zookeeper") => zookeeper = Some(arguments.value()?.string()?),
-                Long("redis") => redis = Some(arguments.value()?.string()?),
-                Long("workers") => workers = arguments.value()?.parse()?,
-                Long("rounds") => rounds = arguments.value()?.parse()?,
-                Long("plot") => plot = Some(arguments.value()?.into()),
-                Long("help") | Short('h') => {
+        let mut arguments = std::env::args().skip(1);
+        while let Some(argument) = arguments.next() {
+            let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
+            match argument.as_str() {
+                "--etcd" => etcd = Some(value()?),
+                "--zookeeper" => zookeeper = Some(value()?),
+                "--redis" => redis = Some(value()?),
+                "--workers" => workers = value()?.parse()?,
+                "--rounds" => rounds = value()?.parse()?,
+                "--plot" => plot = Some(value()?.into()),
+                "--help" | "-h" => {
                     println!("{HELP}");
                     return Ok(None);
                 }
-                _ => return Err(argument.unexpected()),
+                _ => return Err(format!("unknown option {argument}; see --help").into()),
             }
         }
         if workers == 0 || rounds == 0 {

@@ -51,7 +51,7 @@
 //! | `zookeeper-tls` | also `zookeepers://` | a C compiler |
 //! | `redis` | `redis://`, [`redis`] | none |
 //! | `redis-tls` | also `rediss://` | a C compiler |
-//! | `tracing`, `metrics` | spans, events and metrics; see [`observability`] | none |
+//! | `tracing` (default), `metrics` | spans, events and metrics; see [`observability`] | none |
 //! | `serde` | a serializable [`FencingToken`], a typed [`Register`] | none |
 
 pub mod blocking;

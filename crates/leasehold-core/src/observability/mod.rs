@@ -1,8 +1,8 @@
 //! Spans, events, metrics and alerts.
 //!
 //! The `tracing` feature emits spans and events, and the `metrics` feature records metrics, through
-//! the crates of the same names. Install a subscriber or a recorder to receive them. Both features
-//! are off by default and then add no code. [`Alerts`], [`Stats`](crate::Stats) and
+//! the crates of the same names. Install a subscriber or a recorder to receive them. The crate
+//! `leasehold` enables `tracing` by default. [`Alerts`], [`Stats`](crate::Stats) and
 //! [`Status`](crate::Status) are always available.
 //!
 //! [`Stats`](crate::Stats) counts per handle. Metrics count the same events for the whole process.
