@@ -27,6 +27,7 @@ fi
 if [ "${1:-}" != gate ]; then
     need etcd-client command -v etcdctl
     need golang-go command -v "${LEASEHOLD_GO_BIN:-go}"
+    need npm command -v npm
     need curl command -v curl
     need g++ command -v c++
     need openssl command -v openssl

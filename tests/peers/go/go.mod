@@ -2,13 +2,21 @@ module leasehold.test/peer
 
 go 1.19
 
-require go.etcd.io/etcd/client/v3 v3.5.9
+require (
+	github.com/go-redsync/redsync/v4 v4.12.1
+	github.com/redis/go-redis/v9 v9.4.0
+	go.etcd.io/etcd/client/v3 v3.5.9
+)
 
 require (
+	github.com/cespare/xxhash/v2 v2.2.0 // indirect
 	github.com/coreos/go-semver v0.3.0 // indirect
 	github.com/coreos/go-systemd/v22 v22.3.2 // indirect
+	github.com/dgryski/go-rendezvous v0.0.0-20200823014737-9f7001d12a5f // indirect
 	github.com/gogo/protobuf v1.3.2 // indirect
 	github.com/golang/protobuf v1.5.2 // indirect
+	github.com/hashicorp/errwrap v1.1.0 // indirect
+	github.com/hashicorp/go-multierror v1.1.1 // indirect
 	go.etcd.io/etcd/api/v3 v3.5.9 // indirect
 	go.etcd.io/etcd/client/pkg/v3 v3.5.9 // indirect
 	go.uber.org/atomic v1.7.0 // indirect

@@ -38,7 +38,7 @@ pub(crate) async fn go(server: &EtcdServer) -> Worker {
 /// Returns the Go client's version from `tests/peers/go/go.mod`.
 pub(crate) fn go_version() -> &'static str {
     let module = include_str!("../../peers/go/go.mod");
-    let line = module.lines().find(|line| line.starts_with("require go.etcd.io/etcd/client/v3 "));
+    let line = module.lines().find(|line| line.contains("go.etcd.io/etcd/client/v3 "));
     line.and_then(|line| line.rsplit_once(" v")).expect("go.mod lists the client").1
 }
 

@@ -1,7 +1,6 @@
 //! A server with leasehold and redis-py clients.
 
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use leasehold_redis::{RedisConfig, SingleKeyClient, SingleKeyLock};
@@ -37,18 +36,23 @@ pub(crate) fn record_interop() -> InteropRecorder {
     interop::record_interop("redis-py", version.expect("redis is pinned"), "lock on one key")
 }
 
+/// Runs a script of `ci/` and returns the printed path.
+pub(crate) async fn build_peer(script: &str, arguments: &[&str]) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ci").join(script);
+    let made = Command::new(path).args(arguments).output().await.unwrap();
+    assert!(made.status.success(), "{script} failed: {}", String::from_utf8_lossy(&made.stderr));
+    String::from_utf8(made.stdout).unwrap().trim().to_owned()
+}
+
 /// Starts the Python peer and waits until it is ready.
 pub(crate) async fn python(server: &RedisServer, database: u32) -> Worker {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let made = Command::new(here.join("../ci/python-venv.sh")).stderr(Stdio::inherit()).output();
-    let made = made.await.expect("ci/python-venv.sh is there");
-    assert!(made.status.success(), "ci/python-venv.sh failed; see its output");
-    let interpreter = String::from_utf8(made.stdout).unwrap();
+    let interpreter = build_peer("python-venv.sh", &[]).await;
     let endpoint = server.endpoint();
     let (_, port) = endpoint.rsplit_once(':').unwrap();
     let program = here.join("tests/redis_py/worker.py");
     let arguments = [program.to_str().unwrap(), port, &database.to_string()].map(str::to_owned);
-    let mut worker = Worker::start(interpreter.trim(), arguments);
+    let mut worker = Worker::start(&interpreter, arguments);
     worker.expect("ready").await;
     worker
 }

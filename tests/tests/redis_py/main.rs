@@ -1,4 +1,4 @@
-//! Single-key Redis locks: sharing with redis-py, and behaviour under faults.
+//! Single-key Redis locks: sharing with redis-py and Redlock clients, and behaviour under faults.
 
 #![cfg(target_os = "linux")]
 
@@ -6,4 +6,5 @@ mod blocking;
 mod deaths;
 mod faults;
 mod fixture;
+mod redlock;
 mod sharing;

@@ -23,6 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// programs, or any client of `SET key token NX PX ttl`. Both sides must use exactly the same key
 /// and database. Each side has its own TTL (redis-py's `timeout`).
 ///
+/// The lock also excludes node-redlock and Go's redsync, but only if they use a single server. With
+/// more servers, they can reach a majority without this key.
+///
 /// # Guarantees and limits
 ///
 /// Unless the server loses keys or its clock jumps, the lock has at most one holder across all
