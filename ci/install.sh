@@ -43,6 +43,7 @@ if [ "${1:-}" != gate ]; then
     need sqlite3 command -v sqlite3
     need python3-venv "${LEASEHOLD_PYTHON_BIN:-python3}" -c "import ensurepip, venv"
     need default-jdk-headless command -v "${LEASEHOLD_JAVAC_BIN:-javac}"
+    need prometheus command -v promtool
     need maven command -v mvn
     need libcurator-recipes-java test -e /usr/share/java/curator-recipes.jar
     if [ -z "${LEASEHOLD_POSTGRES_BIN:-}" ]; then
@@ -96,7 +97,7 @@ echo "installing ${missing[*]}"
     apt-get install -q -y --no-install-recommends "${missing[@]}"
 
 # The policy covers only the installation, so also disable the servers for the next boot.
-for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql; do
+for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql prometheus:prometheus; do
     if [[ " ${missing[*]} " == *" ${service%:*} "* ]] && command -v systemctl >/dev/null; then
         "${as_root[@]}" systemctl --quiet disable "${service#*:}.service" ||
             echo "note: ${service#*:}.service may start at the next boot" >&2

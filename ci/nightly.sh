@@ -136,6 +136,7 @@ nightly tables '' tables
 nightly cli 'leasehold core postgres cli' programs cli
 nightly tools 'testkit history bench chaos' tools
 nightly examples 'leasehold core memory examples' ci/examples.sh
+nightly monitoring 'core examples' ci/monitoring.sh
 nightly byte-sweep 'core etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000
 nightly fuzzing 'core etcd zookeeper redis fuzz' fuzzing

@@ -1,0 +1,13 @@
+# Each alert of examples/deploy/rules.yml fires during an incident, and only then.
+rule_files: [../examples/deploy/rules.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: leasehold_losses_total, values: _x20 1x40 }
+      - { series: leasehold_late_renewals_total, values: 1x20 2x40 }
+      - { series: leasehold_withdrawals_pending, values: 0x20 1x10 0x30 }
+      - { series: 'leasehold_session_changes_total{change="refused"}', values: _x20 1+9x10 91x30 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 19m, exp_samples: [] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 27m, exp_samples: [{ value: 4 }] }
+      - { expr: ALERTS, eval_time: 50m, exp_samples: [] }

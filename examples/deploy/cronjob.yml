@@ -1,0 +1,25 @@
+# The occurrence is the Job's name, which contains the scheduled time. So a retried pod gets the same
+# occurrence, even after midnight. A manually created Job is a separate occurrence.
+apiVersion: batch/v1
+kind: CronJob
+metadata: { name: nightly }
+spec:
+  schedule: "0 2 * * *"
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 6
+      template:
+        spec:
+          restartPolicy: Never
+          containers:
+            - name: job
+              image: your-image:1
+              command: [leasehold, once, nightly, --occurrence, "$(JOB)", --, /app/job]
+              env:
+                - name: LEASEHOLD_URL
+                  valueFrom: { secretKeyRef: { name: coordination, key: url } }
+                - name: JOB
+                  valueFrom:
+                    fieldRef: { fieldPath: "metadata.labels['batch.kubernetes.io/job-name']" }

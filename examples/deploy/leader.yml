@@ -1,0 +1,30 @@
+# Only the leading pod runs /app/serve. After a lost leadership, the container exits with 74, restarts
+# and campaigns again. For a program that calls `Election::lead`, remove `command`.
+apiVersion: apps/v1
+kind: Deployment
+metadata: { name: worker }
+spec:
+  replicas: 2
+  selector:
+    matchLabels: { app: worker }
+  template:
+    metadata:
+      labels: { app: worker }
+    spec:
+      terminationGracePeriodSeconds: 30 # longer than the program's shutdown
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: worker }
+      containers:
+        # Do not tie readiness to leadership: a rolling update would wait forever for the new pod.
+        - name: worker
+          image: your-image:1
+          command: [leasehold, elect, worker, --value, "$(POD)", --, /app/serve]
+          env:
+            - name: LEASEHOLD_URL
+              valueFrom: { secretKeyRef: { name: coordination, key: url } }
+            - name: POD
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }

@@ -1,0 +1,31 @@
+# A counter appears with its first event, which `increase` misses. `unless … offset` finds this case.
+groups:
+  - name: leasehold
+    rules:
+      - alert: LeaseholdLockLost
+        expr: |
+          increase(leasehold_losses_total[10m]) > 0
+            or (leasehold_losses_total unless leasehold_losses_total offset 10m)
+        labels: { severity: warning }
+        annotations:
+          summary: A lock was lost ({{ $labels.reason }}). Check the interrupted work.
+      - alert: LeaseholdRenewalLate
+        expr: |
+          increase(leasehold_late_renewals_total[10m]) > 0
+            or (leasehold_late_renewals_total unless leasehold_late_renewals_total offset 10m)
+        labels: { severity: warning }
+        annotations:
+          summary: A longer pause would lose the locks. Find the cause, or raise the TTL.
+      - alert: LeaseholdReleaseStuck
+        expr: leasehold_withdrawals_pending > 0 unless on (job, instance, backend)
+          rate(leasehold_hold_seconds_count[1m]) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The service does not confirm releases. Run leasehold doctor.
+      - alert: LeaseholdNoSession
+        expr: rate(leasehold_session_changes_total{change="refused"}[2m]) > 0
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: The process cannot open a session. Check the service and the credentials.
