@@ -147,6 +147,9 @@ for service in etcd zookeeper redis; do
     nightly "endurance-$service" "core $service chaos" endurance "$service"
 done
 nightly chaos-postgres 'core postgres testkit history chaos' ci/chaos.sh --service postgres --each --minutes 0.6
+for service in etcd zookeeper redis postgres; do
+    nightly "upgrade-$service" "core $service" ci/upgrade.sh --service "$service" --minutes 10
+done
 # These steps need newer servers. Debian's etcd 3.4 revokes renewed leases after a leader change.
 # With Debian's ZooKeeper 3.8.0, two servers logged transactions of a partitioned leader but never
 # served them (compare ZOOKEEPER-4712). The checker then sees entries that never existed.

@@ -59,6 +59,8 @@ pub struct Options {
     pub dir: PathBuf,
     /// The directory of the worker and resource programs.
     pub programs: PathBuf,
+    /// The worker program of the previous build, for every second process.
+    pub previous: Option<PathBuf>,
 }
 
 /// The number and behaviour of the workers.
@@ -253,8 +255,9 @@ async fn start_workers(
         history: options.dir.join(format!("w{number}.jsonl")),
         seed: options.seed,
     });
-    let program = options.programs.join("leasehold-chaos-worker");
-    WorkerPool::start(program, plans.collect(), &service.servers().endpoints(), recorder).await
+    let mut programs = vec![options.programs.join("leasehold-chaos-worker")];
+    programs.extend(options.previous.clone());
+    WorkerPool::start(&programs, plans.collect(), &service.servers().endpoints(), recorder).await
 }
 
 /// Runs the fault phase.

@@ -53,6 +53,8 @@ pub struct CommonOptions {
     pub dir: PathBuf,
     /// The directory of the worker and resource programs.
     pub programs: PathBuf,
+    /// The worker program of the previous build, for every second process.
+    pub previous: Option<PathBuf>,
 }
 
 impl CommonOptions {
@@ -70,7 +72,7 @@ impl CommonOptions {
         let is_single_server = matches!(service, ServiceKind::Redis | ServiceKind::Postgres);
         let restart = if is_single_server { "restart-all" } else { "rolling-restart" };
         let recipes = self.recipes.clone();
-        let (name, strands, workload, recipes, least_expiries): (_, _, _, _, fn(Duration) -> usize) =
+        let (name, mut strands, workload, recipes, least_expiries): (_, _, _, _, fn(Duration) -> usize) =
             match scenario {
                 Scenario::Faults => (
                     fault.to_owned(),
@@ -99,6 +101,10 @@ impl CommonOptions {
                     ("endurance".to_owned(), vec![all], endurance(), recipes, min_expiries_for_endurance)
                 }
             };
+        if self.previous.is_some() {
+            // Without clock jumps, the verdict can require mutual exclusion on Redis too.
+            strands.iter_mut().for_each(|faults| faults.retain(|make| make().name() != "clock-jump"));
+        }
         Ok(Options {
             service,
             fault_loops: strands,
@@ -114,6 +120,7 @@ impl CommonOptions {
             leaks: self.leaks,
             min_expiries: least_expiries,
             programs: self.programs.clone(),
+            previous: self.previous.clone(),
         })
     }
 }

@@ -177,7 +177,7 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
         .event_log_lag(EVENT_LOG_LAG + evidence.exemptions.event_log_lag)
         .progress_within(progress_bound(options, &evidence.exemptions))
         .also_documented("try", "Lost");
-    if options.service == ServiceKind::Redis {
+    if options.service == ServiceKind::Redis && options.previous.is_none() {
         checker = checker.without_mutual_exclusion();
     }
     if options.service == ServiceKind::ZooKeeper {
@@ -214,9 +214,10 @@ fn injected_faults(report: &Report) -> impl Iterator<Item = (&str, usize)> {
 
 /// Returns the command that repeats a run.
 fn command(options: &Options) -> String {
+    let script = if options.previous.is_some() { "upgrade" } else { "chaos" };
     let what = if options.scenario == Scenario::Faults { "fault" } else { "scenario" };
     let mut command = format!(
-        "ci/chaos.sh --service {} --{what} {} --seed {} --minutes {:.1}",
+        "ci/{script}.sh --service {} --{what} {} --seed {} --minutes {:.1}",
         options.service.name(),
         options.name,
         options.seed,

@@ -71,15 +71,15 @@ pub struct ReservedWorker {
 
 impl WorkerPool {
     /// Starts a process for each plan, with proxies to `upstreams`. Sets each plan's endpoints to
-    /// its proxies.
+    /// its proxies. The processes use the `programs` in turn.
     pub async fn start(
-        program: PathBuf,
+        programs: &[PathBuf],
         plans: Vec<WorkerPlan>,
         upstreams: &[String],
         recorder: &Recorder,
     ) -> Self {
         let mut members = Vec::new();
-        for mut plan in plans {
+        for (mut plan, program) in plans.into_iter().zip(programs.iter().cycle()) {
             let mut proxies = Vec::new();
             for upstream in upstreams {
                 proxies.push(Proxy::start(upstream).await);

@@ -22,6 +22,7 @@ fn common(fenced: bool) -> CommonOptions {
         fenced,
         leaks: false,
         dir: PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("chaos-controls"),
+        previous: None,
         programs: worker.parent().expect("a program is in a directory").to_owned(),
     }
 }

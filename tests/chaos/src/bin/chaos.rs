@@ -39,6 +39,9 @@ struct Arguments {
     leak: bool,
     #[arg(long, default_value = "target/chaos")]
     dir: PathBuf,
+    /// The worker program of the previous build; see ci/upgrade.sh
+    #[arg(long)]
+    previous: Option<PathBuf>,
     #[arg(long)]
     each: bool,
     #[arg(long)]
@@ -111,6 +114,7 @@ fn runs(line: Arguments) -> Result<Vec<Options>, String> {
         fenced: !line.no_fence,
         leaks: line.leak,
         dir: line.dir,
+        previous: line.previous,
         programs: programs.parent().ok_or("the executable has no parent directory")?.to_owned(),
     };
     let seed = line.seed.unwrap_or_else(|| fastrand::u64(..100_000));

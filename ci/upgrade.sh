@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Runs the previous build beside the present one on the same locks, with random faults:
+#
+#     ci/upgrade.sh --service etcd --minutes 10     takes the options of ci/chaos.sh
+#
+# The previous build is the last tag before HEAD. Until the first tag, it is the last commit without
+# a format version. The clone needs its history.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD~ 2>/dev/null ||
+    git log -1 --format=%h~ --diff-filter=A -- crates/leasehold-core/src/contract/format.rs)
+dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/previous")
+worker=$dir/worker-$(git rev-parse --short "$previous")
+git log -1 --format='previous build: %h %s' "$previous"
+
+mkdir -p "$dir"
+(
+    # Several callers at once share one build.
+    flock 9
+    if ! [ -x "$worker" ]; then
+        rm -rf "$dir/source"
+        git archive --prefix=source/ "$previous" | tar --extract --touch --directory "$dir"
+        cargo build --quiet --locked --manifest-path "$dir/source/Cargo.toml" --target-dir "$dir/target" \
+            --workspace --all-features --bin leasehold-chaos-worker
+        cp "$dir/target/debug/leasehold-chaos-worker" "$worker"
+    fi
+) 9>"$dir/lock"
+exec ci/chaos.sh --previous "$worker" "$@"
