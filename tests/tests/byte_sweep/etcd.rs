@@ -17,6 +17,7 @@ async fn etcd() {
         let keys = admin.get("", Some(GetOptions::new().with_all_keys().with_keys_only())).await.unwrap();
         let leases = admin.leases().await.unwrap();
         let keys = keys.kvs().iter().map(|pair| String::from_utf8_lossy(pair.key()).into_owned());
+        let keys = keys.filter(|key| !key.ends_with("!format"));
         keys.chain(leases.leases().iter().map(|lease| format!("lease {:x}", lease.id()))).collect()
     })
     .await;

@@ -13,8 +13,8 @@ async fn redis() {
     Sweep { service: "redis", endpoint: server.endpoint(), builder, stride: 20 }.run().await;
     assert_no_leftovers(async || {
         let mut keys = server.keys("*").await;
-        // Token counters are never deleted.
-        keys.retain(|key| !key.ends_with(":seq"));
+        // Token counters and format versions are never deleted.
+        keys.retain(|key| !key.ends_with(":seq") && !key.ends_with("!format"));
         keys
     })
     .await;

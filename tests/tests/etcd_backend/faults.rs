@@ -67,7 +67,7 @@ async fn users_and_passwords() {
     admin.role_grant_permission("locks", permission).await.unwrap();
     admin.user_grant_role("app", "locks").await.unwrap();
     admin.role_add("sessions").await.unwrap();
-    let permission = Permission::read_write("leasehold/!sessions/").with_prefix();
+    let permission = Permission::read_write("leasehold/!").with_prefix();
     admin.role_grant_permission("sessions", permission).await.unwrap();
     admin.user_grant_role("visitor", "sessions").await.unwrap();
     admin.user_grant_role("root", "root").await.unwrap();

@@ -64,8 +64,9 @@ pub(crate) async fn admin(server: &EtcdServer) -> Client {
 
 /// Returns the number of keys on the server.
 pub(crate) async fn keys(server: &EtcdServer) -> i64 {
-    let all = GetOptions::new().with_all_keys().with_count_only();
-    admin(server).await.get("", Some(all)).await.unwrap().count()
+    let all = GetOptions::new().with_all_keys().with_keys_only();
+    let all = admin(server).await.get("", Some(all)).await.unwrap();
+    all.kvs().iter().filter(|pair| !pair.key().ends_with(b"!format")).count() as i64
 }
 
 /// Compacts the whole history.

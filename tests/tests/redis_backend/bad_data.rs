@@ -64,7 +64,7 @@ async fn foreign_register_data_is_reported_as_corrupt() {
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
     session.write(&register("r"), write("v")).await.unwrap();
-    let key = server.keys("*:register:*").await.remove(0);
+    let key = server.keys("*:register:registers/*").await.remove(0);
     assert!(key.ends_with(":register:registers/r"), "{key}");
     server.command(&["HDEL", &key, "version"]).await;
     assert_eq!(kind(session.read(&register("r")).await), BackendErrorKind::Corrupt);
@@ -124,7 +124,7 @@ async fn a_register_that_was_deleted_by_hand_is_missed_and_its_versions_go_on() 
     let path = register("r");
     let (changed, ()) = tokio::join!(soon(session.register_changed(&path, version)), async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        let key = server.keys("*:register:*").await.remove(0);
+        let key = server.keys("*:register:registers/*").await.remove(0);
         server.command(&["DEL", &key]).await;
     });
     changed.unwrap();

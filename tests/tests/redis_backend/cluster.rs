@@ -41,7 +41,11 @@ async fn any_node_leads_to_the_slot_owner() {
         coordinator.shutdown(Duration::from_secs(5)).await.unwrap();
     }
     for node in cluster.nodes() {
-        assert_eq!(node.keys("*").await.len(), usize::from(node.endpoint() == owner), "the counter stays");
+        assert_eq!(
+            node.keys("*").await.len(),
+            2 * usize::from(node.endpoint() == owner),
+            "the counter and the format stay"
+        );
     }
     let reports = RedisBackend::new(RedisConfig::cluster([&owner])).unwrap();
     let reports = reports.inspect(Duration::from_secs(2)).await.unwrap();

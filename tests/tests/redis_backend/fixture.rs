@@ -109,10 +109,10 @@ pub(crate) async fn client_count(server: &RedisServer) -> usize {
     server.command(&["CLIENT", "LIST"]).await.text().lines().count()
 }
 
-/// Returns all keys except the permanent token counter.
+/// Returns all keys except the token counter and the format version, which are permanent.
 pub(crate) async fn transient_keys(server: &RedisServer) -> Vec<String> {
     let mut keys = server.keys("*").await;
-    keys.retain(|key| !key.ends_with(":seq"));
+    keys.retain(|key| !key.ends_with(":seq") && !key.ends_with("!format"));
     keys
 }
 

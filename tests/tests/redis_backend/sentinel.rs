@@ -158,7 +158,7 @@ async fn a_register_can_fall_back_in_a_failover() {
     written(session.write(&register("r"), write("old")).await);
     let primary = sentinels.primary().await;
     replicated(primary).await;
-    let key = primary.keys("*:register:*").await.remove(0);
+    let key = primary.keys("*:register:registers/*").await.remove(0);
     let old = primary.command(&["HGETALL", &key]).await.texts();
     let seen = written(session.write(&register("r"), write("new")).await);
     replicated(primary).await;
