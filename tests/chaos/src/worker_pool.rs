@@ -44,9 +44,6 @@ pub struct WorkerHandle {
 #[derive(Debug, Default)]
 struct WorkerStatus {
     sessions: Mutex<Vec<String>>,
-    rounds: AtomicU64,
-    /// The rounds before the last restart.
-    earlier_rounds: AtomicU64,
     lives: AtomicUsize,
     pid: AtomicU64,
     problems: Mutex<Vec<String>>,
@@ -176,11 +173,6 @@ impl WorkerPool {
     pub fn problems(&self) -> Vec<String> {
         self.workers.iter().flat_map(|member| member.status.problems.lock().clone()).collect()
     }
-
-    /// Returns the number of rounds completed by all tasks.
-    pub fn rounds(&self) -> u64 {
-        self.workers.iter().map(WorkerHandle::rounds).sum()
-    }
 }
 
 impl WorkerHandle {
@@ -192,10 +184,6 @@ impl WorkerHandle {
     /// Returns the current process ID.
     pub fn pid(&self) -> u32 {
         u32::try_from(self.status.pid.load(Ordering::Relaxed)).unwrap_or_default()
-    }
-
-    fn rounds(&self) -> u64 {
-        self.status.rounds.load(Ordering::Relaxed) + self.status.earlier_rounds.load(Ordering::Relaxed)
     }
 }
 
@@ -283,8 +271,6 @@ impl Supervisor {
 
     fn restart(&mut self) {
         self.status.lives.fetch_add(1, Ordering::Relaxed);
-        let rounds = self.status.rounds.swap(0, Ordering::Relaxed);
-        self.status.earlier_rounds.fetch_add(rounds, Ordering::Relaxed);
         self.status.sessions.lock().clear();
         let plan = WorkerPlan { process: self.name(), ..self.plan.clone() };
         let plan = serde_json::to_string(&plan).expect("a plan is plain data");
@@ -305,7 +291,7 @@ impl Supervisor {
     fn handle_line(&mut self, line: &str) {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("session", id) => self.status.sessions.lock().push(id.to_owned()),
-            ("alive", rounds) => self.status.rounds.store(rounds.parse().unwrap_or(0), Ordering::Relaxed),
+            ("alive", _) => {}
             ("done", _) => {
                 self.worker = None;
                 if let Some(stopping) = self.stopping.take() {

@@ -2,7 +2,6 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use leasehold_core::{Coordinator, Error, ErrorKind, Guard, Held, LossReason, ReleaseError};
@@ -34,7 +33,6 @@ pub(super) struct Actor {
     pub(super) sessions: Arc<Sessions>,
     pub(super) resource: ResourceClient,
     pub(super) stopping: watch::Receiver<bool>,
-    pub(super) rounds: Arc<AtomicU64>,
 }
 
 impl Actor {

@@ -3,7 +3,7 @@
 //! # Output lines
 //!
 //! - `session <id>`: the worker opened a session.
-//! - `alive <rounds>`: printed every second, with the number of completed rounds.
+//! - `alive`: printed every second.
 //! - `done`: after `stop`, the worker released everything and shut down. The process exits when
 //!   standard input closes.
 
@@ -16,7 +16,6 @@ mod rounds;
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_core::{Clock, Coordinator, HolderInfo, LockBackend, Namespace};
@@ -50,7 +49,6 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
     let recorder = Recorder::to_file(&plan.process, Clock::system(), &plan.history)?;
     record_panics(recorder.clone());
     let plan = Arc::new(plan);
-    let rounds = Arc::new(AtomicU64::new(0));
     let (stop, stopping) = watch::channel(false);
     let mut coordinators = Vec::new();
     let mut tasks = JoinSet::new();
@@ -65,13 +63,12 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
                 sessions: Arc::clone(&watched),
                 resource: ResourceClient::connect(&plan.resource).await?,
                 stopping: stopping.clone(),
-                rounds: Arc::clone(&rounds),
             };
             tasks.spawn(actor.run());
         }
         coordinators.push(coordinator);
     }
-    tokio::spawn(print_heartbeats(rounds));
+    tokio::spawn(print_heartbeats());
     let mut commands = leasehold_testkit::process::commands();
     // The process exits when standard input closes.
     let command = commands.recv().await.unwrap_or_default();
@@ -125,9 +122,9 @@ fn connect(
     Ok((coordinator, sessions))
 }
 
-async fn print_heartbeats(rounds: Arc<AtomicU64>) {
+async fn print_heartbeats() {
     loop {
-        println!("alive {}", rounds.load(Ordering::Relaxed));
+        println!("alive");
         sleep(Duration::from_secs(1)).await;
     }
 }

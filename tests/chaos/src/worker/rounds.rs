@@ -1,7 +1,5 @@
 //! The rounds of a task.
 
-use std::sync::atomic::Ordering;
-
 use leasehold_core::{KeyPath, Kind, Mode, Namespace, RwLockWriteGuard};
 use leasehold_history::{LockTarget, acquiring};
 use tokio::time::sleep;
@@ -21,7 +19,6 @@ impl Actor {
             if self.plan.leaks {
                 self.leak_on_purpose().await;
             }
-            self.rounds.fetch_add(1, Ordering::Relaxed);
             let pause = self.rng.millis(0..=self.plan.longest_pause_ms);
             sleep(pause).await;
         }
