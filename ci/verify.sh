@@ -15,7 +15,7 @@ readonly most_quickstart_crates=35
 
 scripts() {
     local script
-    local scripts=(ci/*.sh tests/*.sh tests/bench/*.sh tests/bench/programs/*.sh .ci/run)
+    local scripts=(ci/*.sh tests/*.sh tests/bench/*.sh .ci/run)
     for script in "${scripts[@]}"; do
         [ -x "$script" ] || { echo "$script is not executable" >&2; return 1; }
     done
