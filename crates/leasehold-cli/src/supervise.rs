@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use futures_util::FutureExt;
 use leasehold::LossReason;
 use rustix::process::Signal;
 use tokio::time::sleep;
@@ -49,6 +50,13 @@ pub(crate) struct Limits {
     /// Time between SIGTERM and SIGKILL when the lock is lost
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5s")]
     grace: Duration,
+}
+
+impl Limits {
+    /// Returns `true` if a request for the lock ends the command, and such a request has arrived.
+    pub(crate) fn is_asked_to_stop(&self, guard: &AnyGuard) -> bool {
+        self.on_asked == OnAsked::Term && guard.asked_to_release().now_or_never().is_some()
+    }
 }
 
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::run::purpose_of;
 use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::{ConnectionArgs, close_session};
-use crate::exit::{CliError, CliResult, Exit};
+use crate::exit::{CliError, CliResult, Exit, LOST};
 use crate::lock_request::AnyGuard;
 use crate::output::{format_timestamp, note};
 use crate::signals::Signals;
@@ -31,7 +31,8 @@ use crate::supervise::{Limits, parse_duration, supervise};
 ///
 /// Runs the command, and records the completion if the command exits with 0. If the job is already
 /// complete, exits with 0 without running the command. If another process is running the job,
-/// waits, and takes over if that process fails or dies.
+/// waits, and takes over if that process fails or dies. A command that is interrupted by a signal
+/// or by leasehold ask is never recorded as complete.
 ///
 /// The command runs again if this process dies or loses the lock between the command's end and the
 /// record. Make the command idempotent. The command gets the occurrence in LEASEHOLD_OCCURRENCE,
@@ -49,7 +50,7 @@ pub(crate) struct Arguments {
     /// Time to remember a completed occurrence; defaults to 7d
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "occurrence")]
     retention: Option<Duration>,
-    /// Maximum time to wait for another runner, and for an unreachable service; by default the wait
+    /// Maximum time to wait for another runner, and for the first connection; by default the wait
     /// for another runner is unlimited
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
@@ -141,6 +142,13 @@ async fn attempt(
     let Arguments { name, command, occurrence, limits, .. } = arguments;
     let exit = supervise(name, &guard, command, occurrence.as_deref(), limits, signals).await?;
     if exit == Exit::SUCCESS {
+        // Many programs exit with 0 after a graceful stop, although their work is unfinished.
+        if signals.is_exit_requested() || limits.is_asked_to_stop(&guard) {
+            return Err(CliError::new(
+                LOST,
+                "the command was interrupted, so the job is not recorded as complete",
+            ));
+        }
         let _ = succeed.send(());
         if let Err(CliError { status, message, .. }) = completion.await.map_err(CliError::from) {
             let problem = "the command succeeded, but may run again: its completion is not confirmed";

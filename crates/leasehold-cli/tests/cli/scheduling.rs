@@ -61,6 +61,21 @@ async fn once_ends_the_command_gracefully_after_a_loss_and_records_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn once_does_not_record_an_interrupted_command_that_exits_with_0() {
+    let (_server, url) = &start_redis().await;
+    for by_signal in [true, false] {
+        let mut runner = spawn_cli(url, &job("once a", "trap 'exit 0' TERM; echo in; read line"));
+        runner.expect("in").await;
+        match by_signal {
+            true => runner.terminate(),
+            false => assert_eq!(status(url, &["ask", "a"]).await, Some(0)),
+        }
+        assert_eq!(wait_for_exit_code(&mut runner).await, Some(74));
+    }
+    check(url, "once a", 0, "ran").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_job_runs_again_after_an_outage_between_its_end_and_the_record() {
     let (server, url) = &start_redis().await;
     let mut runner = spawn_cli(url, &job("once a --quiet --ttl 2s --on-lost warn", "echo in; read line"));
