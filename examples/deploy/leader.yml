@@ -11,6 +11,7 @@ spec:
     metadata:
       labels: { app: worker }
     spec:
+      shareProcessNamespace: true # the pod then reaps orphaned processes
       terminationGracePeriodSeconds: 30 # longer than the program's shutdown
       topologySpreadConstraints:
         - maxSkew: 1

@@ -162,8 +162,12 @@ fn parent_of(process: Pid) -> Option<Pid> {
     parent.trim().parse().ok().and_then(Pid::from_raw)
 }
 
-/// Ends this process by `signal`. Returns only on failure.
+/// Ends this process by `signal`. Returns on failure, and in the first process of a container.
 pub(crate) fn exit_by_signal(signal: Signal) {
+    // The kernel would ignore the signal, and `signal_hook` would then abort.
+    if rustix::process::getpid().is_init() {
+        return;
+    }
     // Only the command's core dump is useful, so disable ours.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
