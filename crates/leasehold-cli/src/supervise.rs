@@ -91,7 +91,12 @@ pub(crate) async fn run(
             () = sleep(rest) => {}
             reason = guard.lost() => note(&format!("{name:?} was lost before the end of --min-hold: {reason}")),
             _ = guard.asked_to_release(), if limits.on_asked == OnAsked::Term => {}
-            signal = signals.next_terminating(|| ()) => outcome = Ok(Exit::Signal(signal)),
+            signal = signals.next_terminating(|| ()) => {
+                // The job has ended, so a scheduler that sends SIGTERM still gets its status.
+                if signal != Signal::TERM {
+                    outcome = Ok(Exit::Signal(signal));
+                }
+            }
         }
     }
     match guard.release().await {

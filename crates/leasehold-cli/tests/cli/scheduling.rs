@@ -100,12 +100,12 @@ async fn min_hold_keeps_the_lock_until_its_end_a_request_or_a_signal() {
     assert_eq!(status(url, &["ask", "a"]).await, Some(0));
     assert_eq!(wait_for_exit_code(&mut asked).await, Some(0));
 
-    for script in ["echo in", "trap 'exit 0' TERM; echo in; read line"] {
+    for script in ["trap '' TERM; echo in", "trap 'exit 0' TERM; echo in; read line"] {
         let mut holder = spawn_cli(url, &job("run a --min-hold 1h", script));
         holder.expect("in").await;
         check(url, "run a --quiet --no-wait", 75, "").await;
         holder.terminate();
-        wait_for_exit_code(&mut holder).await;
+        assert_eq!(wait_for_exit_code(&mut holder).await, Some(0));
         check(url, "run a --quiet --no-wait", 0, "ran").await;
     }
 }
