@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::SystemTime;
 
 use clap::Args;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use leasehold::{Admin, ContenderInfo};
 use rustix::termios::tcgetwinsize;
 use tokio::time::sleep;
@@ -103,13 +104,12 @@ async fn watch(admin: &Admin, arguments: &Arguments) -> CliResult {
 async fn read_queues(admin: &Admin, arguments: &Arguments) -> Result<Vec<Queue>, CliError> {
     let mut queues = Vec::new();
     for kind in RecipeArg::or_all(arguments.recipe) {
-        for name in admin.names(kind.recipe(), &arguments.prefix).await? {
-            let contenders = admin.contenders(kind.recipe(), &name).await?;
-            if !contenders.is_empty() {
-                queues.push(Queue { kind, name, contenders });
-            }
-        }
+        let reads = stream::iter(admin.names(kind.recipe(), &arguments.prefix).await?).map(async |name| {
+            admin.contenders(kind.recipe(), &name).await.map(|contenders| Queue { kind, name, contenders })
+        });
+        queues.extend(reads.buffered(16).try_collect::<Vec<_>>().await?);
     }
+    queues.retain(|queue| !queue.contenders.is_empty());
     Ok(queues)
 }
 
