@@ -12,7 +12,7 @@
 //! | entry | `<queue>/<attempt>-<mode>-<sequence>` | ephemeral, sequential |
 //! | entry after a mode change | `<queue>/<attempt>-<mode>-<first zxid>-<sequence>` | ephemeral |
 //! | register | `/<namespace>/<kind>/<name>` | persistent |
-//! | [format version](leasehold_core::check_format) | `/<namespace>/!format` | persistent |
+//! | [format version](leasehold_core::check_format) | `/<namespace>/!format` | persistent, public |
 //! | session | `/<namespace>/!sessions/<id>` | ephemeral, empty |
 //!
 //! Entries and registers store their value as the node's data. The server deletes an empty

@@ -5,7 +5,7 @@
 //! also replies to `sync` until it notices the new leader.
 
 use leasehold_core::{AttemptId, BackendError, KeyPath, RegisterWrite, RegisterWriteOutcome, VersionedValue};
-use zookeeper_client::{CreateMode, Error, MultiWriteResult};
+use zookeeper_client::{Acls, CreateMode, Error, MultiWriteResult};
 
 use crate::backend::MAX_VALUE_BYTES;
 use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
@@ -201,7 +201,8 @@ impl RegisterWriter<'_> {
         let (client, value) = (self.request.client(), &self.write.value);
         match mode {
             WriteMode::Create => {
-                let options = self.connection.create_options(CreateMode::Persistent);
+                let acl = self.connection.acl.for_register(&self.path);
+                let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
                 self.request.write(client.create(&self.path, value, &options)).await?;
                 Ok(register_version::from_data_version(0))
             }

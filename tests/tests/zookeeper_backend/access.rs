@@ -54,6 +54,16 @@ async fn servers_that_give_local_sessions_are_refused_with_the_remedy() {
 }
 
 #[tokio::test]
+async fn other_users_can_read_but_not_change_the_format_version() {
+    let (endpoint, ns) = (server().await.endpoint(), namespace());
+    let alice = ZooKeeperBackend::new(ZooKeeperConfig::new([&endpoint]).digest("alice", "a")).unwrap();
+    alice.open_session(options(&ns)).await.unwrap();
+    let (other, path) = (observer(&endpoint).await, format!("/{}/!format", ns.as_str()));
+    assert!(other.get_data(&path).await.unwrap().0.starts_with(b"1 "));
+    assert_eq!(other.set_data(&path, b"2", None).await, Err(zookeeper_client::Error::NoAuth));
+}
+
+#[tokio::test]
 async fn below_a_chroot() {
     let (endpoint, ns, ids) = (server().await.endpoint(), namespace(), AttemptIds::new().unwrap());
     let outside = observer(&endpoint).await;

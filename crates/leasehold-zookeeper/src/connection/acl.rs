@@ -34,6 +34,13 @@ impl AclPolicy {
         Acls::new(&self.namespace)
     }
 
+    /// Returns the ACL for a register. All clients may read the format version, so that its first
+    /// writer does not lock other users out of a shared namespace.
+    pub(crate) fn for_register(&self, path: &str) -> Vec<Acl> {
+        let readers = path.ends_with("/!format").then(|| Acl::new(Permission::READ, AuthId::anyone()));
+        self.namespace.iter().cloned().chain(readers).collect()
+    }
+
     /// Returns the ACL for missing ancestors of the namespace.
     pub(crate) fn for_ancestors(&self) -> Acls<'_> {
         Acls::new(&self.ancestors)

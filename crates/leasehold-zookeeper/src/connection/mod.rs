@@ -59,7 +59,7 @@ pub(crate) struct Connection {
     pending_close: Arc<Mutex<Option<SessionCloser>>>,
     ownership: ClientOwnership,
     request_timeout: Duration,
-    acl: AclPolicy,
+    pub(crate) acl: AclPolicy,
     session_id: i64,
     pub(crate) liveness: Arc<LivenessCell>,
     pub(crate) attempts: AttemptTable,
