@@ -168,7 +168,7 @@ impl<T> Register<T> {
     /// - [`ErrorKind::TooLarge`], or an error of [`Register::read`]: nothing was written. An
     ///   invalid old value causes no [`ErrorKind::Corrupt`], because it is not read.
     /// - [`ErrorKind::InvalidArgument`] if the value cannot be encoded and decoded again, such as
-    ///   NaN in JSON. Nothing was written.
+    ///   NaN in JSON. Nothing was written. JSON stores `Some(NaN)` as `None`, without an error.
     /// - [`ErrorKind::Indeterminate`] if the reply was lost and the value is not found afterwards.
     ///   The write was overwritten, was lost, or is still in flight.
     /// - [`ErrorKind::DriverGone`] also leaves the outcome unknown.
