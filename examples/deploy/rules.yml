@@ -5,18 +5,18 @@ groups:
       - alert: LeaseholdLockLost
         expr: |
           increase(leasehold_losses_total[10m]) > 0
-            or (leasehold_losses_total unless leasehold_losses_total offset 10m)
+            or (leasehold_losses_total unless last_over_time(leasehold_losses_total[1d] offset 10m))
         labels: { severity: warning }
         annotations:
           summary: A lock was lost ({{ $labels.reason }}). Check the interrupted work.
       - alert: LeaseholdRenewalLate
         expr: |
           increase(leasehold_late_renewals_total[10m]) > 0
-            or (leasehold_late_renewals_total unless leasehold_late_renewals_total offset 10m)
+            or (leasehold_late_renewals_total unless last_over_time(leasehold_late_renewals_total[1d] offset 10m))
         labels: { severity: warning }
         annotations:
           summary: A longer pause would lose the locks. Find the cause, or raise the TTL.
-      - alert: LeaseholdReleaseStuck
+      - alert: LeaseholdReleaseStuck # fires only while no other hold of the process ends
         expr: leasehold_withdrawals_pending > 0 unless on (job, instance, backend)
           rate(leasehold_hold_seconds_count[1m]) > 0
         for: 2m
