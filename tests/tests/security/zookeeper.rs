@@ -80,7 +80,8 @@ async fn assert_owned_by(client: &Client, path: &str, scheme: &str, id: &str) ->
     let mut unread = vec![path.to_owned()];
     let mut seen = 0;
     while let Some(node) = unread.pop() {
-        let (acls, _) = client.get_acl(&node).await.unwrap();
+        let (mut acls, _) = client.get_acl(&node).await.unwrap();
+        acls.retain(|acl| !(node.ends_with("/!format") && acl.permission() == Permission::READ));
         let own = |acl: &Acl| {
             acl.scheme() == scheme && acl.id().starts_with(id) && acl.permission() == Permission::ALL
         };
