@@ -5,10 +5,8 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_core::{Cohort, Coordinator, Mutex};
+use leasehold_core::{Cohort, Coordinator};
 use leasehold_memory::MemoryService;
-use lexopt::Parser;
-use lexopt::prelude::*;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::{JoinSet, yield_now};
 
@@ -32,44 +30,32 @@ const ENDLESS: Cohort =
 type Failure = Box<dyn Error + Send + Sync>;
 
 fn main() -> Result<(), Failure> {
-    let Some((scenario, rounds)) = arguments(Parser::from_env())? else {
-        println!("{HELP}");
-        return Ok(());
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [scenario, rounds] = &arguments[..] else {
+        eprintln!("{HELP}");
+        std::process::exit(2)
     };
     // A single thread makes runs repeatable.
     let runtime = Builder::new_current_thread().enable_time().build()?;
-    runtime.block_on(run(&scenario, rounds))
-}
-
-fn arguments(mut parser: Parser) -> Result<Option<(String, usize)>, Failure> {
-    let mut words = Vec::new();
-    while let Some(argument) = parser.next()? {
-        match argument {
-            Long("help") | Short('h') => return Ok(None),
-            Value(word) => words.push(word.string()?),
-            other => return Err(other.unexpected().into()),
-        }
-    }
-    let [scenario, rounds] = <[String; 2]>::try_from(words).map_err(|_| HELP)?;
-    Ok(Some((scenario, rounds.parse()?)))
+    runtime.block_on(run(scenario, rounds.parse()?))
 }
 
 async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
+    let backend = MemoryService::new().backend();
+    let coordinator = Coordinator::builder(backend).runtime(Handle::current()).connect().await?;
+    let mutex = coordinator.mutex("counted");
     match scenario {
         "mutex" => {
-            let (_coordinator, mutex) = mutex().await?;
             for _ in 0..rounds {
                 mutex.lock().await?.release().await?;
             }
         }
         "try" => {
-            let (_coordinator, mutex) = mutex().await?;
             for _ in 0..rounds {
                 mutex.try_lock().await?.ok_or("the lock is held")?.release().await?;
             }
         }
         "busy" => {
-            let (_coordinator, mutex) = mutex().await?;
             let held = mutex.lock().await?;
             for _ in 0..rounds {
                 if mutex.try_lock().await?.is_some() {
@@ -79,7 +65,6 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
             held.release().await?;
         }
         "handoff" => {
-            let (_coordinator, mutex) = mutex().await?;
             let mut contenders = JoinSet::new();
             for _ in 0..2 {
                 let mutex = mutex.clone();
@@ -98,7 +83,6 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
             }
         }
         "waiting" => {
-            let (_coordinator, mutex) = mutex().await?;
             let _held = mutex.lock().await?;
             for _ in 0..rounds {
                 let mutex = mutex.clone();
@@ -112,14 +96,12 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
             std::process::exit(0);
         }
         "cohort" => {
-            let (_coordinator, mutex) = mutex().await?;
             let mutex = mutex.cohort(ENDLESS);
             for _ in 0..rounds {
                 mutex.lock().await?.release().await?;
             }
         }
         "cohort-handoff" => {
-            let (_coordinator, mutex) = mutex().await?;
             let mutex = mutex.cohort(ENDLESS);
             let mut contenders = JoinSet::new();
             for _ in 0..2 {
@@ -163,11 +145,4 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
         unknown => return Err(format!("there is no scenario {unknown}\n{HELP}").into()),
     }
     Ok(())
-}
-
-async fn mutex() -> Result<(Coordinator, Mutex), Failure> {
-    let backend = MemoryService::new().backend();
-    let coordinator = Coordinator::builder(backend).runtime(Handle::current()).connect().await?;
-    let mutex = coordinator.mutex("counted");
-    Ok((coordinator, mutex))
 }
