@@ -21,7 +21,8 @@ async fn connect(server: &RedisServer, user: &str, ttl: &str) -> Coordinator {
 async fn missing_channel_permission_leaves_no_entry() {
     let server = RedisServer::start(ServerOptions::default()).await;
     server.command(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "resetchannels", "+@all"]).await;
-    let (app, other) = (connect(&server, "app:pw@", "60s").await, connect(&server, "", "60s").await);
+    // The first session writes the format version, which needs a channel too.
+    let (other, app) = (connect(&server, "", "60s").await, connect(&server, "app:pw@", "60s").await);
     let refused = app.mutex("x").lock().await.map(drop).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::PermissionDenied, "{refused}");
     assert!(other.mutex("x").try_lock().await.unwrap().is_some(), "the refused acquisition left an entry");
