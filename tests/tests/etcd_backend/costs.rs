@@ -101,8 +101,8 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
     }
     let coordinators = timeout(Duration::from_secs(60), tasks.join_all()).await.expect("no waiter hangs");
     let metrics = server.metrics().await;
-    // Each session's first transaction creates the session's key.
-    assert_eq!(received(&metrics, "Txn"), SESSIONS * (1 + ROUNDS * 2));
+    // One transaction stores the format version, and one per session creates the session's key.
+    assert_eq!(received(&metrics, "Txn"), 1 + SESSIONS * (1 + ROUNDS * 2));
     // Each session watches the queue and its own key. Long holds on a busy machine add watches.
     let (watches, listings) = (received(&metrics, "Watch"), listings(&metrics));
     assert!(watches < ROUNDS && listings < ROUNDS, "{watches} watches, {listings} listings");
