@@ -68,7 +68,7 @@ async fn once_does_not_record_an_interrupted_command_that_exits_with_0() {
         runner.expect("in").await;
         match by_signal {
             true => runner.terminate(),
-            false => assert_eq!(status(url, &["ask", "a"]).await, Some(0)),
+            false => assert_eq!(status(url, &["ask", "a/"]).await, Some(0)),
         }
         assert_eq!(wait_for_exit_code(&mut runner).await, Some(74));
     }
