@@ -95,7 +95,7 @@ async fn a_member_is_cut_off(role: MemberRole) {
     assert_no_leftovers(&far).await;
 }
 
-/// Waits until no lease or key remains. Lost leases have to expire first.
+/// Waits until only the format version remains. Lost leases have to expire first.
 async fn assert_no_leftovers(endpoint: &str) {
     let mut admin = Client::connect([endpoint], None).await.unwrap();
     let began = Instant::now();
@@ -103,7 +103,7 @@ async fn assert_no_leftovers(endpoint: &str) {
         let all = GetOptions::new().with_all_keys().with_keys_only();
         let keys = admin.get("", Some(all)).await.unwrap();
         let leases = admin.leases().await.unwrap();
-        if keys.count() == 0 && leases.leases().is_empty() {
+        if keys.kvs().iter().all(|pair| pair.key().ends_with(b"!format")) && leases.leases().is_empty() {
             return;
         }
         assert!(began.elapsed() < 2 * TTL + ELECTION, "{keys:?} {leases:?}");
