@@ -44,10 +44,11 @@ async fn user(server: &EtcdServer, name: &str) -> Client {
     Client::connect([server.endpoint()], Some(options)).await.unwrap()
 }
 
-/// Asserts that the server has no keys or leases.
+/// Asserts that the server has no leases, and no key but the format version.
 async fn assert_untouched(admin: &mut Client) {
-    let all = GetOptions::new().with_all_keys().with_count_only();
-    assert_eq!(admin.get("", Some(all)).await.unwrap().count(), 0);
+    let all = GetOptions::new().with_all_keys().with_keys_only();
+    let keys = admin.get("", Some(all)).await.unwrap();
+    assert!(keys.kvs().iter().all(|pair| pair.key().ends_with(b"!format")), "{keys:?}");
     assert_eq!(admin.leases().await.unwrap().leases().len(), 0);
 }
 
@@ -244,7 +245,7 @@ async fn another_user_neither_reads_nor_releases_nor_forges() {
     let all = || GetOptions::new().with_prefix();
     let keys: Vec<_> =
         root.get("prod/", Some(all())).await.unwrap().kvs().iter().map(|kv| kv.key().to_vec()).collect();
-    assert_eq!(keys.len(), 2, "the entry and the session's key");
+    assert_eq!(keys.len(), 3, "the entry, the session's key and the format version");
     let denied = |what: &str, outcome: Result<(), etcd_client::Error>| {
         let error = outcome.map_err(|error| error.to_string()).expect_err(what);
         assert!(error.contains("permission denied"), "{what}: {error}");
