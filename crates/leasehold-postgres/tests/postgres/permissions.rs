@@ -44,7 +44,7 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     let grants = "GRANT USAGE ON SCHEMA leasehold TO locker, visitor; \
         GRANT ALL ON ALL TABLES IN SCHEMA leasehold TO locker; \
         GRANT ALL ON ALL SEQUENCES IN SCHEMA leasehold TO locker, visitor; \
-        GRANT SELECT ON leasehold.layout, leasehold.entries TO visitor; \
+        GRANT SELECT ON leasehold.layout, leasehold.entries, leasehold.registers TO visitor; \
         GRANT ALL ON leasehold.sessions TO visitor";
     admin.batch_execute("CREATE ROLE locker LOGIN; CREATE ROLE visitor LOGIN").await.unwrap();
     admin.batch_execute(grants).await.unwrap();
