@@ -92,7 +92,14 @@ MANIFEST
 
 case ${1:-} in
     '') build=(--no-verify) ;;
-    --build) build=() ;;
+    --build)
+        # Cargo caches the packages by path and version, so each run needs a new path.
+        link=$(mktemp -d)
+        trap 'rm -r "$link"' EXIT
+        mkdir -p "${CARGO_TARGET_DIR:-target}"
+        ln -s "$(realpath "${CARGO_TARGET_DIR:-target}")" "$link/target"
+        build=(--target-dir "$link/target")
+        ;;
     *)
         echo "usage: ci/release.sh [--build]" >&2
         exit 2
