@@ -32,6 +32,13 @@ pub struct Contenders {
 }
 
 impl Contenders {
+    /// Returns a queue with a single entry. `order` is its position and the queue's revision.
+    pub fn single(attempt: AttemptId, order: u64, mode: Mode) -> Self {
+        let mut contenders = Self { revision: order, ..Self::default() };
+        contenders.insert(Contender { attempt, position: order, mode });
+        contenders
+    }
+
     /// Adds an entry, replacing any entry of the same attempt.
     pub fn insert(&mut self, contender: Contender) {
         self.remove(contender.attempt);
@@ -196,8 +203,8 @@ impl FromStr for Mode {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mode = match text {
-            "x" => Mode::Exclusive,
-            "s" => Mode::Shared,
+            "x" => return Ok(Mode::Exclusive),
+            "s" => return Ok(Mode::Shared),
             _ => {
                 let permits = text.strip_prefix('p').ok_or(ParseModeError)?;
                 let (permits, granted) =
@@ -207,10 +214,7 @@ impl FromStr for Mode {
                 Mode::Permits { count: number(count)?, limit: number(limit)?, granted }
             }
         };
-        let sound = match mode {
-            Mode::Permits { count, limit, .. } => count >= 1 && count <= limit,
-            _ => true,
-        };
+        let sound = matches!(mode, Mode::Permits { count, limit, .. } if count >= 1 && count <= limit);
         // Only the canonical text counts: "p+1of8" and "p01of8" would be second spellings.
         if sound && mode.to_string() == text { Ok(mode) } else { Err(ParseModeError) }
     }
