@@ -41,10 +41,40 @@ async fn an_uncontended_lock_is_two_scripts() {
         cycle().await;
     }
     assert_eq!(server.command_calls("evalsha").await - before, 2 * ROUNDS);
-    for none in ["eval", "subscribe", "multi", "watch"] {
+    for none in ["eval", "subscribe", "multi", "watch", "zrangebylex", "zrevrangebylex"] {
         assert_eq!(server.command_calls(none).await, 0, "{none}");
     }
     assert_eq!(proxy.connections(), 1, "no subscription without waiters");
+}
+
+/// A missing counter disables the fast paths, so each pair of paths creates and removes an entry.
+#[tokio::test]
+async fn fast_and_full_scripts_undo_each_other_and_notify_observers() {
+    let server = server().await;
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
+    let (_observer, observed, _) = open_queue(&server.endpoint(), LONG_TTL).await;
+    let stored = async || {
+        let members = server.command(&["ZRANGE", &key("index"), "0", "-1"]).await.texts();
+        (members, server.command(&["HKEYS", &key("entries")]).await.texts().len())
+    };
+    let select_path = async |fast: bool| {
+        if !fast {
+            server.command(&["DEL", &key("seq")]).await;
+        }
+    };
+    let empty = stored().await;
+    assert_eq!(contenders(&*observed).await, []);
+    for (fast_enqueue, fast_withdrawal) in [(true, true), (true, false), (false, true)] {
+        select_path(fast_enqueue).await;
+        let attempt = enqueue(&*queue, &ids).await;
+        until(async || contenders(&*observed).await == [attempt]).await;
+        queue.predecessor(&mut |own| assert_eq!(own.len(), 1)).await.unwrap();
+        select_path(fast_withdrawal).await;
+        withdraw(&*queue, attempt).await;
+        queue.predecessor(&mut |own| assert!(own.is_empty())).await.unwrap();
+        until(async || contenders(&*observed).await.is_empty()).await;
+        assert_eq!(stored().await, empty);
+    }
 }
 
 #[tokio::test]

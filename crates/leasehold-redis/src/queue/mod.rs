@@ -129,6 +129,12 @@ impl Queue for RedisQueue {
         let more = [attempt.as_bytes(), mode.as_bytes(), &entry.value, flag(entry.only_if_free)];
         let reply = self.run(WHAT, Idempotency::AtMostOnce, &scripts::ENQUEUE, &more).await?;
         match reply.first().map(Vec::as_slice) {
+            Some(b"alone") => {
+                let order = number(&reply, 1, WHAT)?;
+                self.require_revision(order, true);
+                let contenders = Some(Contenders::single(entry.attempt, order, entry.mode));
+                Ok(EnqueueOutcome::Placed { order, contenders })
+            }
             Some(b"placed") => {
                 let order = number(&reply, 1, WHAT)?;
                 self.require_revision(number(&reply, 2, WHAT)?, true);

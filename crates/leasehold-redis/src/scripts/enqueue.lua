@@ -47,7 +47,7 @@ local put = '+ ' .. order .. ' ' .. attempt .. ' ' .. order .. ' ' .. mode
 redis.call('PUBLISH', start .. ':queue:' .. queue, put)
 tell_owner(entry, put .. '\n' .. predecessor_line(order, attempt, ahead), redis.call)
 redis.call('HSET', entries, attempt, header, '=' .. attempt, value)
-redis.call('ZADD', index, 0, member_of(attempt, entry), 0, own_member_of(attempt, entry))
+redis.call('ZADD', index, '0', member_of(attempt, entry), '0', own_member_of(attempt, entry))
 if ahead and not only_if_free then
     return placed(entry)
 end

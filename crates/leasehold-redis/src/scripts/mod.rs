@@ -7,34 +7,35 @@
 //! 4. So a failed script has changed at most the counter.
 //!
 //! Derived session keys have the same hash tag as the declared keys.
+//!
+//! Lua defines a script's functions again on each call, so a script includes only the files it uses.
 
 use std::sync::LazyLock;
 
 use redis::Script;
 
 macro_rules! scripts {
-    ($($(#[$doc:meta])* $name:ident = $file:literal;)*) => {$(
-        $(#[$doc])*
+    ($($name:ident = $($file:literal),+;)*) => {$(
         pub(crate) static $name: LazyLock<Script> = LazyLock::new(|| {
-            Script::new(concat!(include_str!("prelude.lua"), include_str!(concat!($file, ".lua"))))
+            Script::new(concat!($(include_str!(concat!($file, ".lua"))),+))
         });
     )*};
 }
 
 scripts! {
-    OPEN = "open";
-    RENEW = "renew";
-    CLOSE = "close";
-    ENQUEUE = "enqueue";
-    WITHDRAW = "withdraw";
-    REDELETE = "redelete";
-    UPDATE_ENTRY = "update_entry";
-    LOAD = "load";
-    PREDECESSOR = "predecessor";
-    ENTRY = "entry";
-    ENTRIES = "entries";
-    CHECK = "check";
-    QUEUES = "queues";
-    WRITE = "write";
-    VERSION = "version";
+    OPEN = "prelude", "expiry", "open";
+    RENEW = "prelude", "expiry", "renew";
+    CLOSE = "prelude", "close";
+    ENQUEUE = "enqueue_alone", "prelude", "enqueue";
+    WITHDRAW = "withdraw_alone", "prelude", "withdraw";
+    REDELETE = "prelude", "redelete";
+    UPDATE_ENTRY = "prelude", "update_entry";
+    LOAD = "prelude", "expiry", "load";
+    PREDECESSOR = "prelude", "expiry", "predecessor";
+    ENTRY = "prelude", "entry";
+    ENTRIES = "prelude", "expiry", "entries";
+    CHECK = "prelude", "expiry", "check";
+    QUEUES = "prelude", "expiry", "queues";
+    WRITE = "prelude", "write";
+    VERSION = "prelude", "version";
 }

@@ -8,7 +8,6 @@ local known = {} -- cached results of alive()
 
 local clock = redis.call('TIME')
 local micros = clock[1] * 1000000 + clock[2]
-local millis = math.floor(micros / 1000)
 
 -- Returns the next sequence number: greater than all before, and at least the server's clock, so a
 -- lost counter does not restart.
@@ -61,13 +60,13 @@ end
 
 -- Returns the entry directly before (`ahead`) or after `member` in the queue, or nil.
 local function next_to(queue, member, ahead)
-    local size = 1
+    local size = '1' -- a string, because Redis formats numbers slowly
     repeat
         local members
         if ahead then
-            members = redis.call('ZREVRANGEBYLEX', index, '(' .. member, '[' .. queue .. '/', 'LIMIT', 0, size)
+            members = redis.call('ZREVRANGEBYLEX', index, '(' .. member, '[' .. queue .. '/', 'LIMIT', '0', size)
         else
-            members = redis.call('ZRANGEBYLEX', index, '(' .. member, '(' .. queue .. '0', 'LIMIT', 0, size)
+            members = redis.call('ZRANGEBYLEX', index, '(' .. member, '(' .. queue .. '0', 'LIMIT', '0', size)
         end
         for _, found in ipairs(members) do
             local order, attempt = string.match(string.sub(found, #queue + 2), '^(%d+)/(%x+)$')
@@ -78,7 +77,7 @@ local function next_to(queue, member, ahead)
             end
         end
         -- Skip foreign members, in growing batches.
-        member = members[size]
+        member = members[tonumber(size)]
         size = math.min(4 * size, 256)
     until not member
 end
@@ -157,32 +156,6 @@ local function live_ahead(queue, member)
     end
 end
 
--- Buries the sessions that are past their expiry time and have no key.
-local function sweep()
-    for _, owner in ipairs(redis.call('ZRANGEBYSCORE', sessions, '-inf', millis, 'LIMIT', 0, 64)) do
-        local left = redis.call('PTTL', start .. ':session:' .. owner)
-        if left == -2 then
-            bury(owner)
-        else
-            -- A key without an expiry is foreign: check again in a second. ZREM comes first because
-            -- a full server allows removals.
-            redis.call('ZREM', sessions, owner)
-            redis.call('ZADD', sessions, millis + (left < 0 and 1000 or math.max(left, 1)), owner)
-        end
-    end
-end
-
--- Returns the milliseconds until another session of the namespace may expire, or '-1'.
-local function next_expiry()
-    local first = redis.call('ZRANGE', sessions, 0, 1, 'WITHSCORES')
-    for at = 1, #first, 2 do
-        if first[at] ~= sid then
-            return string.format('%.0f', math.max(first[at + 1] - millis, 0))
-        end
-    end
-    return '-1'
-end
-
 local function revision()
     return redis.call('GET', seq) or '0'
 end
@@ -195,7 +168,7 @@ local function list(queue, want, after)
     local last
     repeat
         local size = math.min(math.max(want, 1), 256)
-        local members = redis.call('ZRANGEBYLEX', index, from, '(' .. queue .. '0', 'LIMIT', 0, size)
+        local members = redis.call('ZRANGEBYLEX', index, from, '(' .. queue .. '0', 'LIMIT', '0', size)
         for _, member in ipairs(members) do
             last = string.sub(member, #queue + 2)
             local order, attempt = string.match(last, '^(%d+)/(%x+)$')
@@ -219,26 +192,3 @@ local function list(queue, want, after)
     end
     return found, (#found == want) and last or nil
 end
-
--- Makes the shared keys outlive this session. Adds a spare TTL, so most renewals need no update.
-local function keep(ttl)
-    for _, key in ipairs({ index, entries, sessions }) do
-        local left = redis.call('PTTL', key)
-        if left < 0 and key == index then
-            redis.call('ZADD', index, 0, '!' .. sid .. '/')
-        elseif left < 0 and key == entries then
-            redis.call('HSET', entries, '.' .. sid, '')
-        end
-        if left < ttl then
-            redis.call('PEXPIRE', key, 2 * ttl)
-        end
-    end
-end
-
--- Makes this session live for another `ttl`.
-local function hold(ttl)
-    redis.call('SET', session, '', 'PX', ttl)
-    redis.call('ZADD', sessions, millis + ttl, sid)
-    keep(ttl)
-end
-

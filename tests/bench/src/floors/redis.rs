@@ -13,11 +13,10 @@ use crate::measure::{self, ContentionResult, Cost, Stopwatch};
 use crate::peers::Peer;
 
 macro_rules! script {
-    ($file:literal) => {
-        Script::new(concat!(
-            include_str!("../../../../crates/leasehold-redis/src/scripts/prelude.lua"),
+    ($($file:literal),+) => {
+        Script::new(concat!($(
             include_str!(concat!("../../../../crates/leasehold-redis/src/scripts/", $file, ".lua"))
-        ))
+        ),+))
     };
 }
 
@@ -59,11 +58,16 @@ impl RedisFloor {
     async fn over(name: &'static str, mut connection: MultiplexedConnection) -> Result<Self, Failure> {
         let keys = ["seq", "index", "entries", "sessions", &format!("session:{SESSION}")]
             .map(|name| format!("{{bare/floor}}:{name}"));
-        let (enqueue, withdraw) = (script!("enqueue"), script!("withdraw"));
+        let (enqueue, withdraw) = (
+            script!("enqueue_alone", "prelude", "enqueue"),
+            script!("withdraw_alone", "prelude", "withdraw"),
+        );
         for script in [&enqueue, &withdraw] {
             script.prepare_invoke().load_async(&mut connection).await?;
         }
-        let open = script!("open");
+        // The fast path needs the counter. In leasehold, storing the format version creates it.
+        redis::cmd("INCR").arg(&keys[0]).exec_async(&mut connection).await?;
+        let open = script!("prelude", "expiry", "open");
         let mut opening = open.prepare_invoke();
         opening.key(&keys).arg(SESSION).arg(3_600_000);
         expect(opening.invoke_async(&mut connection).await?, "ok")?;
@@ -80,7 +84,7 @@ impl RedisFloor {
         withdraw.arg(queue).arg(attempt).arg("0");
         let mut connection = self.connection.clone();
         async move {
-            expect(enqueue.query_async(&mut connection).await?, "placed")?;
+            expect(enqueue.query_async(&mut connection).await?, "alone")?;
             expect(withdraw.query_async(&mut connection).await?, "removed")
         }
     }
