@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use etcd_client::WatchOptions;
-use leasehold_core::{AttemptIds, EnqueueOutcome, NewEntry};
+use leasehold_core::{AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, NewEntry};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{EtcdServer, Metrics, ServerOptions};
@@ -42,6 +42,30 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     // Allow for the watch on the session's key, and for long holds on a busy machine.
     assert!(received(&after, "Watch") <= 1 + 2 * long_holds);
     assert!(listings(&after) <= 1 + long_holds);
+}
+
+#[tokio::test]
+async fn the_fast_path_reads_three_ranges_and_survives_retries() {
+    const ROUNDS: usize = 100;
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let (session, ids) =
+        (open(&server.endpoint(), Duration::from_secs(600)).await, AttemptIds::new().unwrap());
+    // Only the first entry of a handle takes the fast path.
+    let queue = || session.queue(&lock("a"));
+    let ranges = async || server.metrics().await.sum("etcd_debugging_mvcc_range_total") as usize;
+    let before = ranges().await;
+    for _ in 0..ROUNDS {
+        let attempt = enqueue(&*queue(), &ids).await;
+        withdraw(&*queue(), attempt).await;
+    }
+    assert_eq!((ranges().await - before) / ROUNDS, 3);
+
+    let [withdrawn, repeated] = [ids.next(), ids.next()];
+    queue().withdraw(withdrawn, EnqueueStatus::Unknown).await.unwrap();
+    assert_eq!(kind(try_enqueue(&*queue(), withdrawn).await), BackendErrorKind::Withdrawn);
+    let order = try_enqueue(&*queue(), repeated).await.unwrap();
+    assert_eq!(try_enqueue(&*queue(), repeated).await.unwrap(), order);
+    assert_eq!(contenders(&*queue()).await, [repeated]);
 }
 
 #[tokio::test]
@@ -102,7 +126,9 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
     let coordinators = timeout(Duration::from_secs(60), tasks.join_all()).await.expect("no waiter hangs");
     let metrics = server.metrics().await;
     // One transaction stores the format version, and one per session creates the session's key.
-    assert_eq!(received(&metrics, "Txn"), 1 + SESSIONS * (1 + ROUNDS * 2));
+    let failed_fast_paths = received(&metrics, "Txn") - (1 + SESSIONS * (1 + ROUNDS * 2));
+    // A session tries the fast path until it has waited once.
+    assert!(failed_fast_paths < ROUNDS, "{failed_fast_paths}");
     // Each session watches the queue and its own key. Long holds on a busy machine add watches.
     let (watches, listings) = (received(&metrics, "Watch"), listings(&metrics));
     assert!(watches < ROUNDS && listings < ROUNDS, "{watches} watches, {listings} listings");

@@ -8,6 +8,20 @@
 //! With `only_if_free`, an exclusive contender also requires an empty queue. For other modes, or if
 //! the queue has keys not created by leasehold, the contender lists the queue first. The
 //! transaction then requires that no key was added or changed since the listing.
+//!
+//! # The fast path
+//!
+//! If the session knows no other contender, an exclusive contender first sends a smaller
+//! transaction ([`create_if_empty`]). If the queue has keys, the full transaction follows.
+//!
+//! 1. The fast path requires an empty queue and no tombstone. This implies the conditions of the
+//!    full transaction, so a late or repeated request creates no second entry.
+//! 2. The new entry is alone, so the transaction needs no count.
+//! 3. Between the two transactions, this call has created nothing. So it can be dropped there.
+//! 4. After a wait, the session watches the queue for some seconds, and skips the fast path. So a
+//!    busy lock seldom costs both transactions.
+
+use std::time::Duration;
 
 use etcd_client::{
     Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
@@ -65,11 +79,7 @@ pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<Enqueu
     let enqueued = if entry.only_if_free {
         queue.use_replica();
         let limit = queue.context.connection.request_timeout();
-        // A pending request may have been applied.
-        let late = || {
-            BackendError::new(BackendErrorKind::Indeterminate, format!("{WHAT}: no reply within {limit:?}"))
-        };
-        timeout(limit, enqueue_if_free(queue, &entry)).await.unwrap_or_else(|_| Err(late()))
+        timeout(limit, enqueue_if_free(queue, &entry)).await.unwrap_or_else(|_| Err(no_reply_error(limit)))
     } else {
         enqueue_to_wait(queue, &entry).await
     };
@@ -129,8 +139,17 @@ async fn enqueue_to_wait(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
         head_waiters.begin_enqueue(entry.attempt, slot)
     });
     let waits = pending.is_some();
-    let CreateResponse { outcome, keys, is_new } =
-        try_create_entry(queue, entry, QueueCondition::Nothing, pending).await?;
+    let seems_free = !waits && head_waiters.handle_count() == 1 && !queue.replica_task.is_running();
+    let create = || try_create_entry(queue, entry, QueueCondition::Nothing, pending);
+    let CreateResponse { outcome, keys, is_new } = if !seems_free {
+        create().await?
+    } else if let Some(created) = create_if_empty(queue, entry).await? {
+        created
+    } else {
+        timeout(limit.saturating_sub(since.elapsed()), create())
+            .await
+            .map_err(|_| no_reply_error(limit))??
+    };
     let enqueued = require_placed(outcome)?;
     if waits && is_new {
         head_waiters.set_long(head_waiters.exceeds_replica_limit(keys, queue.replica_limit()));
@@ -197,6 +216,37 @@ async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Res
     Ok(())
 }
 
+/// Creates the entry in an empty queue. Returns `None` if the queue has keys or the attempt has a
+/// tombstone.
+async fn create_if_empty(
+    queue: &EtcdQueue,
+    entry: &NewEntry,
+) -> Result<Option<CreateResponse>, BackendError> {
+    let tombstone = queue.layout().tombstone_key(entry.attempt);
+    let conditions = vec![is_empty(queue), Compare::create_revision(tombstone, CompareOp::Equal, 0)];
+    let txn = queue.txn(WHAT, conditions, vec![put_entry(queue, entry)], Vec::new());
+    let response = queue.context.key_pool.track_request(entry.attempt, txn).await?;
+    if !response.succeeded {
+        return Ok(None);
+    }
+    let order = keys::revision(response.revision).ok_or_else(|| corrupt(WHAT))?;
+    queue.replica_task.replica().require_revision(order);
+    let contenders = Some(Contenders::single(entry.attempt, order, entry.mode));
+    let outcome = CreateOutcome::Placed(EnqueueOutcome::Placed { order, contenders });
+    Ok(Some(CreateResponse { outcome, keys: 1, is_new: true }))
+}
+
+fn is_empty(queue: &EtcdQueue) -> Compare {
+    let prefix = queue.layout().prefix();
+    Compare::create_revision(prefix, CompareOp::Equal, 0).with_range(keys::prefix_end(prefix))
+}
+
+fn put_entry(queue: &EtcdQueue, entry: &NewEntry) -> TxnOp {
+    let value = queue.layout().encode(entry.attempt, entry.mode, &entry.value);
+    let lease = PutOptions::new().with_lease(queue.context.lease.id);
+    TxnOp::put(queue.new_key(entry.attempt), value, Some(lease))
+}
+
 async fn try_create_entry(
     queue: &EtcdQueue,
     entry: &NewEntry,
@@ -213,22 +263,14 @@ async fn try_create_entry(
     ];
     match &condition {
         QueueCondition::Nothing => {}
-        QueueCondition::Empty => {
-            conditions.push(
-                Compare::create_revision(prefix, CompareOp::Equal, 0).with_range(keys::prefix_end(prefix)),
-            );
-        }
+        QueueCondition::Empty => conditions.push(is_empty(queue)),
         QueueCondition::UnchangedSince { revision, .. } => {
             let unchanged = Compare::mod_revision(prefix, CompareOp::Less, revision.saturating_add(1));
             conditions.push(unchanged.with_range(keys::prefix_end(prefix)));
         }
     }
-    let lease = PutOptions::new().with_lease(queue.context.lease.id);
     let some = |limit| GetOptions::new().with_range(keys::prefix_end(prefix)).with_limit(limit);
-    let mut then = vec![
-        TxnOp::put(key.as_str(), layout.encode(entry.attempt, entry.mode, &entry.value), Some(lease)),
-        TxnOp::get(prefix, Some(some(2).with_keys_only())),
-    ];
+    let mut then = vec![put_entry(queue, entry), TxnOp::get(prefix, Some(some(2).with_keys_only()))];
     if let Some(pending) = &waits {
         then.extend(notification_ops(queue, entry.attempt, pending.needs_key));
     }
@@ -249,7 +291,7 @@ async fn try_create_entry(
         let count = got(1)?.count();
         queue.replica_task.replica().require_revision(order);
         let contenders = match condition {
-            _ if count == 1 => Some(single_contender(entry.attempt, order, entry.mode)),
+            _ if count == 1 => Some(Contenders::single(entry.attempt, order, entry.mode)),
             // No key was added, so an unchanged count means that none was deleted. The revision
             // check excludes a restored server, which may have different keys.
             QueueCondition::UnchangedSince { revision: seen, mut contenders, keys }
@@ -283,7 +325,7 @@ async fn try_create_entry(
             let stored = stored.ok_or_else(|| corrupt(WHAT))?;
             queue.replica_task.replica().require_revision(stored.modified);
             let contenders =
-                (sample.count() == 1).then(|| single_contender(entry.attempt, stored.created, stored.mode));
+                (sample.count() == 1).then(|| Contenders::single(entry.attempt, stored.created, stored.mode));
             CreateOutcome::Placed(EnqueueOutcome::Placed { order: stored.created, contenders })
         }
         None => CreateOutcome::ConditionFailed(sample.clone()),
@@ -303,11 +345,9 @@ fn contender_from_key(prefix: &str, kv: &KeyValue) -> Option<Contender> {
     })
 }
 
-fn single_contender(attempt: AttemptId, order: u64, mode: Mode) -> Contenders {
-    let mut contenders = Contenders::default();
-    contenders.insert(Contender { attempt, position: order, mode });
-    contenders.set_revision(order);
-    contenders
+/// A pending request may have been applied, so the outcome is unknown.
+fn no_reply_error(limit: Duration) -> BackendError {
+    BackendError::new(BackendErrorKind::Indeterminate, format!("{WHAT}: no reply within {limit:?}"))
 }
 
 fn withdrawn_error(attempt: AttemptId) -> BackendError {
