@@ -1,8 +1,8 @@
 //! The time limit for connecting and acquiring.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, NOT_OBTAINED, UNAVAILABLE};
@@ -80,5 +80,19 @@ impl Wait {
     pub(crate) fn remaining(self) -> Duration {
         const LAST_TRY: Duration = Duration::from_millis(250);
         self.limit.saturating_sub(self.begun.elapsed()).max(self.limit.min(LAST_TRY))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_for_connecting_counts_towards_the_wait() {
+        let wait = Wait { limit: Duration::from_secs(3), begun: Instant::now() };
+        for millis_left in [1000, 250] {
+            sleep(Duration::from_secs(2)).await;
+            assert_eq!(wait.remaining(), Duration::from_millis(millis_left));
+        }
     }
 }

@@ -149,21 +149,6 @@ async fn a_service_that_comes_back_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_first_connection_counts_towards_the_wait() {
-    let server = EtcdServer::start(ServerOptions::default()).await;
-    let url = format!("etcd://{}", server.endpoint());
-    let _holder = spawn_holder(&url, "a", &[]).await;
-    server.pause();
-    let begun = Instant::now();
-    let mut waiting = spawn_cli(&url, &["run", "a", "--wait", "3s", "--", "true"]);
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    server.resume();
-    let limit = waiting.expect("leasehold: \"a\" was not obtained within ").await;
-    assert!((3..5).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
-    assert_eq!(limit, "3s");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn ls_watch_follows_holders_and_waiters_and_survives_an_outage() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/cli", server.endpoint());
