@@ -105,11 +105,6 @@ impl Tls {
         self.identity.as_ref().map(|(certificates, key)| (&**certificates, &**key))
     }
 
-    /// Returns the trusted CA certificates in PEM, or `None` for the system's authorities.
-    pub fn trusted_authorities(&self) -> Option<&[u8]> {
-        self.authorities.as_deref()
-    }
-
     /// Returns `true` if a client certificate is set.
     pub fn has_identity(&self) -> bool {
         self.identity.is_some()
