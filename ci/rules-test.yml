@@ -4,6 +4,7 @@ tests:
   - interval: 1m
     input_series:
       - { series: leasehold_losses_total, values: _x20 1x40 }
+      - { series: 'leasehold_losses_total{scrape="failed"}', values: 1x38 stale _x2 1x20 }
       - { series: leasehold_late_renewals_total, values: 1x20 2x40 }
       - { series: leasehold_withdrawals_pending, values: 0x20 1x10 0x30 }
       - { series: 'leasehold_session_changes_total{change="refused"}', values: _x20 1+9x10 91x30 }

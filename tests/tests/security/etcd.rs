@@ -44,11 +44,10 @@ async fn user(server: &EtcdServer, name: &str) -> Client {
     Client::connect([server.endpoint()], Some(options)).await.unwrap()
 }
 
-/// Asserts that the server has no leases, and no key but the format version.
+/// Asserts that the server has no keys or leases.
 async fn assert_untouched(admin: &mut Client) {
-    let all = GetOptions::new().with_all_keys().with_keys_only();
-    let keys = admin.get("", Some(all)).await.unwrap();
-    assert!(keys.kvs().iter().all(|pair| pair.key().ends_with(b"!format")), "{keys:?}");
+    let all = GetOptions::new().with_all_keys().with_count_only();
+    assert_eq!(admin.get("", Some(all)).await.unwrap().count(), 0);
     assert_eq!(admin.leases().await.unwrap().leases().len(), 0);
 }
 
@@ -149,6 +148,7 @@ async fn auth_errors_are_distinguished_and_leave_nothing() {
     let early = connect(&format!("etcd://app:app-hunter2@{at}/prod")).await;
     early.shutdown(Duration::from_secs(5)).await.unwrap();
     let mut root = with_users(&server, &[("app", "prod")]).await;
+    root.delete("prod/!format", None).await.unwrap();
     for wrong in ["app:wrong-hunter2@", "nobody:app-hunter2@", ""] {
         let error = refused(&format!("etcd://{wrong}{at}/prod")).await;
         assert_error(&error, ErrorKind::Unauthenticated, "etcd at");

@@ -7,6 +7,7 @@ use leasehold_core::{
     Clock, Coordinator, ErrorKind, KeyPath, LockBackend, Namespace, RegisterWrite, Scheme, ServiceUrl,
     Session, SessionOptions, check_format,
 };
+use leasehold_memory::{Fault, MemoryService, Operation};
 use leasehold_testkit::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -48,6 +49,14 @@ async fn only_one_format_is_accepted(scheme: impl Scheme, url: String) {
     }
     assert_eq!(connect_with("garbage").await.unwrap_err().kind(), ErrorKind::Corrupt);
     connect_with("1 leasehold 9.0.0").await.expect("a newer build with the same format is compatible");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_reply_to_the_first_write_is_resolved_by_a_read() {
+    let (service, new) = (MemoryService::new(), Namespace::parse("new").unwrap());
+    service.on_call(|call| if call.operation == Operation::Write { Fault::LoseReply } else { Fault::None });
+    let session = check_format(open(&service.backend()).await, &new, 1, 3 * LONG).await.unwrap();
+    assert!(session.read(&KeyPath::format_version(&new)).await.unwrap().unwrap().value.starts_with(b"1 "));
 }
 
 #[tokio::test]

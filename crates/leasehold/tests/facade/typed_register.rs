@@ -53,3 +53,10 @@ fn unreadable_value_is_not_written() {
     assert_eq!(ratio.update(|_| Some(f64::NAN)).unwrap_err().kind(), ErrorKind::InvalidArgument);
     assert_eq!(ratio.read().unwrap(), None);
 }
+
+#[test]
+fn a_float_keeps_all_digits() {
+    let exact = register("exact").json::<f64>();
+    exact.write(51.248178375505404).unwrap();
+    assert_eq!(exact.read().unwrap().unwrap().value, 51.248178375505404);
+}
