@@ -1,24 +1,15 @@
 #!/usr/bin/env bash
-# Measures all results again: each service in memory and on disk, ZooKeeper with a patched client
-# crate, and the load of many held locks.
+# Measures all results again: each service in memory and on disk, and the load of held locks.
 #
-#     tests/bench/all.sh [OPTION...]     options of `leasehold-bench run`
+#     tests/bench/all.sh [OPTION...]     options for the first part; see `leasehold-bench --help`
 set -euo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-cd "$here/../.."
-cargo run --locked --release --package leasehold-bench -- run all "$@"
-"$here/patched.sh" "$@"
-"$here/patched.sh" --disk "$@"
+bench() { cargo run --locked --release --package leasehold-bench -- run "$@"; }
 
-# Measures more held locks than the default, as a basis for capacity estimates.
-held() {
-    local service=$1 locks=$2 who=$3
-    shift 3
-    cargo run --locked --release --package leasehold-bench -- run "$service" "$@" \
-        --repetitions 0 --locks none --contenders none --held "$locks" --only "$who"
-}
+bench all --held none "$@"
 for service in redis etcd zookeeper; do
-    held "$service" 2000 leasehold "$@"
+    idle=("$service" --repetitions 0 --locks none --contenders none)
+    bench "${idle[@]}" --held 500 --only leasehold
+    bench "${idle[@]}" --held 10000,100000 --only 'leasehold, one coordinator'
 done
-held etcd 100000 'leasehold, one coordinator' "$@"

@@ -65,6 +65,14 @@ fn save_results(options: &Options, service: Service, found: Results) -> Result<(
     for (name, chart) in report::charts(service, &results) {
         fs::write(dir.join(name), chart)?;
     }
+    let overview = dir.join("README.md");
+    if overview.exists() {
+        let updated = report::update_overview(&fs::read_to_string(&overview)?, service, &results);
+        fs::write(
+            &overview,
+            updated.ok_or_else(|| format!("{} has no table for this service", overview.display()))?,
+        )?;
+    }
     let path = dir.join(format!("{}.md", service.name()));
     fs::write(&path, page)?;
     eprintln!("written to {}", path.display());

@@ -24,12 +24,48 @@ pub(crate) fn charts(service: Service, results: &Results) -> Vec<(String, String
     charts.collect()
 }
 
+/// Replaces the service's table in the overview. Two comments with the service's name enclose the
+/// table. Returns `None` if they are missing.
+pub(crate) fn update_overview(overview: &str, service: Service, results: &Results) -> Option<String> {
+    let marker = format!("<!-- {} -->\n", service.name());
+    let (before, rest) = overview.split_once(&marker)?;
+    let (_, after) = rest.split_once(&marker)?;
+    let contended = || results.samples.iter().filter(|s| matches!(s.work, Work::Contended(_)));
+    let mut columns = vec![("Uncontended, µs".to_owned(), Work::Alone, "µs")];
+    for clients in numbers(contended()) {
+        columns.push((format!("{clients} clients"), Work::Contended(clients), "owner changes/s"));
+    }
+    let cell = |who: &str, work: Work, figure: &str| {
+        let medians = ["tmpfs", "disk"].map(|storage| {
+            let samples =
+                results.samples.iter().filter(|s| s.storage == storage && s.who == who && s.work == work);
+            let values: Vec<f64> = samples.filter_map(|sample| sample.value(figure)).collect();
+            if values.is_empty() { "–".to_owned() } else { format!("{:.0}", Spread::of(values).median) }
+        });
+        medians.join(" / ")
+    };
+    let peers = distinct(contended().map(|sample| sample.who.as_str()).filter(|who| is_compared(who)));
+    let rows = peers.into_iter().map(|who| {
+        let cells = columns.iter().map(|(_, work, figure)| cell(who, *work, figure));
+        [who.to_owned()].into_iter().chain(cells).collect()
+    });
+    let heads: Vec<&str> = [""].into_iter().chain(columns.iter().map(|(head, ..)| head.as_str())).collect();
+    let mut summary = String::new();
+    table(&mut summary, &heads, rows.collect()).ok()?;
+    Some(format!("{before}{marker}{summary}{marker}{after}"))
+}
+
+/// Returns `true` for a lock with a session per client. Charts and the overview show only these.
+fn is_compared(who: &str) -> bool {
+    !who.starts_with("the floor") && !who.starts_with("leasehold, one ")
+}
+
 fn chart_name(service: Service, storage: &str) -> String {
     format!("{}-{storage}.svg", service.name())
 }
 
 fn chart_of(results: &Results, storage: &str) -> Option<String> {
-    let contended = |sample: &Sample| matches!(sample.work, Work::Contended(_));
+    let contended = |sample: &Sample| matches!(sample.work, Work::Contended(_)) && is_compared(&sample.who);
     let of_storage = || results.samples.iter().filter(move |s| s.storage == storage && contended(s));
     let lines = distinct(of_storage().map(|sample| sample.who.as_str()));
     let lines = lines.into_iter().map(|who| {
@@ -94,7 +130,7 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
         }
         let held = those(|work| matches!(work, Work::Held(_)));
         if !held.is_empty() {
-            writeln!(page, "\n### Locks that are held while nothing happens: for each, in a minute\n")?;
+            writeln!(page, "\n### Locks that are held while nothing happens: all together, in a minute\n")?;
             rows(page, &held, &[], Some("locks"))?;
         }
         let contended = those(|work| matches!(work, Work::Contended(_)));
@@ -252,6 +288,11 @@ mod tests {
             ["25 (25–25)", "5 (5–5)", "1.50 (1.50–1.50)", "2.00 (2.00–2.00)", "3.00 (3.00–3.00)", "200"];
         assert!(row(&[&["8", "theirs"], &theirs[..]].concat()), "{page}");
         assert!(page.contains("another is missing: no toolchain"), "{page}");
+        let overview = "a\n<!-- redis -->\nstale\n<!-- redis -->\nb";
+        let updated = update_overview(overview, Service::Redis, &results).unwrap();
+        assert!(updated.ends_with("| 7 / –     | 5 / –     |\n<!-- redis -->\nb"), "{updated}");
+        assert!(!updated.contains("stale"), "{updated}");
+        assert_eq!(update_overview(overview, Service::Etcd, &results), None);
         let charts = charts(Service::Redis, &results);
         assert_eq!(charts.len(), 1);
         assert!(page.contains(&format!("({})", charts[0].0)), "{page}");

@@ -19,6 +19,9 @@ const HELD: u32 = 15;
 /// seconds after use.
 const SETTLED: u32 = 4;
 
+/// The extra delay for each held lock, in which its watch opens.
+const SETTLED_PER_LOCK: Duration = Duration::from_micros(600);
+
 /// More clients than this contend four times as long, because their first turns take a while.
 const FEW: usize = 8;
 
@@ -194,13 +197,12 @@ impl Runner<'_> {
             for peer in peers.iter_mut() {
                 let memory = process::memory(self.server_pid)?;
                 let Some(held) = peer.hold(number).await? else { continue };
-                sleep(self.options.time * SETTLED).await;
+                sleep(self.options.time * SETTLED + SETTLED_PER_LOCK * u32::try_from(number)?).await;
                 let memory = process::memory(self.server_pid)?.saturating_sub(memory);
                 let before = self.read(&**peer).await?;
                 sleep(time).await;
-                let minutes = number as f64 * time.as_secs_f64() / 60.0;
-                let mut values = self.since(&before, &**peer, minutes).await?;
-                values.push(("server kB".into(), memory as f64 / number as f64));
+                let mut values = self.since(&before, &**peer, time.as_secs_f64() / 60.0).await?;
+                values.push(("server kB".into(), memory as f64));
                 held.end().await?;
                 eprintln!("{number} locks held: {}", peer.name());
                 self.record_sample(Work::Held(number), &peer.name(), values);
@@ -212,7 +214,12 @@ impl Runner<'_> {
     async fn contended(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {
         for repetition in 1..=self.options.contentions {
             for &contenders in &self.options.contenders {
-                for peer in peers.iter_mut().filter(|peer| peer.contends(contenders)) {
+                let mut turn: Vec<_> = peers.iter_mut().filter(|peer| peer.contends(contenders)).collect();
+                // The first turn sets the order of the rows.
+                if repetition > 1 {
+                    fastrand::shuffle(&mut turn);
+                }
+                for peer in turn {
                     let name = peer.name();
                     peer.prepare(contenders).await?;
                     let before = self.read(&**peer).await?;

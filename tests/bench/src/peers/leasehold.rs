@@ -14,12 +14,16 @@ use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 /// The number of idle locks acquired or released concurrently.
 const BATCH_SIZE: usize = 100;
 
+/// A ZooKeeper session can watch about this many held locks, so more locks get more sessions.
+const LOCKS_PER_ZOOKEEPER_SESSION: usize = 900;
+
 pub(crate) struct Leasehold {
     name: &'static str,
     builder: CoordinatorBuilder,
-    /// A single coordinator if `shared`, or else one per contender, created on demand.
+    /// Created on demand. If `shared`, all contenders use the first coordinator.
     coordinators: Vec<Coordinator>,
     shared: bool,
+    locks_per_session: usize,
 }
 
 impl Leasehold {
@@ -29,7 +33,11 @@ impl Leasehold {
 
     /// All contenders are tasks of one process.
     pub(crate) async fn in_one_process(url: &str) -> Result<Self, Failure> {
-        Self::of("leasehold, one coordinator", leasehold::builder(url)?, true).await
+        let mut peer = Self::of("leasehold, one coordinator", leasehold::builder(url)?, true).await?;
+        if url.starts_with("zookeeper") {
+            peer.locks_per_session = LOCKS_PER_ZOOKEEPER_SESSION;
+        }
+        Ok(peer)
     }
 
     /// Saves two thread switches, but the application must not block its runtime.
@@ -40,7 +48,14 @@ impl Leasehold {
 
     async fn of(name: &'static str, builder: CoordinatorBuilder, shared: bool) -> Result<Self, Failure> {
         let alone = builder.clone().connect().await?;
-        Ok(Self { name, builder, coordinators: vec![alone], shared })
+        Ok(Self { name, builder, coordinators: vec![alone], shared, locks_per_session: usize::MAX })
+    }
+
+    async fn connect_up_to(&mut self, sessions: usize) -> Result<(), Failure> {
+        while self.coordinators.len() < sessions {
+            self.coordinators.push(self.builder.clone().connect().await?);
+        }
+        Ok(())
     }
 }
 
@@ -67,15 +82,18 @@ impl Peer for Leasehold {
         if !self.shared {
             return Ok(None);
         }
-        let mutexes = (0..locks).map(|lock| self.coordinators[0].mutex(format!("{lock:06}")));
+        self.connect_up_to(locks.div_ceil(self.locks_per_session)).await?;
+        let mutexes = (0..locks)
+            .map(|lock| self.coordinators[lock / self.locks_per_session].mutex(format!("{lock:06}")));
         let tasks = mutexes.map(|mutex| async move { Ok(mutex.lock().await?.release().await?) });
         measure::run_concurrently(tasks.collect::<Vec<_>>()).await.map(Some)
     }
 
     async fn hold(&mut self, locks: usize) -> Result<Option<HeldLocks>, Failure> {
+        self.connect_up_to(locks.div_ceil(self.locks_per_session)).await?;
         let holds = stream::iter(0..locks).map(|lock| {
             let builder = (!self.shared).then(|| self.builder.clone());
-            let one = self.coordinators[0].clone();
+            let one = self.coordinators[lock / self.locks_per_session].clone();
             async move {
                 let own = match builder {
                     Some(builder) => Some(builder.connect().await?),
@@ -89,10 +107,11 @@ impl Peer for Leasehold {
     }
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
-        while !self.shared && self.coordinators.len() < contenders {
-            self.coordinators.push(self.builder.clone().connect().await?);
+        if self.shared {
+            self.coordinators.truncate(1);
+            return Ok(());
         }
-        Ok(())
+        self.connect_up_to(contenders).await
     }
 
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
