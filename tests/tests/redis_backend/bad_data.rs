@@ -60,6 +60,17 @@ async fn non_numeric_counter_is_reported_as_corrupt() {
 }
 
 #[tokio::test]
+async fn a_withdrawal_is_visible_after_a_rollback_of_the_counter() {
+    let server = server().await;
+    let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
+    let attempt = enqueue(&*queue, &ids).await;
+    assert_eq!(contenders(&*queue).await, [attempt]);
+    server.command(&["SET", &key("seq"), "1"]).await;
+    withdraw(&*queue, attempt).await;
+    assert_eq!(contenders(&*queue).await, []);
+}
+
+#[tokio::test]
 async fn foreign_register_data_is_reported_as_corrupt() {
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
@@ -90,6 +101,7 @@ async fn full_server_refuses_new_data_and_allows_withdrawals() {
     assert_eq!(contenders(&*queue).await, [there]);
     assert_eq!(session.read(&register("r")).await.unwrap(), None);
     assert_eq!(withdraw(&*queue, there).await, WithdrawOutcome::Removed);
+    assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::TooLarge, "the fast path");
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
     server.command(&["CONFIG", "SET", "maxmemory", "0"]).await;
     assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Withdrawn);

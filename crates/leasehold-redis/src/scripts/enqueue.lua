@@ -1,4 +1,5 @@
 -- Creates an entry. ARGV: id, queue, attempt, mode, value, '1' to require a free lock.
+-- enqueue_alone.lua must make the same writes.
 local queue, attempt, mode, value, only_if_free = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6] == '1'
 local ended = over()
 if ended then

@@ -42,10 +42,3 @@ local function keep(ttl)
         end
     end
 end
-
--- Makes this session live for another `ttl`.
-local function hold(ttl)
-    redis.call('SET', session, '', 'PX', ttl)
-    redis.call('ZADD', sessions, millis + ttl, sid)
-    keep(ttl)
-end

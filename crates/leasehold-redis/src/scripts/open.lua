@@ -8,6 +8,9 @@ for at, key in ipairs(KEYS) do
 end
 redis.call('ZADD', index, 0, '!' .. sid .. '/')
 redis.call('HSET', entries, '.' .. sid, '')
-hold(tonumber(ARGV[2]))
+local ttl = tonumber(ARGV[2])
+redis.call('SET', session, '', 'PX', ttl)
+redis.call('ZADD', sessions, millis + ttl, sid)
+keep(ttl)
 sweep()
 return { 'ok' }

@@ -107,6 +107,7 @@ end
 
 -- Removes an entry, notifies subscribers, and returns the revision. The removal succeeds even if
 -- the user may not publish. Waiters then notice at their next sweep.
+-- withdraw_alone.lua must make the same writes.
 local function remove(attempt, entry)
     local member = member_of(attempt, entry)
     local behind = next_to(entry.queue, member, false)

@@ -5,7 +5,7 @@
 --    withdraw.lua.
 -- 2. The entry then has no successor to notify. The other writes and messages equal those of
 --    remove() in the prelude.
--- 3. The revision is the counter plus one. It needs no clock, because it never becomes a token.
+-- 3. The revision follows the clock too, so it rises even if a failover rolled the counter back.
 if ARGV[4] == '0' and redis.call('ZLEXCOUNT', KEYS[2], '[' .. ARGV[2] .. '/', '(' .. ARGV[2] .. '0') == 1 then
     local call, seq, index, entries, _, session = redis.call, unpack(KEYS)
     local sid, queue, attempt = unpack(ARGV)
@@ -13,7 +13,8 @@ if ARGV[4] == '0' and redis.call('ZLEXCOUNT', KEYS[2], '[' .. ARGV[2] .. '/', '(
     local last = found[2] and tonumber(found[1])
     local order, owner, in_queue = string.match(call('HGET', entries, attempt) or '', '^(%d+) %d+ (%x+) %w+ (.*)')
     if last and owner == sid and in_queue == queue then
-        local revision, start = string.format('%016d', last + 1), string.sub(seq, 1, -5)
+        local clock, start = call('TIME'), string.sub(seq, 1, -5)
+        local revision = string.format('%016d', math.max(last + 1, clock[1] * 1000000 + clock[2]))
         local gone = '- ' .. revision .. ' ' .. attempt
         call('ZREM', index, queue .. '/' .. order .. '/' .. attempt, '!' .. sid .. '/e/' .. queue .. '/' .. attempt)
         call('SET', seq, revision)
