@@ -13,13 +13,15 @@
 //!
 //! If the session knows no other contender, an exclusive contender first sends a smaller
 //! transaction ([`create_if_empty`]). If the queue has keys, the full transaction follows.
+//! Foreign layouts and `only_if_free` have no fast path.
 //!
 //! 1. The fast path requires an empty queue and no tombstone. This implies the conditions of the
 //!    full transaction, so a late or repeated request creates no second entry.
 //! 2. The new entry is alone, so the transaction needs no count.
 //! 3. Between the two transactions, this call has created nothing. So it can be dropped there.
 //! 4. After a wait, the session watches the queue for some seconds, and skips the fast path. So a
-//!    busy lock seldom costs both transactions.
+//!    busy lock seldom costs both transactions. A failed fast path costs a commit, and the
+//!    server reads the whole queue for the condition.
 
 use std::time::Duration;
 
