@@ -7,9 +7,12 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 bench() { cargo run --locked --release --package leasehold-bench -- run "$@"; }
 
+rm -f tests/bench/results/*.jsonl
 bench all --held none "$@"
 for service in redis etcd zookeeper; do
     idle=("$service" --repetitions 0 --locks none --contenders none)
     bench "${idle[@]}" --held 500 --only leasehold
-    bench "${idle[@]}" --held 10000,100000 --only 'leasehold, one coordinator'
+    for locks in 10000 100000; do
+        bench "${idle[@]}" --held "$locks" --only 'leasehold, one process'
+    done
 done

@@ -65,6 +65,9 @@ fn save_results(options: &Options, service: Service, found: Results) -> Result<(
     for (name, chart) in report::charts(service, &results) {
         fs::write(dir.join(name), chart)?;
     }
+    let path = dir.join(format!("{}.md", service.name()));
+    fs::write(&path, page)?;
+    eprintln!("written to {}", path.display());
     let overview = dir.join("README.md");
     if overview.exists() {
         let updated = report::update_overview(&fs::read_to_string(&overview)?, service, &results);
@@ -73,8 +76,5 @@ fn save_results(options: &Options, service: Service, found: Results) -> Result<(
             updated.ok_or_else(|| format!("{} has no table for this service", overview.display()))?,
         )?;
     }
-    let path = dir.join(format!("{}.md", service.name()));
-    fs::write(&path, page)?;
-    eprintln!("written to {}", path.display());
     Ok(())
 }

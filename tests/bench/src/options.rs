@@ -52,7 +52,7 @@ pub(crate) struct Options {
     /// Locks acquired at once by tasks of one process, or `none`
     #[arg(long, default_value = "100,10000", value_parser = numbers)]
     pub(crate) locks: Numbers,
-    /// Idle locks, held with a session each and with a shared session, or `none`
+    /// Idle locks, held with a session each and with shared sessions, or `none`
     #[arg(long, default_value = "500", value_parser = numbers)]
     pub(crate) held: Numbers,
     /// Contenders for one lock, or `none`

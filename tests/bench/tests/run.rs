@@ -32,7 +32,7 @@ impl RunOutput {
 
     /// Asserts that the page shows the variants of leasehold and the `others`.
     fn assert_shows(&self, others: &[&str]) {
-        for who in ["leasehold", "leasehold, one coordinator", "leasehold, one cohort"].iter().chain(others) {
+        for who in ["leasehold", "leasehold, one process", "leasehold, one cohort"].iter().chain(others) {
             for clients in ["2", "3"] {
                 assert!(
                     self.row(&[clients, who]).is_some(),

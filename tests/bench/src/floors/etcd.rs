@@ -1,6 +1,6 @@
 //! The minimum cost on etcd, with the same client crate as leasehold.
 //!
-//! A lock and its release need two commits: a transaction that creates a key and counts the queue,
+//! A lock and its release need two commits: a transaction that creates a key in an empty queue,
 //! and a deletion. In a handoff, only the deletion and its event must be sequential. So two clients
 //! delete prepared keys in turns, each after the event of the previous deletion.
 
@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use etcd_client::{
-    Client, Compare, CompareOp, EventType, GetOptions, PutOptions, Txn, TxnOp, WatchOptions, WatchStream,
-};
+use etcd_client::{Client, Compare, CompareOp, EventType, PutOptions, Txn, TxnOp, WatchOptions, WatchStream};
 
 use tokio::sync::Semaphore;
 
@@ -51,9 +49,8 @@ impl EtcdFloor {
         let key = format!("{queue}1f-0");
         let (mut client, lease) = (self.clients[0].clone(), self.with_lease());
         async move {
-            let counted = GetOptions::new().with_prefix().with_limit(1).with_keys_only();
-            let absent = Compare::create_revision(key.as_str(), CompareOp::Equal, 0);
-            let then = [TxnOp::put(key.as_str(), VALUE, lease), TxnOp::get(queue, Some(counted))];
+            let absent = Compare::create_revision(queue, CompareOp::Equal, 0).with_prefix();
+            let then = [TxnOp::put(key.as_str(), VALUE, lease)];
             if !client.txn(Txn::new().when([absent]).and_then(then)).await?.succeeded() {
                 return Err("a key of the floor already exists".into());
             }

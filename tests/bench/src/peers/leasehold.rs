@@ -33,7 +33,7 @@ impl Leasehold {
 
     /// All contenders are tasks of one process.
     pub(crate) async fn in_one_process(url: &str) -> Result<Self, Failure> {
-        let mut peer = Self::of("leasehold, one coordinator", leasehold::builder(url)?, true).await?;
+        let mut peer = Self::of("leasehold, one process", leasehold::builder(url)?, true).await?;
         if url.starts_with("zookeeper") {
             peer.locks_per_session = LOCKS_PER_ZOOKEEPER_SESSION;
         }
@@ -52,6 +52,9 @@ impl Leasehold {
     }
 
     async fn connect_up_to(&mut self, sessions: usize) -> Result<(), Failure> {
+        if self.shared {
+            self.coordinators.truncate(sessions);
+        }
         while self.coordinators.len() < sessions {
             self.coordinators.push(self.builder.clone().connect().await?);
         }
@@ -107,11 +110,7 @@ impl Peer for Leasehold {
     }
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
-        if self.shared {
-            self.coordinators.truncate(1);
-            return Ok(());
-        }
-        self.connect_up_to(contenders).await
+        self.connect_up_to(if self.shared { 1 } else { contenders }).await
     }
 
     async fn contend(&mut self, contenders: usize, time: Duration) -> Result<ContentionResult, Failure> {
