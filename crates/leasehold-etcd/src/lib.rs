@@ -50,8 +50,8 @@
 //!
 //! # Cost
 //!
-//! - An uncontended acquisition is one transaction, and so is the release. An exclusive waiter needs
-//!   a second transaction if its session has not waited for the lock in the last seconds.
+//! - An uncontended acquisition is one transaction, and so is the release. An exclusive waiter
+//!   needs a second transaction if its session has not waited for the lock in the last seconds.
 //! - When a session has many pending transactions, it batches transactions on different locks into
 //!   a single request and Raft log entry. With thousands of concurrent acquisitions, each request
 //!   carries dozens.

@@ -8,7 +8,7 @@
 //!
 //! Derived session keys have the same hash tag as the declared keys.
 //!
-//! Lua defines a script's functions again on each call, so a script includes only the files it uses.
+//! Lua defines all functions again on each call, so a script includes only the files it uses.
 
 use std::sync::LazyLock;
 
