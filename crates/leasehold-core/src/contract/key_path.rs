@@ -210,8 +210,10 @@ impl KeyPath {
         if let Some(layout) = self.foreign_layout {
             return layout.kind.segment();
         }
-        let segment = self.text.rsplit('/').nth(1).unwrap_or_default();
-        Kind::QUEUES.map(Kind::segment).into_iter().find(|known| *known == segment).unwrap_or("others")
+        // Every acquisition calls this. Splitting bytes is much cheaper than splitting a `str`.
+        let segment = self.text.as_bytes().rsplit(|byte| *byte == b'/').nth(1).unwrap_or_default();
+        let mut known = Kind::QUEUES.into_iter().map(Kind::segment);
+        known.find(|known| known.as_bytes() == segment).unwrap_or("others")
     }
 
     /// Returns the common prefix of all paths of a kind, including the trailing slash.
