@@ -9,7 +9,8 @@ use leasehold::Coordinator;
 use leasehold::memory::MemoryService;
 use leasehold_core::PollHook;
 use leasehold_tests::spawn_lock;
-use tokio::time::sleep;
+use tokio::task::{coop, yield_now};
+use tokio::time::{Instant, sleep};
 
 use crate::fixture::*;
 
@@ -42,4 +43,19 @@ async fn idle_waiters_and_holders_are_not_polled() {
     // The session manager wakes each second to check the clock, and on each renewal.
     assert!(polled < 2000, "{polled} polls for {WAITERS} waiters in ten minutes");
     waiters.iter().for_each(|waiter| waiter.abort());
+}
+
+/// Tokio's cooperative budget (128 steps per poll) may end at any step of the lock or the release.
+#[tokio::test(start_paused = true)]
+async fn free_lock_waits_for_no_timer_at_any_budget() {
+    let (_service, [node]) = service_with_nodes().await;
+    let (mutex, start) = (node.mutex("one"), Instant::now());
+    for spent in 0..256 {
+        yield_now().await;
+        for _ in 0..spent {
+            coop::consume_budget().await;
+        }
+        mutex.lock().await.unwrap().release().await.unwrap();
+        assert_eq!(start.elapsed(), millis(0), "after {spent} steps");
+    }
 }

@@ -49,11 +49,13 @@
 //!
 //! [`_keep_alive`]: crate::engine::acquisition::AcquireRequest::_keep_alive
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_channel::mpsc;
+use futures_util::future::select;
 use futures_util::stream::StreamExt;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -283,11 +285,9 @@ impl HoldTask {
     /// Waits without watching the entry, until the guard polls the task, an end condition is
     /// reached, or the task moves to the driver.
     pub(crate) async fn park(&self) {
-        tokio::select! {
-            biased;
-            _ = self.end_conditions.reached() => {}
-            () = park_if_inline() => {}
-        }
+        // `park_if_inline` needs its first poll now. `select!` would poll no branch if Tokio's
+        // cooperative budget is spent.
+        select(pin!(self.end_conditions.reached()), pin!(park_if_inline())).await;
     }
 
     /// Runs the hold until it ends, then withdraws the entry.

@@ -314,6 +314,8 @@ pub(crate) fn is_polled_inline() -> bool {
 
 /// Suspends an inline task until it is woken, gets a new poller, or moves to the driver. Returns
 /// immediately on the driver, where nothing would wake the task.
+///
+/// The first poll registers no waker, so it must happen before the current poller detaches.
 pub(crate) async fn park_if_inline() {
     let mut paused = !is_polled_inline();
     poll_fn(|_| if std::mem::replace(&mut paused, true) { Poll::Ready(()) } else { Poll::Pending }).await;
