@@ -3,20 +3,23 @@
 //! # Implementation
 //!
 //! 1. A single task owns the connection and the channel table. [`Subscriptions`] sends it commands
-//!    to subscribe. A dropped [`Subscription`] unsubscribes through the same command queue.
+//!    to subscribe. A dropped [`Subscription`] closes its receiver and sends a command with its
+//!    channel's name. The task unsubscribes if the channel has no open receiver left.
 //! 2. The connection exists only while there are subscriptions. The task connects, subscribes to
 //!    all channels, and sends each subscription a [`Resync`](WatchEvent::Resync), because earlier
 //!    messages are lost. Then it forwards messages in order. If the connection breaks, the task
 //!    starts again. So every gap is followed by a `Resync`.
-//! 3. A new subscription is added to the open connection, which buffers messages meanwhile.
-//! 4. If the service refuses a channel, its subscriptions end. Any other failure closes the
-//!    connection and notifies `renew_now`, because the session's connection may be broken too.
+//! 3. Queued commands run in batches, so a new subscription does not wait a round trip for each
+//!    earlier command. A batch unsubscribes first and subscribes second, so a channel that was
+//!    dropped and added again ends up subscribed. The connection buffers messages meanwhile.
+//! 4. If the service refuses a batch, the task tries each channel alone. The subscriptions of a
+//!    refused channel end. Any other failure closes the connection and notifies `renew_now`,
+//!    because the session's connection may be broken too.
 //! 5. The task is dropped only with its session or runtime. Then the subscriptions end.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -28,10 +31,14 @@ use super::WatchEvent;
 use crate::contract::backend_error::BackendError;
 use crate::util::environment::Backoff;
 
+/// Channels per request. Limited because a backend may send its renewals on the same connection.
+const MAX_BATCH_SIZE: usize = 100;
+
 /// A backend's connection for subscriptions. Its methods are never called concurrently.
 ///
 /// # Errors
-/// A transient error causes a reconnect. A permanent error denies the affected channels.
+/// A transient error causes a reconnect. A permanent error of `connect` denies all channels. A
+/// channel is also denied if `subscribe` fails permanently for this channel alone.
 pub trait Subscriber: Send + 'static {
     /// The type of published messages.
     type Message: Clone + Send + 'static;
@@ -42,11 +49,13 @@ pub trait Subscriber: Send + 'static {
     /// Closes the connection, which ends its subscriptions.
     fn disconnect(&mut self) {}
 
-    /// Subscribes to more channels.
+    /// Subscribes to all `channels`. The list is never empty. It can contain duplicates and
+    /// channels that are already subscribed.
     fn subscribe(&mut self, channels: &[String]) -> impl Future<Output = Result<(), BackendError>> + Send;
 
-    /// Ends the subscription to a channel.
-    fn unsubscribe(&mut self, channel: &str) -> impl Future<Output = Result<(), BackendError>> + Send;
+    /// Unsubscribes from all `channels`. The list is never empty. It can contain channels that are
+    /// not subscribed.
+    fn unsubscribe(&mut self, channels: &[String]) -> impl Future<Output = Result<(), BackendError>> + Send;
 
     /// Waits for the next message.
     ///
@@ -81,7 +90,7 @@ pub enum SubscriberEvent<M> {
 /// A stream of a channel's events, which ends with the session.
 #[derive(Debug)]
 pub struct Subscription<M> {
-    id: u64,
+    channel: String,
     events: mpsc::UnboundedReceiver<WatchEvent<M>>,
     commands: mpsc::UnboundedSender<SubscriptionCommand<M>>,
 }
@@ -96,28 +105,25 @@ impl<M> Stream for Subscription<M> {
 
 impl<M> Drop for Subscription<M> {
     fn drop(&mut self) {
+        self.events.close();
         // If the task has ended, there is nothing to unsubscribe.
-        let _ = self.commands.send(SubscriptionCommand::Remove(self.id));
+        let _ = self.commands.send(SubscriptionCommand::RemoveClosed(std::mem::take(&mut self.channel)));
     }
 }
 
 #[derive(Debug)]
 enum SubscriptionCommand<M> {
     Add(String, Reader<M>),
-    Remove(u64),
+    RemoveClosed(String),
 }
 
-#[derive(Debug)]
-struct Reader<M> {
-    id: u64,
-    events: mpsc::UnboundedSender<WatchEvent<M>>,
-}
+/// The task's end of a [`Subscription`].
+type Reader<M> = mpsc::UnboundedSender<WatchEvent<M>>;
 
 /// A handle for creating a session's subscriptions. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Subscriptions<M> {
     commands: mpsc::UnboundedSender<SubscriptionCommand<M>>,
-    next_id: Arc<AtomicU64>,
 }
 
 impl<M: Clone + Send + 'static> Subscriptions<M> {
@@ -129,16 +135,16 @@ impl<M: Clone + Send + 'static> Subscriptions<M> {
     ) -> (Self, impl Future<Output = ()> + Send) {
         let (commands, received) = mpsc::unbounded_channel();
         let task = SubscriptionTask { subscriber, renew_now, commands: received, readers: HashMap::new() };
-        (Self { commands, next_id: Arc::default() }, task.run())
+        (Self { commands }, task.run())
     }
 
-    /// Subscribes to a channel.
+    /// Subscribes to a channel. Earlier subscriptions to the channel also receive the outcome:
+    /// [`Resync`](WatchEvent::Resync) or [`Denied`](WatchEvent::Denied).
     pub fn subscribe(&self, channel: String) -> Subscription<M> {
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let (sender, events) = mpsc::unbounded_channel();
+        let (reader, events) = mpsc::unbounded_channel();
         // Without the task the subscription ends at once.
-        let _ = self.commands.send(SubscriptionCommand::Add(channel, Reader { id, events: sender }));
-        Subscription { id, events, commands: self.commands.clone() }
+        let _ = self.commands.send(SubscriptionCommand::Add(channel.clone(), reader));
+        Subscription { channel, events, commands: self.commands.clone() }
     }
 }
 
@@ -158,12 +164,11 @@ enum DisconnectReason {
     SessionEnded,
 }
 
-/// The action a command requires on an open connection.
-enum ChannelAction {
-    Nothing,
-    AlreadySubscribed(String),
-    Subscribe(String),
-    Unsubscribe(String),
+/// The requests that commands require on an open connection.
+#[derive(Default)]
+struct ChannelChanges {
+    unsubscribe: Vec<String>,
+    subscribe: Vec<String>,
 }
 
 impl<S: Subscriber> SubscriptionTask<S> {
@@ -173,7 +178,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
         loop {
             while self.readers.is_empty() {
                 match self.commands.recv().await {
-                    Some(command) => drop(self.update_readers(command)),
+                    Some(command) => drop(self.update_readers([command])),
                     None => return,
                 }
             }
@@ -206,25 +211,20 @@ impl<S: Subscriber> SubscriptionTask<S> {
         self.subscriber.connect().await?;
         // Apply the commands that arrived while connecting.
         while let Ok(command) = self.commands.try_recv() {
-            self.update_readers(command);
+            self.update_readers([command]);
         }
         let channels: Vec<String> = self.readers.keys().cloned().collect();
-        if !channels.is_empty() {
-            self.subscriber.subscribe(&channels).await?;
-        }
-        for reader in self.readers.values().flatten() {
-            let _ = reader.events.send(WatchEvent::Resync);
-        }
-        Ok(())
+        self.subscribe(&channels).await
     }
 
     async fn serve(&mut self) -> DisconnectReason {
+        let mut batch = Vec::new();
         while !self.readers.is_empty() {
             let done = tokio::select! {
                 event = self.subscriber.next() => match event {
                     SubscriberEvent::Message { channel, message } => {
                         for reader in self.readers.get(&channel).into_iter().flatten() {
-                            let _ = reader.events.send(WatchEvent::Changed(message.clone()));
+                            let _ = reader.send(WatchEvent::Changed(message.clone()));
                         }
                         Ok(())
                     }
@@ -232,9 +232,9 @@ impl<S: Subscriber> SubscriptionTask<S> {
                     SubscriberEvent::Disconnected => return DisconnectReason::Broken,
                     SubscriberEvent::ServerChanged => return DisconnectReason::ServerChanged,
                 },
-                command = self.commands.recv() => match command {
-                    Some(command) => self.execute_command(command).await,
-                    None => return DisconnectReason::SessionEnded,
+                count = self.commands.recv_many(&mut batch, MAX_BATCH_SIZE) => match count {
+                    0 => return DisconnectReason::SessionEnded,
+                    _ => self.execute_commands(std::mem::take(&mut batch)).await,
                 },
             };
             if done.is_err() {
@@ -244,61 +244,136 @@ impl<S: Subscriber> SubscriptionTask<S> {
         DisconnectReason::Unused
     }
 
-    /// Executes a command on the open connection.
-    async fn execute_command(
+    /// Executes commands on the open connection.
+    async fn execute_commands(
         &mut self,
-        command: SubscriptionCommand<S::Message>,
+        commands: Vec<SubscriptionCommand<S::Message>>,
     ) -> Result<(), BackendError> {
-        match self.update_readers(command) {
-            ChannelAction::Nothing => {}
-            ChannelAction::AlreadySubscribed(channel) => self.send_resync(&channel),
-            ChannelAction::Subscribe(channel) => {
-                match self.subscriber.subscribe(std::slice::from_ref(&channel)).await {
-                    Ok(()) => self.send_resync(&channel),
-                    Err(error) if error.is_transient() => return Err(error),
-                    Err(error) => self.send_denied(&channel, &error),
+        let changes = self.update_readers(commands);
+        if !changes.unsubscribe.is_empty() {
+            self.subscriber.unsubscribe(&changes.unsubscribe).await?;
+        }
+        self.subscribe(&changes.subscribe).await
+    }
+
+    /// Subscribes, and sends each reader `Resync` or `Denied`. Fails only with a transient error.
+    async fn subscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
+        let mut batches: VecDeque<&[String]> = channels.chunks(MAX_BATCH_SIZE).collect();
+        while let Some(batch) = batches.pop_front() {
+            match (self.subscriber.subscribe(batch).await, batch) {
+                (Ok(()), _) => {
+                    for reader in batch.iter().filter_map(|channel| self.readers.get(channel)).flatten() {
+                        let _ = reader.send(WatchEvent::Resync);
+                    }
                 }
+                (Err(error), _) if error.is_transient() => return Err(error),
+                (Err(error), [channel]) => self.send_denied(channel, &error),
+                (Err(_), _) => batches.extend(batch.chunks(1)),
             }
-            ChannelAction::Unsubscribe(channel) => self.subscriber.unsubscribe(&channel).await?,
         }
         Ok(())
     }
 
-    fn update_readers(&mut self, command: SubscriptionCommand<S::Message>) -> ChannelAction {
-        match command {
-            SubscriptionCommand::Add(channel, reader) => {
-                let readers = self.readers.entry(channel.clone()).or_default();
-                readers.push(reader);
-                if readers.len() == 1 {
-                    ChannelAction::Subscribe(channel)
-                } else {
-                    ChannelAction::AlreadySubscribed(channel)
+    fn update_readers(
+        &mut self,
+        commands: impl IntoIterator<Item = SubscriptionCommand<S::Message>>,
+    ) -> ChannelChanges {
+        let mut changes = ChannelChanges::default();
+        for command in commands {
+            match command {
+                SubscriptionCommand::Add(channel, reader) => {
+                    self.readers.entry(channel.clone()).or_default().push(reader);
+                    changes.subscribe.push(channel);
+                }
+                SubscriptionCommand::RemoveClosed(channel) => {
+                    let Some(readers) = self.readers.get_mut(&channel) else { continue };
+                    readers.retain(|reader| !reader.is_closed());
+                    if readers.is_empty() {
+                        self.readers.remove(&channel);
+                        changes.unsubscribe.push(channel);
+                    }
                 }
             }
-            SubscriptionCommand::Remove(id) => {
-                let mut emptied = None;
-                self.readers.retain(|channel, readers| {
-                    readers.retain(|reader| reader.id != id);
-                    if readers.is_empty() {
-                        emptied = Some(channel.clone());
-                    }
-                    !readers.is_empty()
-                });
-                emptied.map_or(ChannelAction::Nothing, ChannelAction::Unsubscribe)
-            }
         }
-    }
-
-    /// Sends `Resync` to the newest reader of a channel.
-    fn send_resync(&self, channel: &str) {
-        if let Some(reader) = self.readers.get(channel).and_then(|readers| readers.last()) {
-            let _ = reader.events.send(WatchEvent::Resync);
-        }
+        changes.subscribe.retain(|channel| self.readers.contains_key(channel));
+        changes
     }
 
     fn send_denied(&mut self, channel: &str, error: &BackendError) {
         for reader in self.readers.remove(channel).into_iter().flatten() {
-            let _ = reader.events.send(WatchEvent::Denied(error.duplicate()));
+            let _ = reader.send(WatchEvent::Denied(error.duplicate()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use futures_util::{FutureExt, StreamExt};
+
+    use super::*;
+    use crate::contract::backend_error::BackendErrorKind;
+    use crate::util::sync::Mutex;
+
+    /// A subscriber that accepts every channel except `secret`.
+    #[derive(Clone, Default)]
+    struct Recorder {
+        channels: Arc<Mutex<BTreeSet<String>>>,
+        requests: Arc<Mutex<usize>>,
+    }
+
+    impl Subscriber for Recorder {
+        type Message = ();
+
+        async fn connect(&mut self) -> Result<(), BackendError> {
+            Ok(())
+        }
+
+        async fn subscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
+            if channels.iter().any(|channel| channel == "secret") {
+                return Err(BackendError::new(BackendErrorKind::PermissionDenied, "refused"));
+            }
+            self.channels.lock().extend(channels.iter().cloned());
+            *self.requests.lock() += 1;
+            Ok(())
+        }
+
+        async fn unsubscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
+            self.channels.lock().retain(|channel| !channels.contains(channel));
+            *self.requests.lock() += 1;
+            Ok(())
+        }
+
+        async fn next(&mut self) -> SubscriberEvent<()> {
+            std::future::pending().await
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commands_share_requests_but_not_their_outcome() {
+        let recorder = Recorder::default();
+        let (subscriptions, task) = Subscriptions::new(recorder.clone(), Arc::default());
+        tokio::spawn(task);
+        let subscribe = |channel: &str| subscriptions.subscribe(channel.to_owned());
+        let until_idle = || sleep(Duration::from_secs(1));
+
+        let (mut kept, again, mut secret) = (subscribe("kept"), subscribe("again"), subscribe("secret"));
+        assert!(matches!(kept.next().await, Some(WatchEvent::Resync)));
+        assert!(matches!(secret.next().await, Some(WatchEvent::Denied(_))));
+
+        drop((again, subscribe("kept"), subscribe("brief")));
+        let (mut again, mut secret) = (subscribe("again"), subscribe("secret"));
+        until_idle().await;
+        assert!(matches!(again.next().now_or_never(), Some(Some(WatchEvent::Resync))));
+        assert!(matches!(secret.next().now_or_never(), Some(Some(WatchEvent::Denied(_)))));
+
+        *recorder.requests.lock() = 0;
+        let many: Vec<_> = (0..10 * MAX_BATCH_SIZE).map(|number| subscribe(&number.to_string())).collect();
+        until_idle().await;
+        drop(many);
+        until_idle().await;
+        assert_eq!(*recorder.requests.lock(), 2 * 10);
+        assert!(recorder.channels.lock().iter().eq(["again", "kept"]));
     }
 }

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use leasehold_core::BackendError;
 use leasehold_core::replica::{Subscriber, SubscriberEvent};
 use tokio::sync::mpsc;
+use tokio_postgres::Row;
 
-use crate::connection::{Call, ChannelMessage, Connection, ServerConnection, text};
-use crate::error::{Idempotency, corrupt};
+use crate::connection::{Call, ChannelMessage, Connection, ServerConnection, texts};
+use crate::error::Idempotency;
 use crate::queue::codec::column;
 
 const WHAT: &str = "subscription";
@@ -34,6 +35,13 @@ impl PostgresSubscriber {
     ) -> Self {
         Self { connection, notifications, server: None, paths: HashMap::new() }
     }
+
+    /// Runs a statement with the array `paths` as its argument.
+    async fn run(&self, statement: &'static str, paths: &[String]) -> Result<Vec<Row>, BackendError> {
+        let Some(server) = &self.server else { return Ok(Vec::new()) };
+        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[texts(&paths)] };
+        self.connection.run_on(server, &call).await
+    }
 }
 
 impl Subscriber for PostgresSubscriber {
@@ -46,23 +54,18 @@ impl Subscriber for PostgresSubscriber {
     }
 
     async fn subscribe(&mut self, paths: &[String]) -> Result<(), BackendError> {
-        let Some(server) = self.server.clone() else { return Ok(()) };
-        for path in paths {
-            let statement = "SELECT leasehold.listen($1)";
-            let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(path)] };
-            let rows = self.connection.run_on(&server, &call).await?;
-            let channel = column(rows.first().ok_or_else(|| corrupt(WHAT))?, 0, WHAT)?;
-            self.paths.insert(channel, path.clone());
+        for row in self.run("SELECT leasehold.listen(path), path FROM unnest($1) AS path", paths).await? {
+            self.paths.insert(column(&row, 0, WHAT)?, column(&row, 1, WHAT)?);
         }
         Ok(())
     }
 
-    async fn unsubscribe(&mut self, path: &str) -> Result<(), BackendError> {
-        let Some(server) = self.server.clone() else { return Ok(()) };
-        self.paths.retain(|_, of| *of != path);
-        let statement = "SELECT leasehold.unlisten($1)";
-        let call = Call { what: WHAT, effect: Idempotency::ReadOnly, statement, args: &[text(&path)] };
-        self.connection.run_on(&server, &call).await.map(drop)
+    async fn unsubscribe(&mut self, paths: &[String]) -> Result<(), BackendError> {
+        let statement = "SELECT leasehold.channel(path), leasehold.unlisten(path) FROM unnest($1) AS path";
+        for row in self.run(statement, paths).await? {
+            self.paths.remove(&column::<String>(&row, 0, WHAT)?);
+        }
+        Ok(())
     }
 
     async fn next(&mut self) -> SubscriberEvent<String> {

@@ -75,8 +75,8 @@ impl Subscriber for RedisSubscriber {
         self.run_command(async |sink| sink.subscribe(channels).await).await
     }
 
-    async fn unsubscribe(&mut self, channel: &str) -> Result<(), BackendError> {
-        self.run_command(async |sink| sink.unsubscribe(channel).await).await
+    async fn unsubscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
+        self.run_command(async |sink| sink.unsubscribe(channels).await).await
     }
 
     async fn next(&mut self) -> SubscriberEvent<Vec<u8>> {
