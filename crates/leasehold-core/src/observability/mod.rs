@@ -15,16 +15,16 @@
 //!
 //! # Overhead
 //!
-//! Without the features, an uncontended lock and release on the memory backend takes 24,100
-//! instructions and 21 allocations (Valgrind, x86-64, release build, rustc 1.95). The features add:
+//! Without the features, an uncontended lock and release on the memory backend takes 22,700
+//! instructions and 22 allocations (Valgrind, x86-64, release build, rustc 1.95). The features add:
 //!
 //! | feature | instructions | allocations |
 //! |---|---|---|
-//! | `tracing`, no subscriber | 1,400 | 0 |
-//! | `tracing`, subscriber at level `info` | 1,500 | 0 |
-//! | `tracing`, subscriber writing each `debug` event as text | 78,000 | 13 |
-//! | `metrics`, no recorder | 4,600 | 7 |
-//! | `metrics`, recorder of `metrics-exporter-prometheus` 0.19 | 12,300 | 21 |
+//! | `tracing`, no subscriber | 800 | 0 |
+//! | `tracing`, subscriber at level `info` | 800 | 0 |
+//! | `tracing`, subscriber formatting each `debug` event, without I/O | 38,700 | 12 |
+//! | `metrics`, no recorder | 3,900 | 7 |
+//! | `metrics`, recorder of `metrics-exporter-prometheus` 0.19 | 11,100 | 21 |
 //!
 //! A thousand instructions take a few tenths of a microsecond, while a lock on a real service takes
 //! at least a round trip. No feature adds a request.
