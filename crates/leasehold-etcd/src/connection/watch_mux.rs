@@ -14,8 +14,8 @@
 //! 2. A watch starts at the current revision, because etcd serves lagging watches only every 100
 //!    ms. So the subscriber must read the current state after each [`WatchEvent::Resync`].
 //! 3. If the stream fails or ends, or after a failover, all watches are queued again for a new
-//!    stream. The backoff grows while streams are short-lived. A compaction queues only the
-//!    affected watch again.
+//!    stream. The backoff grows while streams are short-lived, and restarts after a failover. A
+//!    compaction queues only the affected watch again.
 //! 4. A silent member does not break the stream. The [`Connection`] detects this and fails over.
 //! 5. The auth token is fixed in the stream's headers, and may have expired when a watch is
 //!    created. So after an auth error, the task reads the watched keys. A read needs the same
@@ -162,11 +162,28 @@ pub(crate) struct WatchTask {
     pending: Option<PendingWatch>,
 }
 
+fn new_backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(20), Duration::from_secs(1))
+}
+
+/// Waits for the next delay after a stream to `failed` has ended.
+///
+/// A failover ends the delay and restarts the backoff, because the new endpoint has just passed a
+/// probe. Otherwise each step of a rolling restart would add the longest delay to a handoff.
+async fn wait_before_reopening(connection: &Connection, failed: &ActiveServer, backoff: &mut Backoff) {
+    let mut choices = connection.watch_active();
+    let failover = choices.wait_for(|active| active.generation != failed.generation);
+    if timeout(backoff.next_delay(), failover).await.is_ok() {
+        *backoff = new_backoff();
+        // Limit the rate, in case all endpoints serve reads but refuse watches.
+        sleep(backoff.next_delay()).await;
+    }
+}
+
 impl WatchTask {
     pub(crate) async fn run(mut self) {
         let connection = self.connection.clone();
         let mut choices = connection.watch_active();
-        let new_backoff = || Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
         let mut backoff = new_backoff();
         loop {
             while !self.needs_stream() {
@@ -194,7 +211,7 @@ impl WatchTask {
                 }
                 StreamEnd::Reopen | StreamEnd::Refused(_) => {}
             }
-            sleep(backoff.next_delay()).await;
+            wait_before_reopening(&connection, &active, &mut backoff).await;
             if let StreamEnd::Refused(id) = stream_end {
                 self.confirm_permission_denied(id).await;
             }
@@ -415,5 +432,32 @@ impl WatchTask {
             Ok(Ok(())) => Ok(()),
             _ => Err(StreamEnd::Reopen),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EtcdConfig;
+    use crate::connection::ClientSource;
+
+    /// The connection sends no request, so the paused clock is exact.
+    #[tokio::test(start_paused = true)]
+    async fn a_failover_ends_the_delay_and_restarts_the_backoff() {
+        let (hour, short) = (Duration::from_secs(3_600), Duration::from_millis(100));
+        let source = ClientSource::new(EtcdConfig::new(["127.0.0.1:1"])).unwrap();
+        let connection = Connection::open(source, hour, hour).await.unwrap();
+        let failed = connection.watch_active().borrow().clone();
+        let mut backoff = Backoff::new(hour, hour);
+        {
+            let mut waiting = std::pin::pin!(wait_before_reopening(&connection, &failed, &mut backoff));
+            assert!(timeout(short, &mut waiting).await.is_err(), "no failover yet");
+            connection.set_active(&failed, 0, failed.server.clone());
+            timeout(short, waiting).await.expect("a failover during the delay");
+        }
+        assert!(backoff.next_delay() < short);
+        let mut backoff = Backoff::new(hour, hour);
+        let waiting = wait_before_reopening(&connection, &failed, &mut backoff);
+        timeout(short, waiting).await.expect("a failover before the delay");
     }
 }
