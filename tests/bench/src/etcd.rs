@@ -4,16 +4,18 @@ use async_trait::async_trait;
 use leasehold_testkit::servers::{EtcdServer, ServerOptions, Storage};
 
 use crate::Failure;
-use crate::floors::EtcdFloor;
+use crate::floors::{Conditions, EtcdFloor};
 use crate::machine::first_output_line;
 use crate::peers::{EtcdLock, Peer, Program};
-use crate::run::{Counts, Setup, Target};
+use crate::run::{Counts, Setup, Target, WATCHES_OPENED};
 
 pub(crate) async fn set_up(storage: Storage) -> Result<Setup, Failure> {
     let server = EtcdServer::try_start(ServerOptions::default().storage(storage)).await?;
     let endpoint = server.endpoint();
     let mut setup = Setup::new(server, vec![("server", first_output_line("etcd", "--version"))]);
-    setup.peers.push(Box::new(EtcdFloor::connect(&endpoint).await?));
+    for conditions in [Conditions::EmptyQueue, Conditions::Leasehold] {
+        setup.peers.push(Box::new(EtcdFloor::connect(&endpoint, conditions).await?));
+    }
     setup.add_leasehold(&format!("etcd://{endpoint}")).await?;
     setup.peers.push(Box::new(EtcdLock::connect(&endpoint).await?));
     setup.add("Go's concurrency.Mutex", Program::go(&endpoint).await);
@@ -29,7 +31,7 @@ impl Target for EtcdServer {
         let requests = metrics.sum("grpc_server_msg_received_total") - received("LeaseKeepAlive");
         Ok(vec![
             ("requests", requests),
-            ("watches opened", received("Watch")),
+            (WATCHES_OPENED, received("Watch")),
             ("commits", metrics.sum("etcd_server_proposals_applied_total")),
             ("ranges read", metrics.sum("etcd_debugging_mvcc_range_total")),
             ("events", metrics.sum("etcd_debugging_mvcc_events_total")),

@@ -19,6 +19,9 @@ pub(crate) async fn set_up(storage: Storage) -> Result<Setup, Failure> {
     let mut setup = Setup::new(server, facts);
     setup.peers.push(Box::new(RedisFloor::open(&endpoint).await?));
     setup.peers.push(Box::new(RedisFloor::open_on_own_thread(&endpoint).await?));
+    for floor in RedisFloor::open_reduced(&endpoint).await? {
+        setup.peers.push(Box::new(floor));
+    }
     setup.add_leasehold(&format!("redis://{endpoint}")).await?;
     setup.peers.push(Box::new(Rslock::new(endpoint.clone())));
     setup.add("redis-py", Program::redis_py(&endpoint).await);

@@ -22,6 +22,9 @@ const SETTLED: u32 = 4;
 /// The extra delay for each held lock, in which its watch opens.
 const SETTLED_PER_LOCK: Duration = Duration::from_micros(600);
 
+/// The name of the counter, in [`Counts`].
+pub(crate) const WATCHES_OPENED: &str = "watches opened";
+
 /// More clients than this contend four times as long, because their first turns take a while.
 const FEW: usize = 8;
 
@@ -198,6 +201,7 @@ impl Runner<'_> {
                 let memory = process::memory(self.server_pid)?;
                 let Some(held) = peer.hold(number).await? else { continue };
                 sleep(self.options.time * SETTLED + SETTLED_PER_LOCK * u32::try_from(number)?).await;
+                self.wait_for_watches(&**peer).await?;
                 let memory = process::memory(self.server_pid)?.saturating_sub(memory);
                 let before = self.read(&**peer).await?;
                 sleep(time).await;
@@ -209,6 +213,18 @@ impl Runner<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Waits until the server opens no more watches, if the server counts them.
+    async fn wait_for_watches(&self, peer: &dyn Peer) -> Result<(), Failure> {
+        loop {
+            let before = self.read(peer).await?;
+            sleep(self.options.time).await;
+            let counted = self.since(&before, peer, 1.0).await?;
+            if !counted.iter().any(|(name, count)| name == WATCHES_OPENED && *count > 0.0) {
+                return Ok(());
+            }
+        }
     }
 
     async fn contended(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {

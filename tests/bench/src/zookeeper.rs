@@ -5,7 +5,7 @@ use leasehold_testkit::servers::{ServerOptions, Storage, ZooKeeperServer};
 
 use crate::Failure;
 use crate::floors::ZooKeeperFloor;
-use crate::peers::{Peer, Program, ZooKeeperClient};
+use crate::peers::{Peer, Program, Release, ZooKeeperClient};
 use crate::run::{Counts, Setup, Target};
 
 /// Starts the server and the peers. `warm` acquisitions warm up the JVMs of the server and Curator.
@@ -22,7 +22,9 @@ pub(crate) async fn set_up(storage: Storage, warm: usize) -> Result<Setup, Failu
     floor.uncontended(warm).await?;
     setup.peers.push(Box::new(floor));
     setup.add_leasehold(&format!("zookeeper://{endpoint}")).await?;
-    setup.peers.push(Box::new(ZooKeeperClient::connect(&endpoint).await?));
+    for release in [Release::Dropped, Release::Awaited] {
+        setup.peers.push(Box::new(ZooKeeperClient::connect(&endpoint, release).await?));
+    }
     setup.add("Curator", Program::curator(&endpoint, warm).await);
     setup.add("kazoo", Program::kazoo(&endpoint).await);
     Ok(setup)

@@ -17,15 +17,16 @@ impl RunOutput {
         Self { page, dir }
     }
 
-    /// Returns the row that starts with `cells`.
+    /// Returns the row that starts with `cells`. A cell may also contain a version.
     fn row(&self, cells: &[&str]) -> Option<Vec<String>> {
+        let matches = |own: &str, cell: &str| {
+            own.strip_prefix(cell).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+        };
         self.page.lines().find_map(|line| {
             let row: Vec<String> =
                 line.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect();
-            let begins = cells
-                .iter()
-                .enumerate()
-                .all(|(at, cell)| row.get(at).is_some_and(|own| own.starts_with(cell)));
+            let begins =
+                cells.iter().enumerate().all(|(at, cell)| row.get(at).is_some_and(|own| matches(own, cell)));
             begins.then_some(row)
         })
     }
@@ -43,7 +44,11 @@ impl RunOutput {
         }
         // Expect rows for leasehold and for the floor, which has a name per service.
         let at_once = self.page.lines().filter(|line| line.starts_with("| 20 ")).count();
-        assert!(at_once >= 2 && self.row(&["20", "leasehold"]).is_some(), "20 locks at once: {}", self.page);
+        assert!(
+            at_once >= 2 && self.row(&["20", "leasehold, one process"]).is_some(),
+            "20 locks at once: {}",
+            self.page
+        );
         let held = self.page.lines().filter(|line| line.starts_with("| 5 ")).count();
         assert!(held >= 2, "5 locks held by a session each, and by one: {}", self.page);
         assert!(!self.page.contains("is missing"), "{}", self.page);
@@ -69,6 +74,7 @@ fn run(service: &str, dir: &Path, extent: &[&str]) -> String {
 fn redis_run_measures_every_peer() {
     let written = RunOutput::by("redis");
     written.assert_shows(&["rslock", "redis-py"]);
+    assert!(written.row(&["two empty scripts"]).is_some(), "{}", written.page);
     // Two requests, as counted by the server.
     let alone = written.row(&["leasehold"]).unwrap();
     assert_eq!(alone[3], "2.00", "{alone:?}");
@@ -78,6 +84,11 @@ fn redis_run_measures_every_peer() {
 fn etcd_run_measures_every_peer() {
     let written = RunOutput::by("etcd");
     written.assert_shows(&["etcd's lock call", "Go's concurrency.Mutex"]);
+    // The floor with leasehold's conditions must read as many ranges as leasehold.
+    for who in ["leasehold", "the floor, with leasehold's conditions"] {
+        let ranges: f64 = written.row(&[who]).unwrap()[6].parse().unwrap();
+        assert_eq!(ranges.floor(), 3.0, "{}", written.page);
+    }
     assert!(written.row(&["2", "the floor"]).is_some() && written.row(&["3", "the floor"]).is_none());
     assert!(
         std::fs::read_to_string(written.dir.join("etcd-tmpfs.svg")).unwrap().contains("concurrency.Mutex")
@@ -88,7 +99,7 @@ fn etcd_run_measures_every_peer() {
 #[test]
 fn zookeeper_run_measures_every_peer() {
     let written = RunOutput::by("zookeeper");
-    written.assert_shows(&["zookeeper-client", "Curator", "kazoo"]);
+    written.assert_shows(&["zookeeper-client", "zookeeper-client, release awaited", "Curator", "kazoo"]);
     let first = written.row(&["3", "zookeeper-client"]);
     let part = ["--contenders", "2", "--only", "zookeeper-client", "--locks", "none", "--held", "none"];
     let page = run("zookeeper", &written.dir, &part);

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use etcd_client::{Client, Compare, CompareOp, EventType, PutOptions, Txn, TxnOp, WatchOptions, WatchStream};
-
 use tokio::sync::Semaphore;
 
 use crate::measure::{self, ContentionResult, Cost, Stopwatch, Waits};
@@ -27,16 +26,29 @@ const MAX_IN_FLIGHT: usize = 1_000;
 /// The same length as leasehold's values.
 const VALUE: &str = "f10000000000000f0000000000000001 x\nhost=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
 
+/// About the length of leasehold's tombstone keys.
+const TOMBSTONE: &str = "leasehold/floor/alone!gone-f10000000000000f0000000000000001";
+
+/// The conditions of the two requests. Each condition makes the server read a range.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Conditions {
+    /// Only the creation has a condition: an empty queue.
+    EmptyQueue,
+    /// The creation also checks for a tombstone, and the deletion for a waiter to notify.
+    Leasehold,
+}
+
 pub(crate) struct EtcdFloor {
+    conditions: Conditions,
     clients: [Client; 2],
     lease: i64,
 }
 
 impl EtcdFloor {
-    pub(crate) async fn connect(endpoint: &str) -> Result<Self, Failure> {
+    pub(crate) async fn connect(endpoint: &str, conditions: Conditions) -> Result<Self, Failure> {
         let mut first = Client::connect([endpoint], None).await?;
         let lease = first.lease_grant(TTL, None).await?.id();
-        Ok(Self { clients: [first, Client::connect([endpoint], None).await?], lease })
+        Ok(Self { conditions, clients: [first, Client::connect([endpoint], None).await?], lease })
     }
 
     fn with_lease(&self) -> Option<PutOptions> {
@@ -48,13 +60,21 @@ impl EtcdFloor {
         // Reuse the key, because new keys would gradually slow the server down.
         let key = format!("{queue}1f-0");
         let (mut client, lease) = (self.clients[0].clone(), self.with_lease());
+        let like_leasehold = self.conditions == Conditions::Leasehold;
         async move {
-            let absent = Compare::create_revision(queue, CompareOp::Equal, 0).with_prefix();
+            let absent = |key: &str| Compare::create_revision(key, CompareOp::Equal, 0);
+            let mut conditions = vec![absent(&queue).with_prefix()];
+            conditions.extend(like_leasehold.then(|| absent(TOMBSTONE)));
             let then = [TxnOp::put(key.as_str(), VALUE, lease)];
-            if !client.txn(Txn::new().when([absent]).and_then(then)).await?.succeeded() {
+            if !client.txn(Txn::new().when(conditions).and_then(then)).await?.succeeded() {
                 return Err("a key of the floor already exists".into());
             }
-            client.delete(key, None).await?;
+            if like_leasehold {
+                let unflagged = Txn::new().when([absent("leasehold/floor/alone!near")]);
+                client.txn(unflagged.and_then([TxnOp::delete(key, None)])).await?;
+            } else {
+                client.delete(key, None).await?;
+            }
             Ok(())
         }
     }
@@ -104,11 +124,14 @@ async fn until_deleted(watch: &mut WatchStream, key: &str) -> Result<(), Failure
 #[async_trait]
 impl Peer for EtcdFloor {
     fn name(&self) -> String {
-        "the floor".to_owned()
+        match self.conditions {
+            Conditions::EmptyQueue => "the floor".to_owned(),
+            Conditions::Leasehold => "the floor, with leasehold's conditions".to_owned(),
+        }
     }
 
     fn contends(&self, contenders: usize) -> bool {
-        contenders == 2
+        contenders == 2 && self.conditions == Conditions::EmptyQueue
     }
 
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {

@@ -5,6 +5,6 @@ mod jute;
 mod redis;
 mod zookeeper;
 
-pub(crate) use self::etcd::EtcdFloor;
+pub(crate) use self::etcd::{Conditions, EtcdFloor};
 pub(crate) use self::redis::RedisFloor;
 pub(crate) use self::zookeeper::ZooKeeperFloor;

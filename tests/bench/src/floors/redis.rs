@@ -24,6 +24,24 @@ macro_rules! script {
 const SESSION: &str = "f100000000000000000000000000000f";
 const VALUE: &[u8] = b"host=a%2Dserver%2Din%2Da%2Drack&pid=12345&since=1764181234567&purpose=";
 
+/// Scripts that do less than leasehold's, to show where the server's time goes. They are not locks.
+/// Each has a name, and replacements for the two scripts.
+const REDUCED: [(&str, &str, &str); 2] = [
+    ("two empty scripts", "return { 'alone' }", "return { 'removed' }"),
+    // No check of the session or of a tombstone, no clock, and no notification.
+    (
+        "two scripts with 6 of the 18 commands",
+        "redis.call('ZLEXCOUNT', KEYS[2], '[' .. ARGV[2] .. '/', '(' .. ARGV[2] .. '0')
+        redis.call('INCR', KEYS[1])
+        redis.call('HSET', KEYS[3], ARGV[3], ARGV[1], '=' .. ARGV[3], ARGV[5])
+        redis.call('ZADD', KEYS[2], '0', ARGV[2] .. '/' .. ARGV[3], '0', '!' .. ARGV[1] .. ARGV[3])
+        return { 'alone' }",
+        "redis.call('ZREM', KEYS[2], ARGV[2] .. '/' .. ARGV[3], '!' .. ARGV[1] .. ARGV[3])
+        redis.call('HDEL', KEYS[3], ARGV[3], '=' .. ARGV[3])
+        return { 'removed' }",
+    ),
+];
+
 pub(crate) struct RedisFloor {
     name: &'static str,
     connection: MultiplexedConnection,
@@ -55,6 +73,25 @@ impl RedisFloor {
         Self::over("bare, with a thread for the connection", given.await??).await
     }
 
+    /// Opens a floor for each pair of [`REDUCED`] scripts.
+    pub(crate) async fn open_reduced(endpoint: &str) -> Result<Vec<Self>, Failure> {
+        let mut floors = Vec::new();
+        for (name, enqueue, withdraw) in REDUCED {
+            let mut floor = Self::over(name, connect(endpoint.to_owned()).await?).await?;
+            (floor.enqueue, floor.withdraw) = (Script::new(enqueue), Script::new(withdraw));
+            floor.load_scripts().await?;
+            floors.push(floor);
+        }
+        Ok(floors)
+    }
+
+    async fn load_scripts(&mut self) -> Result<(), Failure> {
+        for script in [&self.enqueue, &self.withdraw] {
+            script.prepare_invoke().load_async(&mut self.connection).await?;
+        }
+        Ok(())
+    }
+
     async fn over(name: &'static str, mut connection: MultiplexedConnection) -> Result<Self, Failure> {
         let keys = ["seq", "index", "entries", "sessions", &format!("session:{SESSION}")]
             .map(|name| format!("{{bare/floor}}:{name}"));
@@ -62,16 +99,15 @@ impl RedisFloor {
             script!("enqueue_alone", "prelude", "enqueue"),
             script!("withdraw_alone", "prelude", "withdraw"),
         );
-        for script in [&enqueue, &withdraw] {
-            script.prepare_invoke().load_async(&mut connection).await?;
-        }
         // The fast path needs the counter. In leasehold, storing the format version creates it.
         redis::cmd("INCR").arg(&keys[0]).exec_async(&mut connection).await?;
         let open = script!("prelude", "expiry", "open");
         let mut opening = open.prepare_invoke();
         opening.key(&keys).arg(SESSION).arg(3_600_000);
         expect(opening.invoke_async(&mut connection).await?, "ok")?;
-        Ok(Self { name, connection, keys, enqueue, withdraw, attempts: 0 })
+        let mut floor = Self { name, connection, keys, enqueue, withdraw, attempts: 0 };
+        floor.load_scripts().await?;
+        Ok(floor)
     }
 
     /// Sends the requests of a lock and its release.

@@ -16,7 +16,7 @@ pub(crate) use self::etcd_lock::EtcdLock;
 pub(crate) use self::leasehold::{HeldLocks, Leasehold};
 pub(crate) use self::program::Program;
 pub(crate) use self::rslock::Rslock;
-pub(crate) use self::zookeeper_client::ZooKeeperClient;
+pub(crate) use self::zookeeper_client::{Release, ZooKeeperClient};
 use crate::Failure;
 use crate::measure::{ContentionResult, Cost};
 

@@ -9,21 +9,38 @@ use super::Peer;
 use crate::Failure;
 use crate::measure::{self, Contender, ContentionResult, Cost, Stopwatch};
 
+/// The way a contender releases the lock.
+#[derive(Clone, Copy)]
+pub(crate) enum Release {
+    /// The crate's own way: dropping the lock sends the deletion, and ignores the reply.
+    Dropped,
+    /// The contender waits for the reply to the deletion, like leasehold's `release`.
+    Awaited,
+}
+
 pub(crate) struct ZooKeeperClient {
     endpoint: String,
+    release: Release,
     nodes: Vec<Node>,
 }
 
 impl ZooKeeperClient {
-    pub(crate) async fn connect(endpoint: &str) -> Result<Self, Failure> {
-        Ok(Self { endpoint: endpoint.to_owned(), nodes: vec![Node::connect(endpoint).await?] })
+    pub(crate) async fn connect(endpoint: &str, release: Release) -> Result<Self, Failure> {
+        Ok(Self {
+            endpoint: endpoint.to_owned(),
+            release,
+            nodes: vec![Node::connect(endpoint, release).await?],
+        })
     }
 }
 
 #[async_trait]
 impl Peer for ZooKeeperClient {
     fn name(&self) -> String {
-        "zookeeper-client".to_owned()
+        match self.release {
+            Release::Dropped => "zookeeper-client".to_owned(),
+            Release::Awaited => "zookeeper-client, release awaited".to_owned(),
+        }
     }
 
     async fn uncontended(&mut self, rounds: usize) -> Result<Cost, Failure> {
@@ -39,7 +56,7 @@ impl Peer for ZooKeeperClient {
 
     async fn prepare(&mut self, contenders: usize) -> Result<(), Failure> {
         while self.nodes.len() < contenders {
-            self.nodes.push(Node::connect(&self.endpoint).await?);
+            self.nodes.push(Node::connect(&self.endpoint, self.release).await?);
         }
         Ok(())
     }
@@ -53,16 +70,17 @@ impl Peer for ZooKeeperClient {
 
 struct Node {
     client: Client,
+    release: Release,
     directory: String,
 }
 
 impl Node {
-    async fn connect(endpoint: &str) -> Result<Self, Failure> {
-        Ok(Self { client: Client::connect(endpoint).await?, directory: String::new() })
+    async fn connect(endpoint: &str, release: Release) -> Result<Self, Failure> {
+        Ok(Self { client: Client::connect(endpoint).await?, release, directory: String::new() })
     }
 
     fn on(&self, directory: String) -> Self {
-        Self { client: self.client.clone(), directory }
+        Self { client: self.client.clone(), release: self.release, directory }
     }
 }
 
@@ -73,7 +91,14 @@ impl Contender for Node {
         let options = LockOptions::new(Acls::anyone_all()).with_ancestor_options(parents)?;
         let held = self.client.lock(prefix, b"", options).await?;
         inside();
-        drop(held);
+        match self.release {
+            Release::Dropped => drop(held),
+            Release::Awaited => {
+                self.client.delete(held.lock_path(), None).await?;
+                // A drop would send a second deletion. Only the path leaks.
+                std::mem::forget(held);
+            }
+        }
         Ok(())
     }
 }
