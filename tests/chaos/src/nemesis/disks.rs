@@ -146,6 +146,10 @@ impl Fault for DiskFault {
         if let Some((server, _reserved)) = self.target.take() {
             if self.state == DiskState::Full {
                 free_disk(&context.service.servers().dir(server));
+                // ZooKeeper can survive with a torn log, and notices this only at its next start.
+                if context.service.kind() == ServiceKind::ZooKeeper && is_running(context, server) {
+                    context.service.servers().kill(server).await;
+                }
             }
             recover_server(context, server).await;
         }
