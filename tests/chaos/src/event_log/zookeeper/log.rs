@@ -22,6 +22,7 @@ const MULTI: i32 = 14;
 const CREATE2: i32 = 15;
 const CREATE_CONTAINER: i32 = 19;
 const DELETE_CONTAINER: i32 = 20;
+const ERROR: i32 = -1;
 const CLOSE_SESSION: i32 = -11;
 
 /// The parts of a transaction that concern entries and sessions.
@@ -177,6 +178,11 @@ fn change(kind: i32, record: &mut Fields<'_>, changes: &mut Vec<Change>) -> Opti
         MULTI => {
             for _ in 0..record.int()?.max(0) {
                 let kind = record.int()?;
+                // The log keeps the operations before a failed one, but the server applies none.
+                if kind == ERROR {
+                    changes.clear();
+                    break;
+                }
                 change(kind, &mut Fields(record.bytes()?), changes);
             }
         }
@@ -220,7 +226,27 @@ impl<'a> Fields<'a> {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_testkit::servers::{ServerOptions, ZooKeeperServer};
+    use zookeeper_client::{Acls, Client, CreateMode};
+
     use super::*;
+
+    #[tokio::test]
+    async fn failed_multi_changes_nothing() {
+        let server = ZooKeeperServer::start(ServerOptions::default()).await;
+        let client = Client::connect(&server.endpoint()).await.unwrap();
+        let options = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
+        for (created, changed) in [("/failed", "/absent"), ("/applied", "/applied")] {
+            let mut multi = client.new_multi_writer();
+            multi.add_create(created, b"", &options).unwrap();
+            multi.add_set_data(changed, b"", None).unwrap();
+            assert_eq!(multi.commit().await.is_ok(), created == changed);
+        }
+        let log = LogReader::new(server.dir().join("data/version-2")).read_new();
+        let changes = log.transactions.into_iter().flat_map(|transaction| transaction.changes);
+        let created: Vec<_> = changes.filter(|change| *change != Change::SessionClosed).collect();
+        assert_eq!(created, [Change::Created { path: "/applied".into(), ephemeral: true }]);
+    }
 
     fn record(zxid: i64) -> Vec<u8> {
         let fields = [7_i64.to_be_bytes().to_vec(), vec![0; 4], zxid.to_be_bytes().to_vec(), vec![0; 8]];
