@@ -44,7 +44,7 @@ async fn recover_server(context: &FaultContext, server: usize) {
                 servers.kill(server).await;
             }
             eprintln!("server {server} has corrupted data, and restarts empty");
-            context.service.wipe(server);
+            context.service.replace(server).await;
         }
         if !is_running(context, server) {
             servers.respawn(server).await;
@@ -146,7 +146,7 @@ impl Fault for DiskFault {
         if let Some((server, _reserved)) = self.target.take() {
             if self.state == DiskState::Full {
                 free_disk(&context.service.servers().dir(server));
-                // ZooKeeper can survive with a torn log, and notices this only at its next start.
+                // ZooKeeper can run on with a partly written log record, and fail its next start.
                 if context.service.kind() == ServiceKind::ZooKeeper && is_running(context, server) {
                     context.service.servers().kill(server).await;
                 }

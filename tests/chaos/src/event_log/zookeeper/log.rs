@@ -236,11 +236,11 @@ mod tests {
         let server = ZooKeeperServer::start(ServerOptions::default()).await;
         let client = Client::connect(&server.endpoint()).await.unwrap();
         let options = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
-        for (created, changed) in [("/failed", "/absent"), ("/applied", "/applied")] {
+        for (created, changed, succeeds) in [("/failed", "/absent", false), ("/applied", "/applied", true)] {
             let mut multi = client.new_multi_writer();
             multi.add_create(created, b"", &options).unwrap();
             multi.add_set_data(changed, b"", None).unwrap();
-            assert_eq!(multi.commit().await.is_ok(), created == changed);
+            assert_eq!(multi.commit().await.is_ok(), succeeds);
         }
         let log = LogReader::new(server.dir().join("data/version-2")).read_new();
         let changes = log.transactions.into_iter().flat_map(|transaction| transaction.changes);
