@@ -9,9 +9,10 @@
 //! add thread switches, so the task is spawned immediately
 //! ([`Capabilities::direct_requests`](crate::Capabilities::direct_requests)).
 //!
-//! **Benefit.** On two cores, a free lock in memory takes 5 µs instead of 40 µs. Redis is 14 %
-//! faster on a busy machine, but 10 % slower on an idle one. etcd and ZooKeeper would gain at most
-//! 3 %. Measured side by side on 2026-12-25, by switching `direct_requests`.
+//! **Benefit.** On two cores, an uncontended lock on the memory backend takes 5 µs instead of 40.
+//! With a server, the gain is small or uncertain: at most 3 % on etcd and ZooKeeper. Redis gained
+//! 14 % on a busy machine, and lost 10 % on an idle machine. Measured side by side on 2026-12-25,
+//! by switching `direct_requests`.
 //!
 //! # Implementation
 //!

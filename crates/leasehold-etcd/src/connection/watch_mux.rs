@@ -14,7 +14,7 @@
 //! 2. A watch starts at the current revision, because etcd serves lagging watches only every 100
 //!    ms. So the subscriber must read the current state after each [`WatchEvent::Resync`].
 //! 3. If the stream fails or ends, or after a failover, all watches are queued again for a new
-//!    stream. The backoff grows while streams are short-lived, and restarts after a failover. A
+//!    stream. The backoff grows while streams are short-lived, and is reset by a failover. A
 //!    compaction queues only the affected watch again.
 //! 4. A silent member does not break the stream. The [`Connection`] detects this and fails over.
 //! 5. The auth token is fixed in the stream's headers, and may have expired when a watch is
@@ -166,9 +166,9 @@ fn new_backoff() -> Backoff {
     Backoff::new(Duration::from_millis(20), Duration::from_secs(1))
 }
 
-/// Waits for the next delay after a stream to `failed` has ended.
+/// Sleeps before the next stream opens. `failed` is the endpoint of the last stream.
 ///
-/// A failover ends the delay and restarts the backoff, because the new endpoint has just passed a
+/// A failover shortens the sleep and resets the backoff, because the new endpoint has just passed a
 /// probe. Otherwise each step of a rolling restart would add the longest delay to a handoff.
 async fn wait_before_reopening(connection: &Connection, failed: &ActiveServer, backoff: &mut Backoff) {
     let mut choices = connection.watch_active();
@@ -443,7 +443,7 @@ mod tests {
 
     /// The connection sends no request, so the paused clock is exact.
     #[tokio::test(start_paused = true)]
-    async fn a_failover_ends_the_delay_and_restarts_the_backoff() {
+    async fn a_failover_ends_the_delay_and_resets_the_backoff() {
         let (hour, short) = (Duration::from_secs(3_600), Duration::from_millis(100));
         let source = ClientSource::new(EtcdConfig::new(["127.0.0.1:1"])).unwrap();
         let connection = Connection::open(source, hour, hour).await.unwrap();
