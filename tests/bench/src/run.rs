@@ -22,7 +22,7 @@ const SETTLED: u32 = 4;
 /// The extra delay for each held lock, in which its watch opens.
 const SETTLED_PER_LOCK: Duration = Duration::from_micros(600);
 
-/// The name of the counter, in [`Counts`].
+/// The counter of requests that open or cancel a watch. Only etcd has this counter.
 pub(crate) const WATCHES_OPENED: &str = "watches opened";
 
 /// More clients than this contend four times as long, because their first turns take a while.
@@ -217,7 +217,8 @@ impl Runner<'_> {
 
     /// Waits until the server opens no more watches, if the server counts them.
     async fn wait_for_watches(&self, peer: &dyn Peer) -> Result<(), Failure> {
-        loop {
+        const MAX_CHECKS: usize = 300;
+        for _ in 0..MAX_CHECKS {
             let before = self.read(peer).await?;
             sleep(self.options.time).await;
             let counted = self.since(&before, peer, 1.0).await?;
@@ -225,6 +226,7 @@ impl Runner<'_> {
                 return Ok(());
             }
         }
+        Err("the watches of the held locks keep opening".into())
     }
 
     async fn contended(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {
