@@ -67,8 +67,8 @@ use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session_deadline::LossReason;
 use crate::engine::held::HoldState;
-use crate::engine::hold_task::{Grant, HoldLimits, HoldTask, value_of_new_entry};
-use crate::engine::inline_task::{is_polled_inline, poll_until_done};
+use crate::engine::hold_task::{Grant, HoldLimits, HoldTask, value_of_new_entry, wait_for_reply};
+use crate::engine::inline_task::is_polled_inline;
 use crate::engine::local_holds::WARN_AFTER;
 use crate::engine::queue_entry::{EntryValue, QueueEntry, ValueFormat, transient_backoff};
 use crate::engine::{Engine, LiveSession, NoSession};
@@ -111,8 +111,8 @@ pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> Ac
     let (reply, answer) = oneshot::channel();
     let acquisition = Acquisition { engine: engine.clone(), request };
     let span = Span::acquisition(&acquisition.subject(), operation);
-    let task = engine.start_inline(span.around(acquisition.run(reply)));
-    match poll_until_done(&task, answer).await {
+    let task = engine.start_task(span.around(acquisition.run(reply)));
+    match wait_for_reply(task.as_ref(), answer).await {
         Some(answer) => answer.map(|grant| grant.map(|grant| grant.with_task(task))),
         None => Err(Error::new(ErrorKind::DriverGone, operation, LossReason::DriverGone.to_string())
             .with_name(name)
@@ -270,7 +270,8 @@ impl Acquisition {
         caller.respond(Ok(Some(grant)));
         // Let the caller run first. If it releases immediately, the hold needs no watches.
         match announce {
-            None if is_polled_inline() => hold_task.park().await,
+            // Only a backend with direct requests has inline tasks.
+            None if self.engine.direct_requests && is_polled_inline() => hold_task.park().await,
             _ => yield_now().await,
         }
         let span = hold_task.span();

@@ -77,7 +77,7 @@ use crate::util::environment;
 pub(crate) struct Grant {
     held: Held,
     commands: mpsc::UnboundedSender<HoldCommand>,
-    /// The hold's task, which the guard polls while the task is inline.
+    /// The hold's task, which the guard polls while the task is inline. `None` for a spawned task.
     task: Option<Arc<InlineTask>>,
 }
 
@@ -118,16 +118,9 @@ impl Grant {
         &self.held
     }
 
-    pub(crate) fn with_task(mut self, task: Arc<InlineTask>) -> Self {
-        self.task = Some(task);
+    pub(crate) fn with_task(mut self, task: Option<Arc<InlineTask>>) -> Self {
+        self.task = task;
         self
-    }
-
-    async fn wait_for_reply<T>(&self, answer: oneshot::Receiver<T>) -> Option<T> {
-        match &self.task {
-            Some(task) => poll_until_done(task, answer).await,
-            None => answer.await.ok(),
-        }
     }
 
     /// Records that the application received the grant, which enables the minimum hold time. A
@@ -147,7 +140,7 @@ impl Grant {
         }
         let (reply, outcome) = oneshot::channel();
         let sent = self.commands.unbounded_send(HoldCommand::Release(reply)).is_ok();
-        match if sent { self.wait_for_reply(outcome).await } else { None } {
+        match if sent { wait_for_reply(self.task.as_ref(), outcome).await } else { None } {
             Some(ReleaseOutcome::Done) => Ok(()),
             Some(ReleaseOutcome::Lost(reason)) => Err(ReleaseError::Lost(error(reason))),
             // None: the driver's runtime is gone.
@@ -165,7 +158,7 @@ impl Grant {
         }
         let (reply, outcome) = oneshot::channel();
         let sent = self.commands.unbounded_send(HoldCommand::Change(Box::new(change), reply)).is_ok();
-        match if sent { self.wait_for_reply(outcome).await } else { None } {
+        match if sent { wait_for_reply(self.task.as_ref(), outcome).await } else { None } {
             Some(Ok(())) => Ok(()),
             Some(Err(ChangeError::HoldEnded(reason))) => Err(state.error(operation, reason)),
             Some(Err(ChangeError::Refused(error))) => {
@@ -186,6 +179,18 @@ impl Drop for Grant {
         if let Some(task) = &self.task {
             task.move_to_driver();
         }
+    }
+}
+
+/// Waits for a task's reply, and polls the task if it started inline. Returns `None` if the task is
+/// gone.
+pub(crate) async fn wait_for_reply<T>(
+    task: Option<&Arc<InlineTask>>,
+    answer: oneshot::Receiver<T>,
+) -> Option<T> {
+    match task {
+        Some(task) => poll_until_done(task, answer).await,
+        None => answer.await.ok(),
     }
 }
 

@@ -6,7 +6,7 @@
 //! Correctness never depends on where the task is polled.
 //!
 //! Some clients send every request through a task on the driver thread. Inline polling would then
-//! add thread switches, so the task is spawned immediately
+//! add thread switches, so the engine spawns an ordinary task
 //! ([`Capabilities::direct_requests`](crate::Capabilities::direct_requests)).
 //!
 //! **Benefit.** On two cores, an uncontended lock on the memory backend takes 5 µs instead of 40.
@@ -133,20 +133,6 @@ impl InlineTask {
             MoveTimerState::Starting | MoveTimerState::Dropped => task.move_to_driver(),
         }
         task
-    }
-
-    /// Creates a task that runs on the driver from the start.
-    pub(crate) fn spawn_on_driver(
-        driver: &Driver,
-        work: impl Future<Output = ()> + Send + 'static,
-    ) -> Arc<Self> {
-        driver.spawn(work);
-        Arc::new(Self {
-            driver: driver.clone(),
-            work: Mutex::new(None),
-            move_requested: AtomicBool::new(false),
-            poller: Mutex::default(),
-        })
     }
 
     pub(crate) fn move_to_driver(&self) {

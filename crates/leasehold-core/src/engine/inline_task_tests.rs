@@ -31,28 +31,6 @@ async fn traced<F: Future>(seen: Arc<Mutex<Vec<ThreadId>>>, future: F) -> F::Out
 }
 
 #[test]
-fn task_spawned_on_the_driver_never_runs_inline() {
-    let (runtime, driver) = driver_on_own_thread();
-    let seen = Arc::default();
-    let (reply, answer) = oneshot::channel();
-    let work = async move {
-        yield_now().await;
-        let _ = reply.send(is_polled_inline());
-    };
-    let task = InlineTask::spawn_on_driver(&driver, traced(Arc::clone(&seen), work));
-    assert_eq!(block_on(poll_until_done(&task, answer)), Some(false));
-    let here = thread::current().id();
-    assert!(seen.lock().iter().all(|thread| *thread != here));
-    // The task also runs without a poller.
-    let (reply, answer) = oneshot::channel();
-    drop(InlineTask::spawn_on_driver(&driver, async move {
-        let _ = reply.send(());
-    }));
-    assert_eq!(block_on(answer), Ok(()));
-    drop(runtime);
-}
-
-#[test]
 fn inline_task_runs_on_the_thread_of_its_poller() {
     // This runtime never runs, so it cannot take the task over.
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();

@@ -113,13 +113,17 @@ impl Engine {
         self.driver.spawn(self.acquisitions.track_future(task))
     }
 
-    /// Starts a task that a shutdown waits for, inline if the backend has direct requests.
-    pub(crate) fn start_inline(&self, task: impl Future<Output = ()> + Send + 'static) -> Arc<InlineTask> {
-        let task = self.acquisitions.track_future(task);
-        match self.direct_requests {
-            true => InlineTask::start(&self.driver, task),
-            false => InlineTask::spawn_on_driver(&self.driver, task),
+    /// Starts a task that a shutdown waits for: inline if the backend has direct requests.
+    /// Otherwise spawns the task and returns `None`.
+    pub(crate) fn start_task(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Option<Arc<InlineTask>> {
+        if !self.direct_requests {
+            self.spawn(task);
+            return None;
         }
+        Some(InlineTask::start(&self.driver, self.acquisitions.track_future(task)))
     }
 
     /// Waits for a live session.

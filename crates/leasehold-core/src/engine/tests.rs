@@ -1,4 +1,4 @@
-//! Tests that calls return when they race with the shutdown of the driver's runtime.
+//! Tests of the driver: which tasks it runs, and calls that race with its shutdown.
 
 use std::pin::Pin;
 use std::sync::Barrier;
@@ -9,7 +9,7 @@ use futures_util::future::FutureExt;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
-use crate::client::coordinator::{AcquireOptions, HeldGuard, Resource};
+use crate::client::coordinator::{AcquireOptions, Coordinator, HeldGuard, Resource};
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::Kind;
 use crate::engine::fake_backend::FakeBackend;
@@ -48,15 +48,30 @@ fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl
     }
 }
 
-async fn held() -> HeldGuard {
-    let resource = Resource::new(FakeBackend::new().coordinator().await, Kind::Group, "one");
+async fn join(coordinator: Coordinator) -> HeldGuard {
+    let resource = Resource::new(coordinator, Kind::Group, "one");
     let join = AcquireOptions::new("join", &AlwaysGranted, Mode::Shared, AcquireTimeout::Never);
     resource.acquire_without_timeout(join).await.unwrap()
+}
+
+async fn held() -> HeldGuard {
+    join(FakeBackend::new().coordinator().await).await
+}
+
+#[tokio::test]
+async fn only_the_driver_enqueues_without_direct_requests() {
+    let backend = FakeBackend::new().without_direct_requests();
+    let mut joining = Box::pin(join(backend.coordinator().await));
+    assert!((&mut joining).now_or_never().is_none());
+    assert!(backend.first_entry().is_none());
+    joining.await.release().await.unwrap();
 }
 
 #[test]
 fn release_returns_when_the_driver_is_dropped() {
     assert_all_calls_return(held, HeldGuard::release);
+    let spawned = async || join(FakeBackend::new().without_direct_requests().coordinator().await).await;
+    assert_all_calls_return(spawned, HeldGuard::release);
 }
 
 #[test]
