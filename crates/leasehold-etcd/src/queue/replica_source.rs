@@ -97,7 +97,8 @@ impl ReplicaSource for QueueSource {
             KeyRange { from: prefix.to_owned(), to: Some(keys::prefix_end(prefix)), with_previous: true };
         self.replica_context.watch_mux.watch(range).map(move |event| match event {
             WatchEvent::Changed(response) => self.changes(response.events()),
-            event => event.map(|_| Vec::new()),
+            WatchEvent::Resync => WatchEvent::Resync,
+            WatchEvent::Denied(error) => WatchEvent::Denied(error),
         })
     }
 
