@@ -48,12 +48,8 @@ async fn run(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints the page, and writes the result files if enabled.
+/// Prints the page, and writes the result files.
 fn save_results(options: &Options, service: Service, found: Results) -> Result<(), Failure> {
-    if options.no_page {
-        println!("{}", report::page(service, &found));
-        return Ok(());
-    }
     let dir = &options.results;
     fs::create_dir_all(dir)?;
     let kept = dir.join(format!("{}.jsonl", service.name()));

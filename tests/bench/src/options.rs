@@ -71,15 +71,9 @@ pub(crate) struct Options {
     /// Measure only this peer and the floor; may be repeated
     #[arg(long, value_name = "PEER")]
     pub(crate) only: Vec<String>,
-    /// Append a suffix to the peers' names, for a run of another build
-    #[arg(long = "as", value_name = "SUFFIX")]
-    pub(crate) how: Option<String>,
     /// The output directory
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/results"))]
     pub(crate) results: PathBuf,
-    /// Write no files
-    #[arg(long)]
-    pub(crate) no_page: bool,
 }
 
 impl Options {

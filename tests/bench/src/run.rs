@@ -141,11 +141,11 @@ struct CounterSnapshot {
 impl Runner<'_> {
     async fn uncontended(&mut self, peers: &mut [Box<dyn Peer>]) -> Result<(), Failure> {
         let rounds = self.options.rounds;
+        if self.options.repetitions == 0 {
+            return Ok(());
+        }
         // Repetition 0 only warms up connections and scripts.
         for repetition in 0..=self.options.repetitions {
-            if self.options.repetitions == 0 {
-                break;
-            }
             let mut turn: Vec<(f64, Vec<(String, f64)>)> = vec![Default::default(); peers.len()];
             // Shuffle, because the machine's speed depends on its previous work.
             let mut order: Vec<usize> = (0..peers.len()).collect();
@@ -289,14 +289,10 @@ impl Runner<'_> {
     }
 
     fn record_sample(&mut self, work: Work, name: &str, values: Vec<(String, f64)>) {
-        let who = match &self.options.how {
-            Some(how) => format!("{name}, {how}"),
-            None => name.to_owned(),
-        };
         // Four decimals are enough.
         let values = values.into_iter().map(|(name, value)| (name, (value * 1e4).round() / 1e4)).collect();
         let storage = self.storage.to_owned();
-        self.samples.push(Sample { run: self.run, storage, work, who, values });
+        self.samples.push(Sample { run: self.run, storage, work, who: name.to_owned(), values });
     }
 }
 
