@@ -14,7 +14,7 @@ pub(crate) async fn set_up(storage: Storage) -> Result<Setup, Failure> {
     let endpoint = server.endpoint();
     let facts = vec![
         ("server", first_output_line("redis-server", "--version")),
-        ("its data", "appended and synced at every write".into()),
+        ("persistence", "appended and synced at every write".into()),
     ];
     let mut setup = Setup::new(server, facts);
     setup.peers.push(Box::new(RedisFloor::open(&endpoint).await?));

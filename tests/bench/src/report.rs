@@ -6,7 +6,7 @@ use std::fmt::Write;
 use crate::chart::{self, Line};
 use crate::measure::Spread;
 use crate::options::Service;
-use crate::results::{MissingPeer, Results, Sample, Work};
+use crate::results::{MissingPeer, Results, Run, Sample, Work};
 
 /// Returns the page as Markdown, also readable in a terminal.
 pub(crate) fn page(service: Service, results: &Results) -> String {
@@ -153,18 +153,27 @@ fn write(page: &mut String, service: Service, results: &Results) -> std::fmt::Re
     for MissingPeer { name, why } in &results.missing {
         writeln!(page, "{name} is missing: {why}\n")?;
     }
+    runs(page, &results.runs)
+}
+
+/// Writes the facts that all runs share, then a row per run with its other facts.
+fn runs(page: &mut String, runs: &[Run]) -> std::fmt::Result {
     writeln!(page, "## The runs\n")?;
-    for run in &results.runs {
-        let of_run: Vec<&Sample> = results.samples.iter().filter(|sample| sample.run == run.id).collect();
-        let who = distinct(of_run.iter().map(|sample| sample.who.as_str())).join("; ");
-        let mut facts: Vec<Vec<String>> =
-            run.facts.iter().map(|(name, fact)| vec![name.clone(), fact.clone()]).collect();
-        facts.push(vec!["data".into(), medium(&run.storage).into()]);
-        facts.push(vec!["measured".into(), who]);
-        table(page, &["", ""], facts)?;
-        writeln!(page)?;
+    let fact = |run: &Run, name: &str| {
+        run.facts.iter().find(|(own, _)| own == name).map(|(_, fact)| fact.clone()).unwrap_or_default()
+    };
+    let Some(first) = runs.first() else { return Ok(()) };
+    let names = distinct(runs.iter().flat_map(|run| &run.facts).map(|(name, _)| name.as_str()));
+    let (shared, varying): (Vec<_>, Vec<_>) =
+        names.into_iter().partition(|name| runs.iter().all(|run| fact(run, name) == fact(first, name)));
+    for name in shared {
+        writeln!(page, "- {name}: {}", fact(first, name))?;
     }
-    Ok(())
+    writeln!(page)?;
+    let row = |run: &Run| {
+        [run.storage.clone()].into_iter().chain(varying.iter().map(|name| fact(run, name))).collect()
+    };
+    table(page, &[&["storage"], &varying[..]].concat(), runs.iter().map(row).collect())
 }
 
 /// Writes a row per peer and size. `counts` names the size column. Shows the spread of the figures
@@ -179,7 +188,7 @@ fn rows(
         distinct(samples.iter().flat_map(|sample| sample.values.iter()).map(|(name, _)| name.as_str()));
     let counted: Vec<&str> =
         counted.into_iter().filter(|name| !shown.iter().any(|(shown, _)| shown == name)).collect();
-    let mut heads: Vec<&str> = counts.into_iter().chain(["who"]).collect();
+    let mut heads: Vec<&str> = counts.into_iter().chain(["peer"]).collect();
     heads.extend(shown.iter().map(|(name, _)| *name));
     heads.extend(&counted);
     let mut rows = Vec::new();
@@ -234,7 +243,6 @@ fn table(page: &mut String, heads: &[&str], rows: Vec<Vec<String>>) -> std::fmt:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::results::Run;
 
     fn sample(work: Work, who: &str, values: &[(&str, f64)]) -> Sample {
         let values = values.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
@@ -254,9 +262,12 @@ mod tests {
             ];
             sample(Work::Contended(clients), who, &values)
         };
-        let facts = vec![("processor".into(), "abacus".into())];
+        let run = |id, command: &str| {
+            let facts = vec![("processor".into(), "abacus".into()), ("command".into(), command.into())];
+            Run { id, storage: "tmpfs".into(), facts }
+        };
         let results = Results {
-            runs: vec![Run { id: 1, storage: "tmpfs".into(), facts }],
+            runs: vec![run(1, "first"), run(2, "second")],
             samples: vec![
                 sample(
                     Work::Alone,
@@ -280,7 +291,8 @@ mod tests {
             page.lines()
                 .any(|line| line.trim_matches('|').split('|').map(str::trim).eq(cells.iter().copied()))
         };
-        assert!(row(&["processor", "abacus"]), "{page}");
+        assert_eq!(page.matches("abacus").count(), 1, "{page}");
+        assert!(row(&["tmpfs", "first"]) && row(&["tmpfs", "second"]), "{page}");
         assert!(row(&["ours", "15.0 (10.0–20.0)", "0.75 (0.50–1.00)", "2.50"]), "{page}");
         assert!(row(&["60", "ours", "42.00"]), "{page}");
         assert!(row(&["50", "ours", "900 (900–900)", "3.00 (3.00–3.00)"]), "{page}");

@@ -106,7 +106,7 @@ fn zookeeper_run_measures_every_peer() {
     let again = RunOutput { page, ..written };
     again.assert_shows(&["zookeeper-client"]);
     assert_eq!(again.row(&["3", "zookeeper-client"]), first);
-    assert_eq!(again.page.matches("| command").count(), 2, "two runs: {}", again.page);
+    assert_eq!(again.page.matches("run zookeeper --").count(), 2, "two runs: {}", again.page);
 }
 
 #[test]
