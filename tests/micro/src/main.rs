@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold_core::{Cohort, Coordinator};
 use leasehold_memory::MemoryService;
 use tokio::runtime::{Builder, Handle};
-use tokio::task::{JoinSet, yield_now};
+use tokio::task::yield_now;
 
 const HELP: &str = "\
 leasehold-micro SCENARIO ROUNDS
@@ -65,22 +65,16 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
             held.release().await?;
         }
         "handoff" => {
-            let mut contenders = JoinSet::new();
-            for _ in 0..2 {
-                let mutex = mutex.clone();
-                contenders.spawn(async move {
-                    for _ in 0..rounds / 2 {
-                        let held = mutex.lock().await?;
-                        // Let the second contender join the queue.
-                        yield_now().await;
-                        held.release().await?;
-                    }
-                    Ok::<_, leasehold_core::Error>(())
-                });
-            }
-            while let Some(ended) = contenders.join_next().await {
-                ended??;
-            }
+            run_two(async move || {
+                for _ in 0..rounds / 2 {
+                    let held = mutex.lock().await?;
+                    // Let the second contender join the queue.
+                    yield_now().await;
+                    held.release().await?;
+                }
+                Ok(())
+            })
+            .await?;
         }
         "waiting" => {
             let _held = mutex.lock().await?;
@@ -103,21 +97,15 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
         }
         "cohort-handoff" => {
             let mutex = mutex.cohort(ENDLESS);
-            let mut contenders = JoinSet::new();
-            for _ in 0..2 {
-                let mutex = mutex.clone();
-                contenders.spawn(async move {
-                    for _ in 0..rounds / 2 {
-                        let held = mutex.lock().await?;
-                        yield_now().await;
-                        held.release().await?;
-                    }
-                    Ok::<_, leasehold_core::Error>(())
-                });
-            }
-            while let Some(ended) = contenders.join_next().await {
-                ended??;
-            }
+            run_two(async move || {
+                for _ in 0..rounds / 2 {
+                    let held = mutex.lock().await?;
+                    yield_now().await;
+                    held.release().await?;
+                }
+                Ok(())
+            })
+            .await?;
         }
         "tokio-mutex" => {
             let mutex = tokio::sync::Mutex::new(());
@@ -127,22 +115,26 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
         }
         "tokio-handoff" => {
             let mutex = Arc::new(tokio::sync::Mutex::new(()));
-            let mut contenders = JoinSet::new();
-            for _ in 0..2 {
-                let mutex = mutex.clone();
-                contenders.spawn(async move {
-                    for _ in 0..rounds / 2 {
-                        let held = mutex.lock().await;
-                        yield_now().await;
-                        drop(held);
-                    }
-                });
-            }
-            while let Some(ended) = contenders.join_next().await {
-                ended?;
-            }
+            run_two(async move || {
+                for _ in 0..rounds / 2 {
+                    let held = mutex.lock().await;
+                    yield_now().await;
+                    drop(held);
+                }
+                Ok(())
+            })
+            .await?;
         }
         unknown => return Err(format!("there is no scenario {unknown}\n{HELP}").into()),
     }
     Ok(())
+}
+
+/// Runs `contender` in two tasks, and waits for both.
+async fn run_two<F>(contender: impl FnOnce() -> F + Clone) -> Result<(), Failure>
+where
+    F: Future<Output = Result<(), Failure>> + Send + 'static,
+{
+    let (first, second) = (tokio::spawn(contender.clone()()), tokio::spawn(contender()));
+    first.await?.and(second.await?)
 }
