@@ -1,7 +1,6 @@
 //! `leasehold` at a key shared with a Python program that uses redis-py.
 
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use leasehold_testkit::interop;
@@ -24,9 +23,8 @@ fn args_with_target<'a>(subcommand: &'a str, more: &[&'a str]) -> Vec<&'a str> {
 /// Starts the Python worker and waits until it is connected.
 async fn python(server: &RedisServer) -> Worker {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let made = Command::new(root.join("ci/python-venv.sh")).stderr(Stdio::inherit()).output();
-    let made = made.await.expect("ci/python-venv.sh is there");
-    assert!(made.status.success(), "ci/python-venv.sh says why");
+    let made = Command::new(root.join("ci/python-venv.sh")).output().await.unwrap();
+    assert!(made.status.success(), "ci/python-venv.sh failed: {}", text(&made.stderr));
     let endpoint = server.endpoint();
     let (_, port) = endpoint.rsplit_once(':').unwrap();
     let program = root.join("tests/tests/redis_py/worker.py");
